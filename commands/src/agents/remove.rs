@@ -267,7 +267,7 @@ pub(super) async fn fetch_volumes(
         volumes.extend(own.map(|row| Volume {
             volume: row.persistence_id,
             app: Some(app.id.clone()),
-            is_replaced: row.state == "replaced",
+            is_replaced: row.state == model::overview::VolumeState::Replaced,
         }));
     }
     for volume in

@@ -2,6 +2,7 @@
 
 use api::Count;
 use api::definition::{AppDefinition, Network};
+use api::labels::DEPLOYMENT_FAILURES_LABEL;
 use clap::{ArgMatches, Command};
 use command_line::flags::{Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, usage};
@@ -44,7 +45,7 @@ model::flags! {
 }
 
 /// Label that `--auto_rollback` sets: Marathon rolls a change back after more failed launches than this.
-const FAILURES_LABEL: (&str, &str) = ("TEPUI_DEPLOYMENT_FAILURES", "2");
+const FAILURES_LABEL: (&str, &str) = (DEPLOYMENT_FAILURES_LABEL, "2");
 
 const CONSTRAINT_HELP: &str = "Placement constraint, such as hostname:UNIQUE or rack:IS:r2; repeatable. Replaces the app's constraints; an empty value removes them.";
 

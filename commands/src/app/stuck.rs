@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::PathId;
+use api::labels::DEPLOYMENT_FAILURES_LABEL;
+use api::labels::DEPLOYMENT_TIMEOUT_LABEL;
 use client::{App, Marathon, app_path};
 use command_line::print::visible;
 use serde_json::json;
@@ -71,7 +73,7 @@ impl StuckApps {
         version: &str,
     ) -> anyhow::Result<()> {
         // Marathon itself rolls back a change with these limits.
-        let limits = ["TEPUI_DEPLOYMENT_FAILURES", "TEPUI_DEPLOYMENT_TIMEOUT"];
+        let limits = [DEPLOYMENT_FAILURES_LABEL, DEPLOYMENT_TIMEOUT_LABEL];
         if limits.iter().any(|label| app.labels.contains_key(*label)) {
             return Ok(());
         }

@@ -12,6 +12,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, run_async, usage};
 use command_line::print::{self, visible};
 use http::Method;
+use model::overview::VolumeState;
 use serde_json::{Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
@@ -277,7 +278,7 @@ impl ChangeRequest {
             ChangeRequest::PutPod(pod, query) => Ok(marathon.dry_run(&pod_path(id), pod, query).await?),
             ChangeRequest::Undo(_) => {
                 let volumes = marathon.details(id).await.volumes;
-                let warning = match volumes.iter().any(|one| one.state != "being created") {
+                let warning = match volumes.iter().any(|one| one.state != VolumeState::BeingCreated) {
                     true => {
                         format!("{id} would be suspended, because it is new and has persistent volumes")
                     }

@@ -68,7 +68,7 @@ impl Volume {
 pub fn table(volumes: &[VolumeRow]) -> TextTable {
     let mut table = TextTable::new(&["VOLUME", "SIZE", "HOST", "STATE", "INSTANCE"]);
     for VolumeRow { name, size, host, state, instance, .. } in volumes {
-        table.row([name.clone(), mebibytes(*size), host.clone(), state.clone(), instance.clone()]);
+        table.row([name.clone(), mebibytes(*size), host.clone(), state.to_string(), instance.clone()]);
     }
     table
 }

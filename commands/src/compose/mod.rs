@@ -1,5 +1,4 @@
-//! `tepui compose …`: Docker Compose's commands, as a thin layer over those for stacks, apps and tasks. The arguments that
-//! select a project are also those of `apply`, `diff` and `delete`.
+//! `tepui compose …`: Docker Compose's commands, as a thin layer over those for stacks, apps and tasks.
 
 mod build;
 mod config;
@@ -24,19 +23,18 @@ mod stop;
 mod top;
 mod up;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context as _, anyhow};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use command_line::flags::{FlagSet, Flags, all_values, repeatable};
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::names;
-use command_line::print::{self, visible};
-use compose::{Options, Problem, Problems};
-use model::CollectTree as _;
+use command_line::print;
+use compose::Options;
 
 use crate::stack::Clients;
+use crate::stack::arguments::{add_args, args, default_options, invalid, options, warn};
 
 /// A subcommand that needs a cluster. Unlike the members of other groups, it also gets the arguments before its name.
 struct Verb {
@@ -54,66 +52,6 @@ macro_rules! verbs {
 
 const VERBS: &[Verb] =
     verbs![up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list];
-
-/// The arguments that select a project.
-pub fn args() -> [Arg; 4] {
-    let files = "A file, a directory, or - for standard input; repeatable. Default: compose.yaml or docker-compose.yml, \
-                 and its override file";
-    [
-        repeatable("file", "PATH", files).short('f'),
-        Arg::new("project_name").long("project_name").short('p').value_name("NAME").help(
-            "Name of the stack, or TEAM/NAME. Default: the name in the Compose file, or else the directory's",
-        ),
-        repeatable(
-            "profile",
-            "NAME",
-            "Also use the Compose services of this profile, or * for all; repeatable",
-        ),
-        repeatable(
-            "env_file",
-            "PATH",
-            "Read the variables of Compose files from here instead of .env; repeatable",
-        ),
-    ]
-}
-
-/// The values of [`args`], with the current directory and the environment.
-pub fn options(matches: &ArgMatches) -> Result<Options, CommandError> {
-    let mut options = default_options()?;
-    add_args(&mut options, matches);
-    Ok(options)
-}
-
-fn default_options() -> Result<Options, CommandError> {
-    let variables = std::env::vars_os();
-    Ok(Options {
-        directory: std::env::current_dir().context("failed to find the current directory").map_err(failed)?,
-        environment: variables
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .collect_tree(),
-        ..Options::default()
-    })
-}
-
-fn add_args(options: &mut Options, matches: &ArgMatches) {
-    options.files.extend(all_values(matches, "file").into_iter().map(PathBuf::from));
-    options.env_files.extend(all_values(matches, "env_file").into_iter().map(PathBuf::from));
-    options.profiles.extend(all_values(matches, "profile"));
-    options.name = matches.get_one::<String>("project_name").cloned().or(options.name.take());
-}
-
-/// Prints warnings to standard error.
-pub fn warn(warnings: &[Problem]) {
-    for warning in warnings {
-        print::note(format_args!("tepui: warning: {}", visible(&warning.to_string())));
-    }
-}
-
-/// The error for invalid files, one line per problem.
-pub fn invalid(problems: Problems) -> anyhow::Error {
-    let lines: Vec<String> = problems.to_string().lines().map(visible).collect();
-    anyhow!(lines.join("\ntepui: "))
-}
 
 /// A flag without a value that only the command line sets.
 fn switch(name: &'static str, help: &'static str) -> Arg {

@@ -1,8 +1,7 @@
 //! Converts the definition of a service, as an app or a job, into a task of `tepui run`. Pure.
 
-use api::definition::{AppDefinition, Container, JobDefinition, JobSecret, Parameter};
-use compose::stack::{Kind, Object};
-use model::image_pull::{ImageInfo, RESOLVED_FIELD};
+use api::definition::{Container, Definition, JobDefinition, JobSecret, Parameter};
+use compose::stack::Object;
 use model::named_volumes::NamedVolume;
 use model::secrets::{FileMode, SecretUse};
 use model::{Milli, Resource};
@@ -18,13 +17,17 @@ const KEPT_LABELS: [&str; 2] = [compose::stack::LABEL, model::project_files::COP
 
 /// The service as a job, which has all fields that a single run needs.
 pub(super) fn as_job(service: &Object) -> JobDefinition {
-    if service.kind == Kind::Job {
-        return JobDefinition::from_json(&service.definition);
-    }
-    let app = AppDefinition::from_json(&service.definition);
+    let Some(app) = service.definition.app().cloned() else {
+        return service.definition.job().cloned().unwrap_or_default();
+    };
     let docker = app.docker().cloned().unwrap_or_default();
     let secret = |name: &str| JobSecret {
-        source: service.definition["secrets"][name]["source"].as_str().into(),
+        source: app
+            .secrets
+            .get()
+            .and_then(|all| all.get(name))
+            .map(|one| one.source.clone())
+            .unwrap_or_default(),
         ..JobSecret::default()
     };
     let (files, mut volumes): (Vec<_>, Vec<_>) =
@@ -80,7 +83,7 @@ pub(super) fn secrets(job: &JobDefinition) -> Vec<SecretUse> {
 }
 
 /// The task, with the resources of the service's `definition`.
-pub(super) fn task(job: &JobDefinition, definition: &Value) -> anyhow::Result<TaskDescription> {
+pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Result<TaskDescription> {
     let container = job.container.get().cloned().unwrap_or_default();
     let pairs = container.parameters.items().iter().map(|one| (one.key.as_str(), one.value.as_str()));
     // The service's names must lead to the service, not to this container.
@@ -88,21 +91,23 @@ pub(super) fn task(job: &JobDefinition, definition: &Value) -> anyhow::Result<Ta
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let variables = job.env.items().iter();
-    let limits = definition["resourceLimits"].as_object().into_iter().flatten();
-    let resolved: ImageInfo =
-        serde_json::from_value(definition[RESOLVED_FIELD][job.image()].clone()).unwrap_or_default();
+    let app = definition.app();
+    let limits = app.map_or(&job.resource_limits, |app| &app.resource_limits).get();
+    let limits = limits.into_iter().flat_map(|all| [("cpus", all.cpus.get()), ("mem", all.mem.get())]);
+    let resolved = app.and_then(|app| app.resolved_image(job.image())).unwrap_or_default();
     let mut base = CommandTask {
         command: Command::Arguments(job.arguments.items().to_vec()),
         image: Some(resolved.pin(job.image())),
         environment: variables
             .filter_map(|one| Some((one.name.get()?.clone(), text(one.value.get()?))))
             .collect(),
-        limits: limits.map(|(name, most)| (name.clone(), most.as_f64().unwrap_or(f64::INFINITY))).collect(),
+        limits: limits
+            .filter_map(|(name, most)| Some((name.to_owned(), most?.as_f64().unwrap_or(f64::INFINITY))))
+            .collect(),
         ..CommandTask::default()
     };
     for name in ["cpus", "mem", "gpus"] {
-        if let Some(amount) =
-            definition[name].as_f64().filter(|amount| *amount > 0.0).and_then(Milli::from_f64)
+        if let Some(amount) = definition.amount(name).filter(|amount| *amount > 0.0).and_then(Milli::from_f64)
         {
             base.resources.add_one(&Resource::scalar(name, amount));
         }

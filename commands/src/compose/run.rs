@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print;
-use compose::stack::{LABEL, pinned_host};
+use compose::stack::LABEL;
 use compose::translate::ids;
 use compose::{Location, Options};
 use security::access::PATH_LABEL;
@@ -97,7 +97,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             set_parameter(&mut job, key, value);
         }
     }
-    let [path, name] = ids(object.definition["labels"][LABEL].as_str().unwrap_or_default(), &service);
+    let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
     task.base.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
     task.base.environment.retain(|(name, _)| variables.iter().all(|(given, _)| given != name));
@@ -106,7 +106,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
     let options = RunOptions {
         secrets: one_off::secrets(&job),
-        hostname: pinned_host(&object.definition).map(str::to_owned),
+        hostname: object.definition.pinned_host().map(str::to_owned),
         ..RunOptions::of_service(flags, task, streams(matches), matches.get_flag("detach"))?
     };
     block_on(session::run(options)).map(ExitCode::from)

@@ -5,7 +5,7 @@ use client::Task;
 use model::TaskState;
 
 /// Key and value of the label. That of the framework shows that it has no scheduler on purpose.
-pub const LABEL: (&str, &str) = ("tepui.run", "detached");
+pub use api::labels::DETACHED_RUN as LABEL;
 
 /// Other running tasks with the same name.
 pub fn namesakes<'a>(tasks: &'a [Task], name: &str, id: &str) -> Vec<&'a Task> {

@@ -10,7 +10,6 @@ use futures_util::future::{join, join_all};
 use model::CollectTree as _;
 use model::services::PortReport;
 use model::volumes::VolumeList;
-use serde_json::Value;
 
 use super::MAX_PARALLEL;
 use crate::volume::named::Records;
@@ -36,14 +35,6 @@ pub(super) struct AgentState {
 impl AgentState {
     pub fn has_volume(&self, path: &str) -> bool {
         self.volumes.iter().flatten().any(|own| own == path)
-    }
-
-    pub fn attribute(&self, name: &str) -> Option<String> {
-        self.agent.attributes.get(name).map(|value| match value {
-            Value::String(text) => text.clone(),
-            Value::Number(number) => command_line::print::plain(number.as_f64().unwrap_or_default()),
-            other => other.to_string(),
-        })
     }
 
     /// Whether tasks may mount this path of the host; `None` if that is unknown.

@@ -11,12 +11,12 @@ use command_line::print;
 use command_line::process::forbid_core_files;
 use model::stacks::StackChange;
 
+use super::arguments::{self, args};
 use super::prepare::{self, Options};
 use super::record::Lease;
 use super::services::ServiceSelection;
 pub use super::watch::Wait;
 use super::{Clients, PlanFlags, RunFlags, ServerFlags, files, rollout, secrets, teardown, with_timeout};
-use crate::compose::args;
 
 model::flags! {
     pub struct ApplyFlags {
@@ -58,7 +58,7 @@ pub struct Request {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    execute(&flags, crate::compose::options(matches)?, Request::default())
+    execute(&flags, arguments::options(matches)?, Request::default())
 }
 
 pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use api::labels::{START_FIRST, UPDATE_ORDER_LABEL, UPDATE_PARALLELISM_LABEL};
 use client::{Agent, App, RoleQuota, RoleQuotas};
-use compose::stack::{Kind, Object, PlacementSet};
+use compose::stack::{Kind, Object};
 use model::overview::amount_text;
-use serde_json::Value;
 
 use super::agents::AgentState;
 use super::plan::{Action, Plan};
-use super::removal::named_volumes;
 use super::watch::Feed;
 use super::{Clients, Findings};
 
@@ -33,35 +32,27 @@ fn amount_of(app: &App, resource: &str) -> f64 {
     }
 }
 
-fn is_start_first(labels: &Value, count: f64) -> bool {
-    labels["TEPUI_UPDATE_PARALLELISM"].is_string()
-        && labels["TEPUI_UPDATE_ORDER"].as_str().map_or(count > 1.0, |order| order == "start-first")
+fn is_start_first<'a>(label: impl Fn(&str) -> Option<&'a str>, count: f64) -> bool {
+    label(UPDATE_PARALLELISM_LABEL).is_some()
+        && label(UPDATE_ORDER_LABEL).map_or(count > 1.0, |order| order == START_FIRST)
 }
 
 impl Demand<'_> {
     /// What each instance needs.
     fn each(&self, resource: &str) -> f64 {
-        let definition = &self.object.definition;
-        let of_pod = definition["containers"].as_array().into_iter().flatten();
         let default = match self.action {
             Action::Update(changes) => {
                 changes.iter().find(|change| change.field == resource).and_then(|change| change.new.as_f64())
             }
             _ => None,
         };
-        let of_pod =
-            of_pod.filter_map(|container| container["resources"][resource].as_f64()).reduce(|a, b| a + b);
-        let known = definition[resource].as_f64().or(default).or(of_pod);
+        let known = self.object.definition.amount(resource).or(default);
         known.or(self.live.map(|app| amount_of(app, resource))).unwrap_or_default()
     }
 
     /// `None` for one on each agent.
     fn count(&self) -> Option<f64> {
-        let definition = &self.object.definition;
-        definition
-            .get("instances")
-            .or(definition["scaling"].get("instances"))
-            .map_or(Some(1.0), Value::as_f64)
+        self.object.definition.count().number().map(f64::from)
     }
 
     fn running(&self) -> f64 {
@@ -76,21 +67,14 @@ impl Demand<'_> {
     /// Whether a Compose service needs room for one more instance during its update.
     fn starts_first(&self) -> bool {
         let count = self.count().unwrap_or_default();
-        is_start_first(&self.object.definition["labels"], count)
+        is_start_first(|key| self.object.definition.label(key), count)
             && self.action.replaces()
             && count > 0.0
             && self.running() >= count
     }
 
     fn accepts(&self, state: &AgentState) -> bool {
-        let definition = &self.object.definition;
-        let mut constraints: Vec<Vec<String>> = client::view(&definition["constraints"]);
-        constraints.retain(|one| {
-            matches!(&one[..], [field, operator, value] if !field.starts_with('@') && !value.is_empty()
-            && ["IS", "CLUSTER", "UNLIKE"].contains(&operator.as_str()))
-        });
-        let set = PlacementSet { constraints, ..PlacementSet::default() };
-        state.agent.active && set.accepts(&state.agent.hostname, |name| state.attribute(name))
+        state.agent.active && state.agent.meets_all(self.object.definition.constraints())
     }
 }
 
@@ -124,17 +108,18 @@ pub(super) async fn check(
             && (demand.live.is_some() || demand.object.one_shot || matches!(demand.action, Action::Create))
     };
     let demands: Vec<Demand<'_>> = demands.filter(is_known).collect();
-    let stopped = plan.predecessors.iter().chain(&plan.blockers).map(|stop| &stop.key).chain(&plan.twins);
+    let stopped =
+        plan.predecessors.iter().chain(&plan.blockers).map(|stop| &stop.key).chain(&plan.former_kinds);
     let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
     for quota in &quotas.roles {
         check_quota(quota, &demands, &stopped, &plan.roles, findings);
     }
     if !agents.is_empty() {
-        check_room(&demands, &stopped, agents, findings);
+        check_room(&demands, &stopped, agents, &plan.roles, findings);
     } else if demands.iter().any(|demand| demand.running() > 0.0) {
         let state = |agent: Agent| AgentState { agent, ..AgentState::default() };
         let agents: Vec<AgentState> = clients.master.agents().await?.into_iter().map(state).collect();
-        check_room(&demands, &stopped, &agents, findings);
+        check_room(&demands, &stopped, &agents, &plan.roles, findings);
     }
     Ok(())
 }
@@ -142,7 +127,7 @@ pub(super) async fn check(
 /// Refuses the restart of a service if its quota has no room for the instance that starts first.
 pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Result<()> {
     if app.tasks.len() as u64 != app.instances
-        || !is_start_first(&serde_json::json!(app.labels), app.instances as f64)
+        || !is_start_first(|key| app.labels.get(key)?.as_str(), app.instances as f64)
     {
         return Ok(());
     }
@@ -200,11 +185,19 @@ fn check_quota(
 
 /// Refuses to stop running instances if their replacements fit nowhere. New apps count only then, since they could
 /// take the room that is freed; otherwise they may wait for agents.
-fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], findings: &mut Findings) {
+fn check_room(
+    demands: &[Demand<'_>],
+    stopped: &[&App],
+    agents: &[AgentState],
+    new_roles: &BTreeMap<String, String>,
+    findings: &mut Findings,
+) {
     let is_replaced = |demand: &Demand<'_>| demand.running() > 0.0 && demand.action.replaces();
     let stops_any = !stopped.is_empty() || demands.iter().any(is_replaced);
     let mut apps: Vec<&Demand<'_>> =
         demands.iter().filter(|demand| stops_any && !demand.object.one_shot).collect();
+    let live = demands.iter().filter_map(|demand| demand.live.map(|app| &app.role));
+    let roles: Vec<&str> = live.chain(new_roles.values()).map(String::as_str).collect();
     let no_app = App::default();
     let instances_on = |app: &App, state: &AgentState| {
         app.tasks.iter().filter(|task| task.slave_id == state.agent.id).count() as f64
@@ -212,9 +205,7 @@ fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], f
     let unused = |state: &AgentState| {
         RESOURCES.map(|name| {
             let freed: f64 = stopped.iter().map(|app| amount_of(app, name) * instances_on(app, state)).sum();
-            state.agent.resources.scalar(name).unwrap_or_default()
-                - state.agent.used_resources.scalar(name).unwrap_or_default()
-                + freed
+            state.agent.room(name, &roles) + freed
         })
     };
     let mut free: Vec<[f64; 4]> = agents.iter().map(unused).collect();
@@ -225,7 +216,7 @@ fn check_room(demands: &[Demand<'_>], stopped: &[&App], agents: &[AgentState], f
     for demand in apps {
         let app = demand.live.unwrap_or(&no_app);
         let needs = RESOURCES.map(|name| demand.each(name));
-        let mut volumes = named_volumes(&demand.object.definition);
+        let mut volumes = demand.object.definition.named_volumes();
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
         let wanted = demand.count().unwrap_or(1.0);
         let mut missing = wanted;

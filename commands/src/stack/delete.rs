@@ -12,16 +12,17 @@ use compose::stack::Kind;
 use model::CollectTree as _;
 use model::stacks::StackChange;
 
+use super::arguments::{self, args};
 use super::files::{self, Source};
 use super::placement::PlacedVolume;
 use super::prepare::{self, Defined, Options};
 use super::record::Lease;
-use super::removal::{Removal, Selection, named_volumes};
+use super::removal::{Removal, Selection};
 use super::snapshot::{Key, Snapshot};
 use super::{
-    Clients, RunFlags, ServerFlags, agents, invalid, legacy, origin, secrets, teardown, warn, with_timeout,
+    Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, secrets, teardown, warn,
+    with_timeout,
 };
-use crate::compose::args;
 
 model::flags! {
     pub struct DeleteFlags {
@@ -58,7 +59,7 @@ pub struct Request<'a> {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    execute(&flags, crate::compose::options(matches)?, Request::default())
+    execute(&flags, arguments::options(matches)?, Request::default())
 }
 
 pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_>) -> CommandResult {
@@ -143,11 +144,12 @@ async fn plan(
     snapshot.check_jobs(stack, true)?;
     let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
     // A service may have been deployed as a job and be an app now, or the reverse.
-    for json in
-        source.project().into_iter().flat_map(|project| legacy::deployed(project, snapshot).into_values())
+    for deployed in source
+        .project()
+        .into_iter()
+        .flat_map(|project| earlier_rules::deployed(project, snapshot).into_values())
     {
-        defined.extend(json["id"].as_str().map(|id| Key::new(Kind::App, id)));
-        defined.extend(json["name"].as_str().map(|name| Key::new(Kind::Job, name)));
+        defined.insert(Key::new(if deployed.job().is_some() { Kind::Job } else { Kind::App }, deployed.id()));
     }
     let is_selected = |key: &Key| match is_whole {
         true => is_named || request.orphans || defined.contains(key),
@@ -177,7 +179,7 @@ async fn plan(
     let mut volumes = options.settings.volumes;
     let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
     let mounted: BTreeSet<String> =
-        staying.flat_map(|(_, deployed)| named_volumes(&deployed.json)).collect_tree();
+        staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()).collect_tree();
     let directory = format!("/{}/", stack.name);
     for path in volumes
         .difference(&mounted)

@@ -9,9 +9,9 @@ use command_line::logging::Level;
 use command_line::print;
 use command_line::process::forbid_core_files;
 
+use super::arguments::{self, args};
 use super::prepare::{self, Options};
 use super::{Clients, PlanFlags, ServerFlags, files};
-use crate::compose::{self, args};
 
 model::flags! {
     pub struct DiffFlags {
@@ -41,7 +41,7 @@ fn compare(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let options = Options { is_diff: true, is_dry_run: true, ..Options::read(&flags)? };
     forbid_core_files();
-    let source = files::read(compose::options(matches)?, &[])?;
+    let source = files::read(arguments::options(matches)?, &[])?;
     let plan = block_on(async {
         let clients = Clients::connect(&flags).await.map_err(|error| source.prefer_own_errors(error))?;
         Box::pin(prepare::plan(&clients, &source, &options)).await.map_err(failed)

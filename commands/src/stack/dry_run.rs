@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use api::ErrorCode;
-use api::definition::Container;
+use api::definition::Definition;
 use api::fields::{APP, JOB, POD};
 use client::{Diff, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
@@ -63,7 +63,7 @@ impl Located<'_> {
             _ => &APP,
         };
         // Unknown fields have been reported as errors. The other warnings appear once they are fixed.
-        let is_known = table.unknown_fields(&object.definition).is_empty();
+        let is_known = table.unknown_fields(&object.definition.to_json()).is_empty();
         let warnings = diff.warnings.iter().filter(|_| is_known);
         findings.warnings.extend(warnings.map(|warning| self.problem(index, "", warning)));
         let obstacle = diff.obstacle.filter(|_| findings.errors.is_empty());
@@ -85,7 +85,7 @@ pub(super) async fn compare(
     let workloads = [located.indexes(Kind::App), located.indexes(Kind::Pod)].concat();
     // Marathon would only repeat the error about a subnet.
     let has_subnet = |object: &Object| {
-        object.definition["subnet"].as_str().is_some_and(|text| text.parse::<Subnet>().is_ok())
+        object.definition.network().is_some_and(|network| network.subnet.as_str().parse::<Subnet>().is_ok())
     };
     if !workloads.is_empty() && new_networks(stack, snapshot).all(has_subnet) {
         let force = !super::plan::running(stack, snapshot).is_empty();
@@ -126,7 +126,9 @@ pub(super) async fn compare(
         clients.chronos.require_dry_runs().await?;
     }
     for jobs in jobs.chunks(MAX_PARALLEL) {
-        let requests = jobs.iter().map(|index| clients.chronos.dry_run(&stack.objects[*index].definition));
+        let bodies: Vec<Value> =
+            jobs.iter().map(|index| stack.objects[*index].definition.to_json()).collect();
+        let requests = bodies.iter().map(|body| clients.chronos.dry_run(body));
         for (index, result) in jobs.iter().copied().zip(join_all(requests).await) {
             match result? {
                 Ok(diff) => changes[index] = located.accept(index, diff, findings),
@@ -142,11 +144,11 @@ pub(super) async fn compare(
 
 /// Whether an app has other persistent volumes than in the cluster.
 fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
-    let paths = |json: &Value| -> BTreeSet<String> {
-        let volumes = Container::of(json).volumes;
-        volumes.items().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect_tree()
+    let paths = |definition: &Definition| -> BTreeSet<String> {
+        definition.volumes().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect_tree()
     };
-    app.kind == Kind::App && snapshot.find(app).is_some_and(|old| paths(&old.json) != paths(&app.definition))
+    app.kind == Kind::App
+        && snapshot.find(app).is_some_and(|old| paths(&old.definition) != paths(&app.definition))
 }
 
 fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Object> {

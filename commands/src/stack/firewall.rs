@@ -6,7 +6,7 @@ use std::slice::from_ref;
 use api::published::{self, Published};
 use client::Master;
 use compose::Location;
-use compose::stack::{Object, Stack, pinned_host};
+use compose::stack::{Object, Stack};
 use futures_util::future::join_all;
 use model::services::PortReport;
 
@@ -22,17 +22,17 @@ fn name(number: u16, port: Published) -> String {
 }
 
 fn may_run_on(app: &Object, host: &str) -> bool {
-    pinned_host(&app.definition).is_none_or(|pin| pin == host)
-}
-
-fn mappings(app: &Object) -> impl Iterator<Item = &serde_json::Value> {
-    app.definition["container"]["portMappings"].as_array().into_iter().flatten()
+    app.definition.pinned_host().is_none_or(|pin| pin == host)
 }
 
 /// The published ports that other hosts can reach on this one.
 fn served<'a>(stack: &'a Stack, host: &str) -> Vec<(&'a Object, Published)> {
     let all = stack.objects.iter().flat_map(|app| {
-        let own = mappings(app).filter(|mapping| mapping["labels"][published::PUBLISH_LABEL].is_string());
+        let own = app
+            .definition
+            .port_mappings()
+            .iter()
+            .filter(|mapping| mapping.label(published::PUBLISH_LABEL).is_some());
         own.flat_map(published::of_mapping).map(move |port| (app, port))
     });
     all.filter(|(app, port)| port.address.is_none_or(|it| !it.is_loopback() && may_run_on(app, host)))
@@ -62,7 +62,8 @@ async fn inspect(master: &Master, state: &AgentState, stack: &Stack) -> PortRepo
 }
 
 fn has_dynamic_port(app: &Object, host: &str) -> bool {
-    may_run_on(app, host) && mappings(app).any(|mapping| mapping["hostPort"] == 0)
+    may_run_on(app, host)
+        && app.definition.port_mappings().iter().any(|mapping| mapping.host_port.get() == Some(&0))
 }
 
 pub(super) async fn check(master: &Master, stack: &Stack, agents: &[AgentState], findings: &mut Findings) {

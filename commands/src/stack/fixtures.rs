@@ -1,7 +1,8 @@
 //! Stacks, snapshots and agents for unit tests.
 
+use api::definition::Definition;
 use client::view;
-use compose::stack::Stack;
+use compose::stack::{Kind, LABEL, Stack};
 use serde_json::{Value, json};
 
 use super::agents::AgentState;
@@ -19,8 +20,17 @@ pub fn snapshot(definitions: Value) -> Snapshot {
     let given = definitions.as_array().unwrap().clone();
     let objects = stack(definitions).objects.into_iter().zip(given).map(|(object, given)| {
         let key = Key::of(&object);
-        let json = if given["labels"].is_null() { object.definition } else { given };
-        (key, Deployed { json, volumes: None })
+        let mut definition = match object.kind {
+            Kind::Pod => Definition::of_app(&given),
+            _ => object.definition,
+        };
+        definition.labels_mut().remove(LABEL);
+        if let Some(owner) =
+            if given["labels"].is_null() { Some("shop") } else { given["labels"][LABEL].as_str() }
+        {
+            definition.set_label(LABEL, owner);
+        }
+        (key, Deployed { definition, volumes: None })
     });
     Snapshot { objects: objects.collect(), ..Snapshot::default() }
 }

@@ -7,22 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::{Master, view};
+use api::definition::{Definition, Field};
+use client::Master;
 use command_line::print;
 use compose::stack::{Kind, Object, Stack};
 use compose::translate::{self, ids};
 use compose::{Location, Project};
 use futures_util::future::join_all;
 use model::CollectTree as _;
-use model::image_pull::{
-    ImageChoice, ImageInfo, PIN_LABEL, PullRequest, RESOLVED_FIELD, Resolution, ResolvedImages, is_local,
-    is_tag,
-};
-use serde_json::{Value, json};
+use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, PullRequest, Resolution, is_local, is_tag};
 
 use super::agents::AgentState;
 use super::image_lookup::{insist, resolve_all};
-use super::kept_images::{self, image_fields};
+use super::kept_images::{self, LiveApp};
 use super::prepare::Options;
 use super::snapshot::Key;
 use super::{Clients, Findings};
@@ -75,21 +72,28 @@ struct Service {
 }
 
 impl Service {
-    /// `live` is its app or job in the cluster, or null.
-    fn new(name: &str, object: &Object, live: &Value, is_legacy: bool, is_pulled: bool) -> Service {
-        let fields = image_fields(object.kind, &object.definition);
-        let image = fields["image"].as_str().unwrap_or_default();
-        let live_name = image_fields(object.kind, live)["image"].as_str().unwrap_or_default();
-        let deployed = match live_name.split_once('@').filter(|_| object.kind == Kind::Job) {
-            Some((_, digest)) => Some(ImageInfo { digest: digest.to_owned(), ..ImageInfo::default() }),
-            None => view::<ResolvedImages>(&live[RESOLVED_FIELD]).remove(live_name),
+    /// `live` is its app or job in the cluster.
+    fn new(
+        name: &str,
+        object: &Object,
+        live: Option<&Definition>,
+        is_legacy: bool,
+        is_pulled: bool,
+    ) -> Service {
+        let image = object.definition.image();
+        let live_name = live.map_or("", Definition::image);
+        let deployed = match live.and_then(Definition::app) {
+            Some(app) => app.resolved_image(live_name),
+            None => live_name
+                .split_once('@')
+                .map(|(_, digest)| ImageInfo { digest: digest.to_owned(), ..ImageInfo::default() }),
         };
         let has_same_name = live_name == image
             || object.kind == Kind::Job && deployed.as_ref().is_some_and(|old| old.pin(image) == live_name);
-        let label = object.definition["labels"][PIN_LABEL].as_str().unwrap_or_default();
+        let label = object.definition.label(PIN_LABEL).unwrap_or_default();
         let is_pinned = is_tag(image) && !label.trim().eq_ignore_ascii_case("false");
         let is_known = |old: &ImageInfo| !old.platform.is_empty() && (!is_pinned || !old.digest.is_empty());
-        let force = is_pinned && (is_pulled || fields["forcePullImage"] == true && !is_legacy);
+        let force = is_pinned && (is_pulled || object.definition.forces_pull() && !is_legacy);
         let same = deployed.as_ref().filter(|_| has_same_name && !is_local(image));
         Service {
             name: name.to_owned(),
@@ -104,7 +108,7 @@ impl Service {
             is_pulled,
             is_pinned,
             force,
-            agents: kept_images::agents_of(live),
+            agents: Vec::new(),
             has_same_name,
             choice: ImageChoice {
                 image: same.filter(|old| object.kind == Kind::Job || is_known(old)).cloned(),
@@ -192,17 +196,18 @@ impl Images {
             let ids = ids(&draft.name, name);
             let mut workloads = draft.objects.iter().filter(|object| object.kind != Kind::Network);
             let Some(object) = workloads.find(|object| ids.contains(&object.id)) else { continue };
+            let app = apps.iter().find(|app| object.kind == Kind::App && app.definition.id() == object.id);
             let live = match object.kind {
-                Kind::Job => translation.deployed.get(name),
-                _ => apps.iter().find(|app| app["id"] == object.id),
+                Kind::Job => translation.deployed.get(name).filter(|deployed| deployed.job().is_some()),
+                _ => app.map(|app| &app.definition),
             };
-            let live = live.unwrap_or(&Value::Null);
             let is_selected = selected.contains(name.as_str());
-            let image = image_fields(object.kind, &object.definition)["image"].as_str().unwrap_or_default();
+            let image = object.definition.image();
             let is_pulled = is_selected && (options.pull || options.settings.pulled.contains(image));
             let is_legacy = translation.legacy.contains(name);
             let is_pending = super::build::is_pending(draft, options, name);
             services.push(Service {
+                agents: app.map(LiveApp::agents).unwrap_or_default(),
                 is_selected,
                 is_pending,
                 is_skipped: is_pending,
@@ -302,25 +307,25 @@ impl Images {
         for object in &mut stack.objects {
             let key = Key::of(object);
             let Some(service) = self.0.iter().find(|one| one.key == key) else { continue };
-            if key.kind == Kind::Job {
+            if let Definition::Job(job) = &mut object.definition {
                 if let Some(image) = service.choice.image.as_ref().filter(|_| service.is_pinned) {
-                    object.definition["container"]["image"] = image.pin(&service.image).into();
-                    object.definition["container"]["forcePullImage"] = false.into();
+                    job.container.edit().image = image.pin(&service.image).into();
+                    job.container.edit().force_pull_image = false.into();
                 }
             } else if service.is_legacy {
                 if service.is_pulled {
                     pull(object);
                 }
-            } else if service.info().is_some() || service.choice.warning.is_some() || service.is_skipped {
-                object.definition[RESOLVED_FIELD] =
-                    json!({&service.image: service.info().unwrap_or_default()});
+            } else if (service.info().is_some() || service.choice.warning.is_some() || service.is_skipped)
+                && let Some(app) = object.definition.app_mut()
+            {
+                app.set_resolved_image(&service.image, &service.info().unwrap_or_default());
             }
         }
         // Marathon must not look up the image of a directory, which may not be pushed yet.
         for directory in &stack.large_directories {
-            let object = &mut stack.objects[directory.object];
-            if object.kind == Kind::App {
-                object.definition[RESOLVED_FIELD][&directory.image] = json!(ImageInfo::default());
+            if let Some(app) = stack.objects[directory.object].definition.app_mut() {
+                app.set_resolved_image(&directory.image, &ImageInfo::default());
             }
         }
     }
@@ -328,8 +333,10 @@ impl Images {
 
 /// Has Marathon resolve the tags of an app or a pod again.
 pub(super) fn pull(object: &mut Object) {
-    if matches!(object.kind, Kind::App | Kind::Pod) && object.definition.is_object() {
-        object.definition[RESOLVED_FIELD] = "pull".into();
+    match &mut object.definition {
+        Definition::App(app) => app.resolved_images = Field::Raw("pull".into()),
+        Definition::Pod(pod) => pod.resolved_images = Field::Raw("pull".into()),
+        Definition::Job(_) | Definition::Network(_) => {}
     }
 }
 
@@ -347,7 +354,7 @@ fn align_jobs(services: &mut [Service]) {
 }
 
 /// Gives new services the digests that their names have in the stack, unless this command resolves them again.
-async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[Value], services: &mut [Service]) {
+async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], services: &mut [Service]) {
     let forced: BTreeSet<String> = services
         .iter()
         .filter(|one| one.force && one.is_selected)
@@ -405,13 +412,16 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn service(kind: Kind, image: &str, live: &Value) -> Service {
-        let definition = json!({"container": {"image": image, "docker": {"image": image}}});
+        let read = if kind == Kind::Job { Definition::of_job } else { Definition::of_app };
+        let definition = read(&json!({"container": {"image": image, "docker": {"image": image}}}));
         let location = Location::default();
         let object = Object { kind, id: "x".to_owned(), definition, phase: 0, one_shot: false, location };
-        Service::new("x", &object, live, false, false)
+        Service::new("x", &object, Some(&read(live)), false, false)
     }
 
     fn live_app() -> Value {

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use client::{Master, escape, view};
-use compose::stack::{Kind, LABEL, Object};
+use api::definition::Definition;
+use client::stack_apps::StackApps;
+use client::{Instance, Master, escape};
+use compose::stack::{LABEL, Object};
 use model::CollectTree as _;
-use model::image_pull::{PullRequest, RESOLVED_FIELD, ResolvedImages, digest_for, is_tag, unpinned};
+use model::image_pull::{PullRequest, RESOLVED_FIELD, digest_for, is_tag, unpinned};
 use model::stacks::{StackChange, StackSettings};
-use serde_json::Value;
 
 use super::image_lookup::resolve_all;
 use super::plan::Plan;
@@ -22,45 +23,55 @@ const MAX_KEPT: usize = 200;
 /// `name:tag@digest` by the id of an app.
 pub(super) type PinnedNames = BTreeMap<String, String>;
 
-pub(super) fn image_fields(kind: Kind, definition: &Value) -> &Value {
-    if kind == Kind::Job { &definition["container"] } else { &definition["container"]["docker"] }
+/// An app of the cluster.
+pub(crate) struct LiveApp {
+    pub definition: Definition,
+    pub tasks: Vec<Instance>,
+}
+
+impl LiveApp {
+    /// The agents of its running instances.
+    pub fn agents(&self) -> Vec<String> {
+        let running = self.tasks.iter().filter(|task| task.is_running());
+        running.map(|task| task.slave_id.clone()).take(MAX_PARALLEL).collect()
+    }
 }
 
 /// The apps of a stack, with their tasks and images.
-pub(crate) async fn fetch_apps(clients: &Clients, stack: &str) -> anyhow::Result<Vec<Value>> {
+pub(crate) async fn fetch_apps(clients: &Clients, stack: &str) -> anyhow::Result<Vec<LiveApp>> {
     let path = format!("/v2/apps?id=/{}/&embed=tasks&embed={RESOLVED_FIELD}", escape(stack));
-    let mut list: BTreeMap<String, Vec<Value>> = clients.marathon.get(&path).await?;
-    Ok(list.remove("apps").unwrap_or_default())
-}
-
-/// The agents of an app's running instances.
-pub(super) fn agents_of(app: &Value) -> Vec<String> {
-    let tasks = app["tasks"].as_array().into_iter().flatten().filter(|task| task["state"] == "TASK_RUNNING");
-    tasks.filter_map(|task| Some(task["slaveId"].as_str()?.to_owned())).take(MAX_PARALLEL).collect()
+    let list: StackApps = clients.marathon.get(&path).await?;
+    let apps = list.apps.into_iter();
+    Ok(apps
+        .map(|app| LiveApp { definition: Definition::of_app(&app.json), tasks: app.typed.tasks })
+        .collect())
 }
 
 /// What the apps of a stack run. For those of earlier releases only their agents know it.
 pub(crate) async fn running(
     master: &Master,
     stack: &str,
-    apps: &[Value],
+    apps: &[LiveApp],
     secret: Option<&String>,
 ) -> PinnedNames {
     let mut pinned = PinnedNames::new();
     let mut requests = Vec::new();
-    for app in apps.iter().filter(|app| app["labels"][LABEL] == stack) {
-        let Some(name) = image_fields(Kind::App, app)["image"].as_str().filter(|name| is_tag(name)) else {
-            continue;
-        };
-        let id = app["id"].as_str().unwrap_or_default().to_owned();
-        match view::<ResolvedImages>(&app[RESOLVED_FIELD]).get(name).filter(|it| !it.digest.is_empty()) {
+    for app in apps.iter().filter(|app| {
+        app.definition.label(LABEL) == Some(stack)
+            && !app.definition.image().is_empty()
+            && is_tag(app.definition.image())
+    }) {
+        let name = app.definition.image();
+        let id = app.definition.id().to_owned();
+        match app.definition.app().and_then(|app| app.resolved_image(name)).filter(|it| !it.digest.is_empty())
+        {
             Some(image) => drop(pinned.insert(id, image.pin(name))),
             None => requests.push(PullRequest {
                 image: name.to_owned(),
                 force: false,
                 secret: secret.cloned(),
                 path: id,
-                agents: agents_of(app),
+                agents: app.agents(),
                 resolve_only: true,
                 prefer_stored: true,
             }),
@@ -89,7 +100,7 @@ pub(super) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) 
     let mut current = running(&clients.master, stack, &apps?, record.settings.pull_secret.as_ref()).await;
     // Builds are deployed by their digest alone.
     for (key, deployed) in snapshot?.objects.iter().filter(|(_, one)| one.owner() == Some(stack)) {
-        let image = image_fields(key.kind, &deployed.json)["image"].as_str().unwrap_or_default();
+        let image = deployed.definition.image();
         if image.contains('@')
             && unpinned(image).rsplit_once(&format!("/{stack}/")).is_some_and(|(_, name)| !name.contains(':'))
         {
@@ -117,7 +128,7 @@ pub(super) fn after_apply(plan: &Plan) -> StackSettings {
     settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
     settings.pulled.retain(|name| {
         let mut users = objects.iter().filter(|object| {
-            let own = image_fields(object.kind, &object.definition)["image"].as_str().unwrap_or_default();
+            let own = object.definition.image();
             own == name || digest_for(name, own).is_some()
         });
         users.clone().next().is_none() || !users.all(is_applied)
@@ -127,6 +138,7 @@ pub(super) fn after_apply(plan: &Plan) -> StackSettings {
 
 #[cfg(test)]
 mod tests {
+    use client::view;
     use serde_json::json;
 
     use super::*;

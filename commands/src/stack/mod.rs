@@ -6,6 +6,7 @@
 
 mod agents;
 pub mod apply;
+pub(crate) mod arguments;
 mod build;
 pub(crate) mod build_only;
 mod builder;
@@ -13,6 +14,7 @@ pub(crate) mod capacity;
 pub mod delete;
 pub mod diff;
 mod dry_run;
+mod earlier_rules;
 mod files;
 mod firewall;
 #[cfg(test)]
@@ -20,7 +22,6 @@ mod fixtures;
 pub(crate) mod image_lookup;
 mod images;
 pub(crate) mod kept_images;
-mod legacy;
 mod mount_diff;
 pub mod native;
 mod networks;
@@ -155,7 +156,7 @@ impl Findings {
         self.warnings.append(&mut self.notes);
         self.warnings.sort();
         self.warnings.dedup();
-        super::compose::warn(&self.warnings);
+        arguments::warn(&self.warnings);
         if self.errors.is_empty() { Ok(()) } else { Err(invalid(self.errors)) }
     }
 }
@@ -168,7 +169,7 @@ fn warn(text: impl std::fmt::Display) {
 fn invalid(mut problems: Vec<Problem>) -> anyhow::Error {
     problems.sort();
     problems.dedup();
-    super::compose::invalid(Problems(problems))
+    arguments::invalid(Problems(problems))
 }
 
 async fn with_timeout<T>(

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::definition::{Definition, SecretFile};
 use compose::build::packed_repository;
 use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::project_files::SOURCE_PREFIX;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::secrets::without_digest;
 
@@ -19,7 +20,7 @@ struct Entry {
 }
 
 /// Replaces the changes of the lists in a definition, whose positions mean nothing to the author of a Compose file.
-pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Value, new: &Value) {
+pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Definition, new: &Definition) {
     replace(changes, &["container.volumes", "secrets.file", "secrets["], &mounts(old), &mounts(new));
     replace(
         changes,
@@ -54,53 +55,41 @@ fn replace(
     }
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+fn file(SecretFile { source, mode }: SecretFile) -> Entry {
+    let name = without_digest(&source).and_then(|prefix| prefix.rsplit_once("/stack-"));
+    let what = name.map_or_else(|| format!("secret {source}"), |(_, name)| format!("file {name}"));
+    Entry { text: format!("{what} (mode {mode})"), source }
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn file(source: &Value, mode: &Value) -> Entry {
-    let secret = text(source);
-    let name = without_digest(secret).and_then(|prefix| prefix.rsplit_once("/stack-"));
-    let what = name.map_or_else(|| format!("secret {secret}"), |(_, name)| format!("file {name}"));
-    Entry { text: format!("{what} (mode {})", text(mode)), source: secret.to_owned() }
-}
-
-fn mounts(definition: &Value) -> BTreeMap<String, Entry> {
+fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
     let mut mounts = BTreeMap::new();
-    for volume in items(&definition["container"]["volumes"]) {
-        let access = if volume["mode"] == "RO" { " (read-only)" } else { "" };
+    for volume in definition.volumes().iter().filter(|volume| !volume.secret.is_set()) {
+        let access = if volume.mode.as_str() == "RO" { " (read-only)" } else { "" };
         let plain = |text| Entry { text, source: String::new() };
-        let entry = match (volume["secret"].as_str(), volume["external"]["name"].as_str()) {
-            (Some(name), _) => file(&definition["secrets"][name]["source"], &volume["fileMode"]),
-            (_, Some(name)) => plain(format!("volume {name}{access}")),
-            _ if packed_repository(text(&volume["image"])).is_some() => {
-                Entry { text: "large project files".to_owned(), source: text(&volume["image"]).to_owned() }
+        let entry = match (volume.external_name(), volume.image.get()) {
+            (Some(name), _) => plain(format!("volume {name}{access}")),
+            (_, Some(image)) if packed_repository(image).is_some() => {
+                Entry { text: "large project files".to_owned(), source: image.clone() }
             }
-            _ if volume["image"].is_string() => plain(format!("image {}", text(&volume["image"]))),
-            _ => plain(format!("host path {}{access}", text(&volume["hostPath"]))),
+            (_, Some(image)) => plain(format!("image {image}")),
+            _ => plain(format!("host path {}{access}", volume.host_path.as_str())),
         };
-        let path = text(&volume["containerPath"]);
+        let path = volume.container_path.as_str();
         let copied = path.strip_prefix(SOURCE_PREFIX).map(|target| format!("files of {target}"));
         mounts.insert(copied.unwrap_or_else(|| format!("mount {path}")), entry);
     }
-    for secret in items(&definition["secrets"]).filter(|secret| secret["file"].is_string()) {
-        mounts
-            .insert(format!("mount {}", text(&secret["file"])), file(&secret["source"], &secret["fileMode"]));
+    for (path, secret) in definition.secret_files() {
+        mounts.insert(format!("mount {path}"), file(secret));
     }
     mounts
 }
 
-fn parameters(definition: &Value) -> BTreeMap<String, Entry> {
-    let container = &definition["container"];
+fn parameters(definition: &Definition) -> BTreeMap<String, Entry> {
     let mut all = BTreeMap::<String, Entry>::new();
-    for parameter in items(&container["docker"]["parameters"]).chain(items(&container["parameters"])) {
-        let entry = all.entry(text(&parameter["key"]).to_owned()).or_default();
+    for parameter in definition.parameters() {
+        let entry = all.entry(parameter.key.as_str().to_owned()).or_default();
         entry.text += if entry.text.is_empty() { "" } else { ", " };
-        entry.text += text(&parameter["value"]);
+        entry.text += parameter.value.as_str();
     }
     all
 }
@@ -118,7 +107,7 @@ mod tests {
         let new = json!({"container": {"volumes": [file, data]}, "secrets": secrets});
         let change = |field: &str| FieldChange { field: field.to_owned(), old: json!(1), new: json!(2) };
         let mut changes = ["container.volumes", "mem", "secrets.file0"].map(change).to_vec();
-        rewrite(&mut changes, &old, &new);
+        rewrite(&mut changes, &Definition::of_app(&old), &Definition::of_app(&new));
         let lines: Vec<String> = changes.iter().map(crate::app::status::change).collect();
         assert_eq!(lines, ["mem: 1 -> 2", "mount /a: (none) -> file a.conf (mode 0444)"]);
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use api::PathId;
+use api::definition::{Definition, NetworkDefinition, PodDefinition};
 use api::fields::JOB;
 use api::fields::ObjectNames;
 use api::fields::{APP, GROUP, POD};
@@ -58,8 +59,17 @@ pub fn apps_of_group(group: &Value) -> Result<Vec<Value>, Problems> {
         .objects
         .into_iter()
         .filter(|object| object.kind == Kind::App)
-        .map(|app| app.definition)
+        .map(|app| app.definition.to_json())
         .collect())
+}
+
+fn typed(kind: Kind, json: &Value) -> Definition {
+    match kind {
+        Kind::App => Definition::of_app(json),
+        Kind::Job => Definition::of_job(json),
+        Kind::Pod => Definition::Pod(Box::new(PodDefinition::from_json(json))),
+        Kind::Network => Definition::Network(Box::new(NetworkDefinition::from_json(json))),
+    }
 }
 
 /// The kind that the fields of a definition imply.
@@ -167,8 +177,9 @@ impl Definitions {
         if !matches!(definition["labels"], Value::Null | Value::Object(_)) {
             return self.refuse(node, "/labels", "labels: expected a map of names and values");
         }
+        let mut definition = typed(kind, &definition);
         if !self.stack.name.is_empty() {
-            definition["labels"][LABEL] = json!(self.stack.name);
+            definition.set_label(LABEL, &self.stack.name);
         }
         let location = node.at.clone();
         self.stack.objects.push(Object { kind, id, definition, phase: 0, one_shot: false, location });
@@ -237,9 +248,12 @@ groups:
         assert_eq!(errors, []);
         let names: Vec<String> = stack.objects.iter().map(|one| format!("{} {}", one.kind, one.id)).collect();
         assert_eq!(names, ["app /web", "pod /side", "job nightly", "network blue", "app /shop/eu/api"]);
-        assert_eq!(stack.objects[0].definition, json!({"id": "/web", "labels": {"tepui.stack": "shop"}}));
         assert_eq!(
-            stack.objects[4].definition["dependencies"],
+            stack.objects[0].definition.to_json(),
+            json!({"id": "/web", "labels": {"tepui.stack": "shop"}})
+        );
+        assert_eq!(
+            stack.objects[4].definition.to_json()["dependencies"],
             json!(["/shop/db", "/shop/eu/cache", "/infra"])
         );
     }

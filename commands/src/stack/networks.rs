@@ -1,11 +1,11 @@
 //! Plans the networks of a stack. A network can't be changed, so it is either created or used as it is. No I/O.
 
+use api::definition::Definition;
 use api::networks::NewNetwork;
 use api::subnets::first_free;
 use compose::stack::{Kind, Object, Stack};
 use model::networks::Subnet;
 use model::overview::OverlayNetwork;
-use serde_json::json;
 
 use super::Findings;
 use super::snapshot::{Deployed, Snapshot};
@@ -14,7 +14,8 @@ use super::snapshot::{Deployed, Snapshot};
 const PREFIX: u8 = 22;
 
 pub(super) fn needs_subnet(object: &Object, snapshot: &Snapshot) -> bool {
-    object.kind == Kind::Network && object.definition["subnet"].is_null() && snapshot.find(object).is_none()
+    object.definition.network().is_some_and(|network| !network.subnet.is_set())
+        && snapshot.find(object).is_none()
 }
 
 /// Checks the networks, and gives new ones without a subnet one that overlaps none of `taken`.
@@ -27,7 +28,7 @@ pub(super) fn complete(
     let given = stack
         .objects
         .iter()
-        .filter_map(|object| object.definition["subnet"].as_str()?.parse::<Subnet>().ok());
+        .filter_map(|object| object.definition.network()?.subnet.as_str().parse::<Subnet>().ok());
     taken.extend(given);
     for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
         let problem = |why: &str| network.location.problem(format!("network {}: {why}", network.id));
@@ -48,9 +49,11 @@ pub(super) fn complete(
                 continue;
             };
             taken.push(subnet);
-            network.definition["subnet"] = json!(subnet.to_string());
+            if let Definition::Network(new) = &mut network.definition {
+                new.subnet = subnet.to_string().into();
+            }
         }
-        let parsed = serde_json::from_value::<OverlayNetwork>(network.definition.clone());
+        let parsed = serde_json::from_value::<OverlayNetwork>(network.definition.to_json());
         let checked = parsed
             .map_err(|error| error.to_string())
             .and_then(|parsed| NewNetwork::parse(&parsed).map_err(|error| error.to_string()));
@@ -60,26 +63,27 @@ pub(super) fn complete(
 
 /// Describes the first given setting that the existing network doesn't have.
 fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
-    let mut wanted: OverlayNetwork = match serde_json::from_value(network.definition.clone()) {
+    let given = network.definition.network()?;
+    let current = deployed.definition.network()?;
+    let mut wanted: OverlayNetwork = match serde_json::from_value(network.definition.to_json()) {
         Ok(wanted) => wanted,
         Err(error) => return Some(error.to_string()),
     };
     if wanted.subnet.is_empty() {
-        deployed.json["subnet"].as_str()?.clone_into(&mut wanted.subnet);
+        current.subnet.as_str().clone_into(&mut wanted.subnet);
     }
     let wanted = match NewNetwork::parse(&wanted) {
         Ok(wanted) => wanted,
         Err(why) => return Some(why.to_string()),
     };
     let settings = [
-        ("subnet", json!(wanted.subnet.to_string())),
-        ("gateway", json!(wanted.gateway.to_string())),
-        ("range", json!(wanted.range.to_string())),
-        ("vni", network.definition["vni"].clone()),
+        ("subnet", given.subnet.is_set(), current.subnet.text(), wanted.subnet.to_string()),
+        ("gateway", given.gateway.is_set(), current.gateway.text(), wanted.gateway.to_string()),
+        ("range", given.range.is_set(), current.range.text(), wanted.range.to_string()),
+        ("vni", given.vni.is_set(), current.vni.text(), given.vni.text()),
     ];
-    let mut given = settings.iter().filter(|(field, _)| !network.definition[field].is_null());
-    let (field, _) = given.find(|(field, value)| deployed.json[field] != *value)?;
-    let current = &deployed.json[field];
+    let (field, _, current, _) =
+        settings.into_iter().find(|(_, is_given, current, wanted)| *is_given && current != wanted)?;
     Some(format!(
         "its {field} is {current} and can't be changed; use another name, or remove the network first"
     ))
@@ -87,6 +91,8 @@ fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};
 
@@ -102,11 +108,13 @@ mod tests {
         );
         let mut findings = Findings::default();
         complete(&mut stack, &snapshot, vec!["10.216.0.1/32".parse().unwrap()], &mut findings);
-        let subnets: Vec<_> =
-            stack.objects[..2].iter().map(|network| &network.definition["subnet"]).collect();
+        let subnets: Vec<_> = stack.objects[..2]
+            .iter()
+            .map(|network| network.definition.network().unwrap().subnet.as_str())
+            .collect();
         assert_eq!(subnets, ["10.216.8.0/22", "10.216.12.0/22"]);
         let [changed, bad] = &findings.errors[..] else { panic!("{findings:?}") };
-        assert!(changed.message.starts_with("network changed: its subnet is \"10.1.0.0/24\""), "{changed}");
+        assert!(changed.message.starts_with("network changed: its subnet is 10.1.0.0/24"), "{changed}");
         assert!(bad.message.contains("from /8 to /29"), "{bad}");
     }
 }

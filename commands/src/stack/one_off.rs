@@ -55,7 +55,7 @@ pub(crate) fn prepare(
             let object = plan.stack.objects.iter().find(|object| own.contains(&object.id));
             let object = object.context("the service is not in the stack")?.clone();
             plan.skipped.insert(object.id.clone());
-            plan.twins.retain(|key| !own.contains(&key.id));
+            plan.former_kinds.retain(|key| !own.contains(&key.id));
             // The record keeps the result and the settings of the last `apply`, if there was one.
             let records = clients.master.find_stacks(name).await?.unwrap_or_default();
             let is_new = records.iter().all(|record| record.last_result.is_none());

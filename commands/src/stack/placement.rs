@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use client::ResourceSummary;
+use api::definition::Definition;
 use compose::Location;
-use compose::stack::{Object, PlacementSet, Stack, pinned_host};
+use compose::stack::{Object, PlacementSet, Stack};
 use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::replicas::replica_of;
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
-use serde_json::Value;
 
 use super::agents::AgentState;
 use super::snapshot::Snapshot;
@@ -93,8 +92,8 @@ pub(super) struct Placed {
     pub volumes: Vec<PlacedVolume>,
     /// The volumes of replicas that `--force` gives up.
     pub given_up: Vec<VolumeRecord>,
-    /// The objects that are pinned only because they were deployed so, each with its own constraints.
-    needless_pins: Vec<(usize, Option<Value>)>,
+    /// The objects that are pinned only because they were deployed so, each with its definition without the pin.
+    needless_pins: Vec<(usize, Definition)>,
 }
 
 impl Placed {
@@ -103,16 +102,17 @@ impl Placed {
         let is_replaced = |index: usize| changes[index].iter().any(|change| change.field != "instances");
         let pins: Vec<_> = self.needless_pins.iter().filter(|(index, _)| is_replaced(*index)).collect();
         for (index, own) in &pins {
-            set_constraints(&mut stack.objects[*index], own.clone());
+            copy_constraints(own, &mut stack.objects[*index].definition);
         }
         !pins.is_empty()
     }
 }
 
-fn set_constraints(object: &mut Object, constraints: Option<Value>) {
-    if let Some(fields) = object.definition.as_object_mut() {
-        fields.remove("constraints");
-        fields.extend(constraints.map(|own| ("constraints".to_owned(), own)));
+fn copy_constraints(from: &Definition, to: &mut Definition) {
+    match (from, to) {
+        (Definition::App(from), Definition::App(to)) => to.constraints.clone_from(&from.constraints),
+        (Definition::Job(from), Definition::Job(to)) => to.constraints.clone_from(&from.constraints),
+        _ => {}
     }
 }
 
@@ -129,14 +129,14 @@ pub(super) fn place(
     let given_up = replica_volumes::check(stack, snapshot, agents, &mut placer.map, force, findings);
     let mut placed = Placed { given_up, ..Placed::default() };
     let has_errors = !findings.errors.is_empty();
-    let deployed_pin = |object: &Object| pinned_host(&snapshot.find(object)?.json).map(str::to_owned);
+    let deployed_pin = |object: &Object| snapshot.find(object)?.definition.pinned_host().map(str::to_owned);
     for (index, set) in stack.placement_sets.clone().iter().enumerate() {
         let members: Vec<&Object> = set.members.iter().map(|member| &stack.objects[*member]).collect();
         let pinned = members.iter().find_map(|member| deployed_pin(member));
         let given_up = placer.give_up(set, members.iter().any(|member| snapshot.find(member).is_some()));
         let needs_pin = !records.is_tracked || placer.needs_pin(set, &members);
         let deployed = members.iter().filter_map(|member| snapshot.find(member));
-        let mounted = deployed.flat_map(|old| super::removal::named_volumes(&old.json)).collect();
+        let mounted = deployed.flat_map(|old| old.definition.named_volumes()).collect();
         let state = match placer.choose(&Demand { set, members, mounted, pinned: pinned.as_deref() }) {
             Ok(state) => state,
             // An error about a port or a host path names the cause more precisely.
@@ -161,17 +161,14 @@ pub(super) fn place(
                 placed.volumes.push(PlacedVolume { replaces, ..PlacedVolume::new(&volume.path, state) });
             }
         }
-        let own = set
-            .members
-            .iter()
-            .map(|member| (*member, stack.objects[*member].definition.get("constraints").cloned()));
+        let own = set.members.iter().map(|member| (*member, stack.objects[*member].definition.clone()));
         let own: Vec<_> = own.filter(|_| !needs_pin).collect();
         stack.pin(index, host);
         for (member, constraints) in own {
             if deployed_pin(&stack.objects[member]).as_ref() == Some(host) {
                 placed.needless_pins.push((member, constraints));
             } else {
-                set_constraints(&mut stack.objects[member], constraints);
+                stack.objects[member].definition = constraints;
             }
         }
     }
@@ -201,17 +198,11 @@ impl<'a> Placer<'a> {
 
     /// Whether the volumes alone don't lead all members to one agent.
     fn needs_pin(&self, set: &PlacementSet, members: &[&Object]) -> bool {
-        let mut mounts = members
-            .iter()
-            .filter_map(|member| member.definition["container"]["volumes"].as_array())
-            .flatten();
         let is_ambiguous = |copies: &[VolumeRecord]| {
             copies.len() > 1 && copies.iter().filter(|copy| !copy.workloads.is_empty()).count() != 1
         };
         set.volumes.is_empty()
-            || mounts.any(|mount| {
-                mount["hostPath"].as_str().is_some_and(|path| path.starts_with('/')) && mount["mode"] != "RO"
-            })
+            || members.iter().any(|member| member.definition.writes_to_host())
             || set.volumes.iter().any(|volume| is_ambiguous(self.map.copies(&volume.path)))
     }
 
@@ -290,15 +281,17 @@ impl<'a> Placer<'a> {
             state.agent.active
                 && state.volumes.is_some()
                 && accepts(set, state)
-                && amount(total, "cpus") >= set.cpus
-                && amount(total, "mem") >= set.mem
+                && total.amount("cpus") >= set.cpus
+                && total.amount("mem") >= set.mem
                 && set.ports.iter().all(|port| total.has_port(*port))
                 && paths.all(|path| state.allows_host_path(path) != Some(false))
         };
+        let top = demand.members[0].definition.path().top();
+        let role = top.as_ref().map_or("", |top| top.as_str().trim_start_matches('/'));
         let rank = |state: &AgentState| {
             let promised = self.promised.get(state.agent.id.as_str()).map_or(&[][..], Vec::as_slice);
             let used = &state.agent.used_resources;
-            let free = |name| amount(&state.agent.resources, name) - amount(used, name);
+            let free = |name| state.agent.room(name, &[role]);
             let cpus = free("cpus") - promised.iter().map(|other| other.cpus).sum::<f64>();
             let mem = free("mem") - promised.iter().map(|other| other.mem).sum::<f64>();
             let is_taken =
@@ -321,14 +314,8 @@ impl<'a> Placer<'a> {
     }
 }
 
-fn amount(resources: &ResourceSummary, name: &str) -> f64 {
-    resources.scalar(name).unwrap_or_default()
-}
-
-/// The master doesn't keep the attributes of a lost agent.
 fn accepts(set: &PlacementSet, state: &AgentState) -> bool {
-    let is_lost = !state.agent.address.is_empty();
-    is_lost || set.accepts(&state.agent.hostname, |name| state.attribute(name))
+    state.agent.meets_all(&set.constraints)
 }
 
 fn excluded(state: &AgentState) -> PlacementError {
@@ -336,8 +323,7 @@ fn excluded(state: &AgentState) -> PlacementError {
 }
 
 fn host_paths(object: &Object) -> impl Iterator<Item = &str> {
-    let volumes = object.definition["container"]["volumes"].as_array().into_iter().flatten();
-    volumes.filter_map(|volume| volume["hostPath"].as_str()).filter(|path| path.starts_with('/'))
+    object.definition.host_paths().map(|(path, _)| path)
 }
 
 /// Reports the ports, host paths and DNS that the stack needs and no agent has.
@@ -345,10 +331,13 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
     // An agent that is away may have what the others lack.
     let is_complete = !agents.is_empty() && agents.iter().all(|state| state.volumes.is_some());
     let problems = if is_complete { &mut findings.errors } else { &mut findings.notes };
-    for published in &stack.published_ports {
+    for published in &stack.fixed_host_ports {
         let port = published.port;
         if !agents.iter().any(|state| state.agent.resources.has_port(port)) {
-            let is_mapped = stack.objects[published.object].definition["requirePorts"] != true;
+            let is_mapped = stack.objects[published.object]
+                .definition
+                .app()
+                .is_none_or(|app| app.require_ports.get() != Some(&true));
             let otherwise = if is_mapped {
                 "give --dynamic_ports to take any free port"
             } else {
@@ -385,7 +374,7 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
 #[cfg(test)]
 mod tests {
     use client::view;
-    use compose::stack::{PublishedPort, Volume};
+    use compose::stack::{FixedHostPort, Volume};
     use model::volumes::{ListedVolume, Presence};
     use serde_json::json;
 
@@ -448,7 +437,7 @@ mod tests {
         .volumes;
         match findings.errors.first() {
             Some(error) => error.message.clone(),
-            None => format!("{} +{}", pinned_host(&stack.objects[0].definition).unwrap_or("-"), new.len()),
+            None => format!("{} +{}", stack.objects[0].definition.pinned_host().unwrap_or("-"), new.len()),
         }
     }
 
@@ -518,8 +507,8 @@ mod tests {
     fn missing_ports_paths_and_dns_are_errors() {
         let mut stack = stack(json!([{"id": "/web", "container": {"volumes": [{"hostPath": "/srv2/x"}]}}]));
         stack.needs_dns = true;
-        let published = |port| PublishedPort { port, object: 0, location: Location::default() };
-        stack.published_ports = vec![published(80), published(31_005)];
+        let published = |port| FixedHostPort { port, object: 0, location: Location::default() };
+        stack.fixed_host_ports = vec![published(80), published(31_005)];
         let errors = |settings| {
             let agents = [AgentState { settings, ..agent("a1", 256, &[]) }];
             let mut findings = Findings::default();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::definition::JobDefinition;
+use api::definition::Definition;
 use client::Deployment;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
@@ -69,7 +69,7 @@ pub(super) struct Plan {
     pub predecessors: Vec<Stop>,
     pub removal: Removal,
     /// The former apps of services that are jobs now, and the reverse. They are deleted first.
-    pub twins: Vec<Key>,
+    pub former_kinds: Vec<Key>,
     /// The ids of the objects that the command isn't about.
     pub skipped: BTreeSet<String>,
     /// The roles of one-shot jobs, and of the apps and pods that get a new one.
@@ -89,7 +89,7 @@ impl Plan {
     pub fn has_changes(&self) -> bool {
         let has_action = self.actions.iter().any(|action| !matches!(action, Action::Keep));
         has_action
-            || !self.twins.is_empty()
+            || !self.former_kinds.is_empty()
             || !self.volumes.is_empty()
             || !self.given_up.is_empty()
             || !self.schedules.is_empty()
@@ -111,7 +111,7 @@ impl Plan {
         lines.extend(self.overwrites.iter().flat_map(Overwrite::describe));
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
-        lines.extend(self.twins.iter().map(|key| format!("- {key}")));
+        lines.extend(self.former_kinds.iter().map(|key| format!("- {key}")));
         for (object, action) in self.steps() {
             let key = Key::of(object);
             match action {
@@ -186,15 +186,17 @@ pub(super) fn check_ownership(stack: &Stack, snapshot: &Snapshot, adopts: bool, 
 pub(super) fn keep_counts(stack: &mut Stack, snapshot: &Snapshot) {
     for object in &mut stack.objects {
         let Some(count) = snapshot.find(object).map(|deployed| deployed.count()) else { continue };
-        let is_service = object.definition["labels"][api::labels::STACK_FORMAT_LABEL].is_string();
-        let count = if is_service && count == 0 { Value::from(1) } else { count };
-        let parent = match object.kind {
-            Kind::App => &mut object.definition,
-            Kind::Pod => &mut object.definition["scaling"],
-            Kind::Job | Kind::Network => continue,
+        let is_service = object.definition.label(api::labels::STACK_FORMAT_LABEL).is_some();
+        let field = match &mut object.definition {
+            Definition::App(app) => &mut app.instances,
+            // Marathon reports a `scaling` of another type.
+            Definition::Pod(pod) if pod.scaling.get().is_some() || !pod.scaling.is_set() => {
+                &mut pod.scaling.edit().instances
+            }
+            _ => continue,
         };
-        if (parent.is_null() || parent.is_object()) && parent["instances"].is_null() {
-            parent["instances"] = count;
+        if !field.is_set() {
+            *field = if is_service && count == 0.into() { 1.into() } else { count.into() };
         }
     }
 }
@@ -202,7 +204,10 @@ pub(super) fn keep_counts(stack: &mut Stack, snapshot: &Snapshot) {
 /// The action for an object, from the result of its dry run.
 pub(super) fn action(object: &Object, snapshot: &Snapshot, changes: Vec<FieldChange>) -> Action {
     let Some(deployed) = snapshot.find(object) else { return Action::Create };
-    let has_succeeded = deployed.json["successCount"] != 0 && deployed.json["errorsSinceLastSuccess"] == 0;
+    let has_succeeded = deployed
+        .definition
+        .job()
+        .is_some_and(|job| job.success_count != 0.into() && job.errors_since_last_success == 0.into());
     if !changes.is_empty() {
         Action::Update(changes)
     } else if object.one_shot && !has_succeeded {
@@ -214,20 +219,20 @@ pub(super) fn action(object: &Object, snapshot: &Snapshot, changes: Vec<FieldCha
 
 /// The request for a job. A changed one-shot job forgets its successes, so that an interrupted `apply` still runs it.
 pub(super) fn job_body(job: &Object) -> Value {
-    let mut body = JobDefinition::from_json(&job.definition);
+    let mut body = job.definition.job().cloned().unwrap_or_default();
     if job.one_shot {
         body.success_count = 0.into();
     }
     body.to_json()
 }
 
-pub(super) fn parents(job: &Value) -> impl Iterator<Item = &str> {
-    let names = job["parents"].as_array().into_iter().flatten().filter_map(Value::as_str);
+pub(super) fn parents(job: &Definition) -> impl Iterator<Item = &str> {
+    let names = job.job().into_iter().flat_map(|job| job.parents.items()).map(String::as_str);
     names.map(str::trim).filter(|name| !name.is_empty())
 }
 
 /// Sorts jobs so that parents come before their children. The second list has the jobs in or after a cycle.
-pub(super) fn sort_jobs<'a>(jobs: &BTreeMap<&'a str, &Value>) -> (Vec<&'a str>, Vec<&'a str>) {
+pub(super) fn sort_jobs<'a>(jobs: &BTreeMap<&'a str, &Definition>) -> (Vec<&'a str>, Vec<&'a str>) {
     let mut children = BTreeMap::<&str, Vec<&'a str>>::new();
     let mut waiting = BTreeMap::<&'a str, usize>::new();
     for (name, job) in jobs {
@@ -258,8 +263,8 @@ pub(super) fn order_jobs(
     let own = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
     let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect_tree();
     let others = snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
-    let mut jobs: BTreeMap<&str, &Value> =
-        others.map(|(key, job)| (key.id.as_str(), &job.json)).collect_tree();
+    let mut jobs: BTreeMap<&str, &Definition> =
+        others.map(|(key, job)| (key.id.as_str(), &job.definition)).collect_tree();
     jobs.extend(indexes.iter().map(|(name, index)| (*name, &stack.objects[*index].definition)));
     let (sorted, cyclic) = sort_jobs(&jobs);
     for job in indexes.values().map(|index| &stack.objects[*index]) {
@@ -356,20 +361,20 @@ mod tests {
             {"id": "/p", "instances": 4, "containers": []},
         ]));
         keep_counts(&mut stack, &snapshot);
-        let counts: Vec<&Value> = stack.objects[..4].iter().map(|app| &app.definition["instances"]).collect();
+        let counts: Vec<_> = stack.objects[..4].iter().map(|app| app.definition.count()).collect();
         assert_eq!(json!(counts), json!([5, 1, "all", 2]));
-        assert_eq!(stack.objects[4].definition["scaling"], json!({"instances": 4}));
+        assert_eq!(stack.objects[4].definition.to_json()["scaling"], json!({"instances": 4}));
     }
 
     #[test]
     fn only_a_compose_service_without_a_count_returns_from_zero() {
         let mut stack = stack(json!([{"id": "/a"}, {"id": "/b", "instances": 0}, {"id": "/c"}]));
         for service in &mut stack.objects[..2] {
-            service.definition["labels"][api::labels::STACK_FORMAT_LABEL] = json!("2");
+            service.definition.set_label(api::labels::STACK_FORMAT_LABEL, "2");
         }
         let deployed = ["/a", "/b", "/c"].map(|id| json!({"id": id, "instances": 0}));
         keep_counts(&mut stack, &snapshot(json!(deployed)));
-        let counts: Vec<&Value> = stack.objects.iter().map(|app| &app.definition["instances"]).collect();
+        let counts: Vec<_> = stack.objects.iter().map(|app| app.definition.count()).collect();
         assert_eq!(json!(counts), json!([1, 0, 0]));
     }
 

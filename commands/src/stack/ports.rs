@@ -5,16 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::Count;
+use api::definition::{Definition, Port};
 use api::published::{self, PUBLISH_LABEL, Published, REQUESTED_LABEL};
 use client::{Master, Permissions, escape};
 use compose::Project;
-use compose::stack::{Kind, Stack, pinned_host};
+use compose::stack::{Kind, Stack};
 use compose::translate::ids;
 use futures_util::future::join_all;
 use model::CollectTree as _;
 use model::services::{MAX_CHECKED_PORTS, PortReport, is_reserved_port};
 use security::access::Rule;
-use serde_json::{Value, json};
 
 use super::agents::AgentState;
 use super::prepare::Options;
@@ -27,9 +28,8 @@ const SUBSTITUTE_OFFSET: u16 = 10_000;
 const MAX_SUBSTITUTES: u16 = 200;
 
 /// The mappings of an app that are published, with their indexes.
-fn published_mappings(app: &Value) -> impl Iterator<Item = (usize, &Value)> {
-    let all = app["container"]["portMappings"].as_array().into_iter().flatten().enumerate();
-    all.filter(|(_, mapping)| mapping["labels"][PUBLISH_LABEL].is_string())
+fn published_mappings(app: &Definition) -> impl Iterator<Item = (usize, &Port)> {
+    app.port_mappings().iter().enumerate().filter(|(_, mapping)| mapping.label(PUBLISH_LABEL).is_some())
 }
 
 /// A port mapping of the stack.
@@ -89,9 +89,12 @@ impl Wish {
 fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
     let mut all = Vec::new();
     for (object, app) in stack.objects.iter().enumerate() {
-        let before = snapshot.find(app).map(|deployed| published::of_app(&deployed.json)).unwrap_or_default();
-        for (mapping, json) in published_mappings(&app.definition) {
-            let ports = published::of_mapping(json);
+        let before = snapshot
+            .find(app)
+            .map(|deployed| published::of_mappings(deployed.definition.port_mappings()))
+            .unwrap_or_default();
+        for (mapping, port) in published_mappings(&app.definition) {
+            let ports = published::of_mapping(port);
             let Some(first) = ports.first().copied() else { continue };
             let mut wish = Wish {
                 id: app.id.clone(),
@@ -133,7 +136,7 @@ impl Usage {
         let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
         let mut usage = Usage::default();
         for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
-            let ports = published::of_app(&app.json).into_iter();
+            let ports = published::of_mappings(app.definition.port_mappings()).into_iter();
             if defined.contains(key) || prunes && app.owner() == Some(stack.name.as_str()) {
                 usage.own.extend(ports);
             } else {
@@ -276,7 +279,7 @@ fn pin_to_address(
     let name = wish.name(port);
     let owners = reports.iter().filter(|(_, report)| report.local.contains(&name));
     let owners: Vec<&str> = owners.map(|(host, _)| host.as_str()).collect();
-    let deployed = snapshot.find(app).and_then(|deployed| pinned_host(&deployed.json));
+    let deployed = snapshot.find(app).and_then(|deployed| deployed.definition.pinned_host());
     let away = deployed.filter(|pin| wish.is_deployed && reports.iter().all(|(host, _)| host != pin));
     let problem = |why: &str| {
         app.location.problem(format!("{}: port {} is not published on {address}, {why}", wish.id, port.port))
@@ -289,13 +292,12 @@ fn pin_to_address(
         }
         _ => return,
     };
-    if let Some(other) = pinned_host(&app.definition) {
+    if let Some(other) = app.definition.pinned_host() {
         let why = format!("which is on {host}, since the service must run on {other}");
         findings.warnings.extend((other != host).then(|| problem(&why)));
-    } else if !app.definition["instances"].is_string() {
+    } else if app.definition.count() != Count::All {
         let pin = ["hostname", "IS", host].map(str::to_owned);
-        let own = app.definition["constraints"].as_array().cloned().unwrap_or_default();
-        app.definition["constraints"] = own.into_iter().chain([json!(pin)]).collect();
+        app.definition.pin(host);
         for set in stack.placement_sets.iter_mut().filter(|set| set.members.contains(&wish.object)) {
             set.constraints.push(pin.to_vec());
         }
@@ -309,9 +311,11 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
     if port == requested {
         return;
     }
-    let labels = &mut app.definition["container"]["portMappings"][wish.mapping]["labels"];
-    labels[PUBLISH_LABEL] = chosen.publication().to_string().into();
-    labels[REQUESTED_LABEL] = requested.to_string().into();
+    if let Some(container) = app.definition.container_mut() {
+        let labels = container.port_mappings.edit()[wish.mapping].labels.edit();
+        labels.insert(PUBLISH_LABEL.to_owned(), chosen.publication().to_string().into());
+        labels.insert(REQUESTED_LABEL.to_owned(), requested.to_string().into());
+    }
     let Some(obstacle) = &wish.obstacle else {
         return findings.warnings.push(app.location.problem(format!(
             "{}: port {requested} is free now, but its substitute is still {port}; `tepui compose up -d \
@@ -339,6 +343,8 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};
 
@@ -348,7 +354,7 @@ mod tests {
     }
 
     /// The definition of `/web` in a cluster with these apps, whose host uses these ports.
-    fn assigned(ports: &[&str], deployed: Value, on_host: &[&str]) -> Value {
+    fn assigned(ports: &[&str], deployed: Value, on_host: &[&str]) -> Definition {
         let mut stack = stack(json!([app("/web", ports)]));
         let snapshot = snapshot(deployed);
         let mut usage = Usage { is_restricted: true, ..Usage::of(&stack, &snapshot, true) };
@@ -366,11 +372,12 @@ mod tests {
         let mut other = app("/other", &["127.0.0.1:3000"]);
         other["labels"] = json!({});
         let first = assigned(&ports, json!([other]), &["4000", "14000", "65535"]);
-        let numbers: Vec<u16> = published::of_app(&first).iter().map(|one| one.port).collect();
+        let numbers: Vec<u16> =
+            published::of_mappings(first.port_mappings()).iter().map(|one| one.port).collect();
         assert_eq!(numbers, [10_080, 13_000, 14_001, 5000, 55_535]);
         assert_eq!(assigned(&ports, json!([first]), &["13000", "5000"]), first);
         let renamed = assigned(&ports, json!([first, app("/pruned", &["3000"])]), &["3000"]);
-        assert_eq!(published::of_app(&renamed)[1].port, 3000);
+        assert_eq!(published::of_mappings(renamed.port_mappings())[1].port, 3000);
     }
 
     #[test]
@@ -391,8 +398,8 @@ mod tests {
             stack.objects.remove(0).definition
         };
         let first = pinned(json!([]), "a1", true);
-        assert_eq!(pinned_host(&first), Some("a1"));
+        assert_eq!(first.pinned_host(), Some("a1"));
         assert_eq!(pinned(json!([first]), "a2", false), first);
-        assert_eq!(pinned_host(&pinned(json!([first]), "a1", false)), None);
+        assert_eq!(pinned(json!([first]), "a1", false).pinned_host(), None);
     }
 }

@@ -28,7 +28,7 @@ use super::removal::{self, Removal, Selection, Stop};
 use super::services::ServiceSelection;
 use super::snapshot::{Key, Snapshot};
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
-use super::{capacity, legacy, mount_diff, origin, privileges, subnet};
+use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet};
 use crate::app::status;
 use crate::scheduler::definition::parse_amount;
 use crate::volume::named::Records;
@@ -175,7 +175,7 @@ pub(super) async fn define(
     let mut translation = translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
         legacy: options.legacy.clone(),
-        deployed: legacy::deployed(project, snapshot),
+        deployed: earlier_rules::deployed(project, snapshot),
         dynamic_ports: options.settings.dynamic_ports,
         has_old_agents: agents.iter().any(|state| state.is_old),
         is_host_forbidden: forbids(Rule::HostNetwork),
@@ -201,7 +201,7 @@ pub(super) async fn define(
         },
     };
     if !options.is_old_cluster {
-        legacy::drop_refused(project, &mut translation);
+        earlier_rules::drop_refused(project, &mut translation);
     }
     let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
     let homes: Vec<String> = roles.iter().flatten().map(|(_, path)| path.to_string()).collect();
@@ -297,7 +297,7 @@ async fn validate(
         && !is_deployed
         && origin::find_other(&record.origin, &origin).is_some()
     {
-        let mut mounted = native.stack.objects.iter().flat_map(|one| removal::named_volumes(&one.definition));
+        let mut mounted = native.stack.objects.iter().flat_map(|one| one.definition.named_volumes());
         if !mounted.any(|path| record.settings.volumes.contains(&path)) {
             record.settings.volumes.clear();
         }
@@ -323,13 +323,13 @@ async fn validate(
     let mut options = Options { is_old_cluster, ..options.with_stored(record.settings) };
     if let Some(project) = source.project() {
         options.legacy = match is_old_cluster {
-            true => legacy::for_old_cluster(project, &snapshot),
-            false => legacy::candidates(project, &snapshot, &mut options),
+            true => earlier_rules::for_old_cluster(project, &snapshot),
+            false => earlier_rules::candidates(project, &snapshot, &mut options),
         };
     }
     let (mut plan, mut findings) = loop {
         let draft = Box::pin(draft(clients, source, &options, &mut snapshot, &agents, &records)).await?;
-        if is_old_cluster || !legacy::drop_changed(&mut options.legacy, &draft.0) {
+        if is_old_cluster || !earlier_rules::drop_changed(&mut options.legacy, &draft.0) {
             break draft;
         }
     };
@@ -410,7 +410,7 @@ async fn draft(
 
     let stack = &plan.stack;
     let mut leftovers = plan::leftovers(stack, snapshot, &disabled);
-    leftovers.retain(|key| !plan.twins.contains(key));
+    leftovers.retain(|key| !plan.former_kinds.contains(key));
     if !leftovers.is_empty() {
         let beside = files::defined_beside(&files, stack);
         for key in leftovers.extract_if(.., |key| beside.contains_key(key)).filter(|_| options.prune) {
@@ -456,7 +456,7 @@ fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snaps
             role.or(team.filter(|_| object.one_shot)).map(|role| (object.id.clone(), role.to_owned())),
         );
         if let Some(deployed) = snapshot.find(object).filter(|_| is_compose) {
-            mount_diff::rewrite(&mut changes, &deployed.json, &object.definition);
+            mount_diff::rewrite(&mut changes, &deployed.definition, &object.definition);
         }
         plan.actions.push(plan::action(object, snapshot, changes));
     }

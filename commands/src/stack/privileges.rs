@@ -1,23 +1,20 @@
 //! Refuses services whose privileges no agent grants, before their running instances are stopped.
 
+use api::definition::{AppDefinition, Definition};
 use client::Master;
 use futures_util::future::join_all;
 use serde_json::Value;
 
 use super::agents::AgentState;
 use super::plan::Plan;
-use super::removal::named_volumes;
 use super::{Findings, MAX_PARALLEL};
 
 /// What an agent without capability flags allows.
 const DEFAULT_CAPABILITIES: &str = "CHOWN,DAC_OVERRIDE,FSETID,FOWNER,SETGID,SETUID,SETFCAP,SETPCAP,NET_BIND_SERVICE,SYS_CHROOT,KILL,AUDIT_WRITE";
 
 /// The container options that need an agent's consent, with their values.
-fn requests(definition: &Value) -> Vec<(&str, &str)> {
-    let container = &definition["container"];
-    let lists = [&container["docker"]["parameters"], &container["parameters"]];
-    let parameters = lists.into_iter().filter_map(Value::as_array).flatten();
-    let pairs = parameters.filter_map(|one| one["key"].as_str().zip(one["value"].as_str()));
+fn requests(definition: &Definition) -> Vec<(&str, &str)> {
+    let pairs = definition.parameters().iter().map(|one| (one.key.as_str(), one.value.as_str()));
     let mut all: Vec<_> = pairs
         .filter(|pair| {
             matches!(
@@ -29,7 +26,10 @@ fn requests(definition: &Value) -> Vec<(&str, &str)> {
             )
         })
         .collect();
-    all.extend((container["docker"]["privileged"] == true).then_some(("privileged", "true")));
+    let docker = definition.app().and_then(AppDefinition::docker);
+    all.extend(
+        docker.is_some_and(|docker| docker.privileged.get() == Some(&true)).then_some(("privileged", "true")),
+    );
     if all.contains(&("privileged", "true")) {
         all.retain(|(key, _)| !matches!(*key, "cap-add" | "device"));
     }
@@ -87,12 +87,11 @@ pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], f
         all.extend(join_all(agents.iter().map(|state| read_flags(master, state))).await);
     }
     for (object, _) in objects {
-        let mut volumes = named_volumes(&object.definition);
+        let mut volumes = object.definition.named_volumes();
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
-        let pinned = compose::stack::pinned_host(&object.definition);
         let eligible = agents.iter().zip(&all).filter(|(state, _)| {
             state.agent.active
-                && pinned.is_none_or(|host| host == state.agent.hostname)
+                && state.agent.meets_all(object.definition.constraints())
                 && volumes.iter().all(|path| state.has_volume(path))
         });
         let requests = requests(&object.definition);

@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context as _;
-use api::definition::Container;
+use api::definition::Definition;
 use client::{Agent, Master, json_request, parse};
 use compose::Project;
 use compose::build::LargeDirectory;
-use compose::stack::{Object, Stack, copied_directories, secret_files};
+use compose::stack::{Object, Stack};
 use compose::translate::ids;
 use http::StatusCode;
 use model::CollectTree as _;
 use model::project_files::Listing;
-use serde_json::Value;
 
 use super::agents::AgentState;
 use super::plan::Plan;
@@ -53,12 +52,10 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
         .collect_tree();
     let mut all = Vec::new();
     for (object, Object { id, definition, .. }) in stack.objects.iter().enumerate() {
-        for (target, directory) in copied_directories(definition) {
-            let container = Container::of(definition);
-            let mount =
-                container.volumes.items().iter().find(|one| one.container_path.get() == Some(&target));
+        for (target, directory) in definition.copied_directories() {
+            let mount = definition.volumes().iter().find(|one| one.container_path.get() == Some(&target));
             let Some(name) = mount.and_then(|one| one.external_name()) else { continue };
-            let files = secret_files(definition).into_iter().filter_map(|(path, file)| {
+            let files = definition.secret_files().into_iter().filter_map(|(path, file)| {
                 Some((
                     directory.path_of(&target, Path::new(&path))?.to_owned(),
                     hashes.get(&file.source)?.clone(),
@@ -78,8 +75,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
 /// None if it is read-only or unchanged.
 fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
     let object = large.object;
-    let container = Container::of(&stack.objects[object].definition);
-    let volumes = container.volumes.items();
+    let volumes = stack.objects[object].definition.volumes();
     if large.deployed.as_ref() == Some(&large.image) {
         return None;
     }
@@ -127,12 +123,15 @@ pub(super) fn note_early_copies(
         directories.iter().filter(|one| one.is_run(options))
     {
         let object = &plan.stack.objects[*object];
-        let files = |json: &Value| {
-            let mut all = secret_files(json);
-            all.retain(|(path, _)| listing.directory.path_of(target, Path::new(path)).is_some());
+        let files = |definition: &Definition| {
+            let mut all = definition.secret_files();
+            all.retain(|path, _| listing.directory.path_of(target, Path::new(path)).is_some());
             all
         };
-        if snapshot.find(object).is_some_and(|deployed| files(&deployed.json) != files(&object.definition)) {
+        if snapshot
+            .find(object)
+            .is_some_and(|deployed| files(&deployed.definition) != files(&object.definition))
+        {
             findings.notes.push(object.location.problem(format!(
                 "this run updates the files in {target}, which it shares with {service}. A restart of {service} brings \
                  the old ones back; `tepui compose up -d {service}` deploys the new ones"

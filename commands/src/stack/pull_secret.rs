@@ -1,9 +1,11 @@
 //! `--pull_secret` of `apply` and `diff`: gives the secret to all images of a stack that have none.
 
+use std::collections::BTreeMap;
+
+use api::definition::{Definition, Field, JobSecret, Json, SecretName, SecretSource};
 use compose::Location;
-use compose::stack::{Kind, Reference, Stack};
+use compose::stack::{Reference, Stack};
 use model::secrets::SecretPath;
-use serde_json::{Value, json};
 
 /// The key of the secret in an app's or pod's `secrets`.
 const NAME: &str = "stack-pull-secret";
@@ -11,38 +13,51 @@ const NAME: &str = "stack-pull-secret";
 pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
     stack.external_secrets.push(Reference { path: secret.to_string(), location: Location::default() });
     for object in &mut stack.objects {
-        match object.kind {
-            Kind::App | Kind::Pod => add_to_app(&mut object.definition, secret),
-            Kind::Job => add_to_job(&mut object.definition, secret),
-            Kind::Network => {}
+        match &mut object.definition {
+            Definition::App(app) => {
+                if app.docker_mut().is_some_and(|docker| refer(&mut docker.pull_config)) {
+                    declare(&mut app.secrets, secret);
+                }
+            }
+            Definition::Pod(pod) => {
+                let images =
+                    pod.containers.get_mut().into_iter().flatten().filter_map(|one| one.image.get_mut());
+                if images.fold(false, |is_used, image| refer(&mut image.pull_config) || is_used) {
+                    declare(&mut pod.secrets, secret);
+                }
+            }
+            Definition::Job(job) => {
+                let has_own = job.secrets.items().iter().any(|one| one.pull_config.get() == Some(&true));
+                if !job.image().is_empty() && !has_own && is_editable(&job.secrets) {
+                    let source = secret.as_str().into();
+                    job.secrets.edit().push(JobSecret {
+                        source,
+                        pull_config: true.into(),
+                        ..JobSecret::default()
+                    });
+                }
+            }
+            Definition::Network(_) => {}
         }
     }
 }
 
-fn add_to_app(app: &mut Value, secret: &SecretPath) {
-    let containers = app["containers"].as_array().map_or(0, Vec::len);
-    let of_pod = (0..containers).map(|index| format!("/containers/{index}/image"));
-    for pointer in of_pod.chain(["/container/docker".to_owned()]) {
-        let Some(image) = app.pointer_mut(&pointer).filter(|it| it.is_object() && it["pullConfig"].is_null())
-        else {
-            continue;
-        };
-        image["pullConfig"] = json!({"secret": NAME});
-        // Marathon reports a field of another type.
-        if app["secrets"].is_object() || app["secrets"].is_null() {
-            app["secrets"][NAME] = json!({"source": secret.as_str()});
-        }
+/// Sets the secret of an image that has none. Returns whether it did.
+fn refer(config: &mut Field<SecretName>) -> bool {
+    let is_missing = !config.is_set();
+    if is_missing {
+        *config = SecretName::new(NAME).into();
+    }
+    is_missing
+}
+
+fn declare(secrets: &mut Field<BTreeMap<String, SecretSource>>, secret: &SecretPath) {
+    if is_editable(secrets) {
+        secrets.edit().insert(NAME.to_owned(), SecretSource::new(secret.as_str()));
     }
 }
 
-fn add_to_job(job: &mut Value, secret: &SecretPath) {
-    if !job["container"]["image"].is_string() {
-        return;
-    }
-    let entry = json!({"source": secret.as_str(), "pullConfig": true});
-    match &mut job["secrets"] {
-        Value::Array(all) if all.iter().all(|one| one["pullConfig"] != true) => all.push(entry),
-        none @ Value::Null => *none = json!([entry]),
-        _ => {}
-    }
+/// The scheduler reports a field of another type.
+fn is_editable<T: Json + Clone>(field: &Field<T>) -> bool {
+    field.get().is_some() || !field.is_set()
 }

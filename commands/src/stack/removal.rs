@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::PathId;
-use api::definition::Container;
+use api::Count;
+use api::definition::Definition;
 use command_line::print::visible;
 use compose::stack::{Kind, Stack, is_project_directory};
 use model::CollectTree as _;
-use model::named_volumes::NamedVolume;
 use model::replicas::{is_of_app, replica_of};
 use model::volumes::VolumeRecord;
-use serde_json::{Value, json};
 
 use super::agents::AgentState;
 use super::placement::PlacedVolume;
@@ -36,7 +34,7 @@ pub(super) struct Selection<'a> {
 pub(super) struct Stop {
     pub key: Key,
     /// Its number of instances before.
-    pub count: Value,
+    pub count: Count,
 }
 
 impl Stop {
@@ -65,7 +63,7 @@ impl Removal {
         for key in selection.keys.iter().filter(|key| key.kind != Kind::Network) {
             let deployed = &snapshot.objects[key];
             match &deployed.volumes {
-                _ if key.kind == Kind::Job => drop(jobs.insert(key.id.as_str(), &deployed.json)),
+                _ if key.kind == Kind::Job => drop(jobs.insert(key.id.as_str(), &deployed.definition)),
                 Some(_) if !selection.destroys && deployed.is_stopped() => {}
                 Some(_) if !selection.destroys => removal.stopped.push(Stop::of(key, snapshot)),
                 volumes => {
@@ -82,7 +80,7 @@ impl Removal {
         removal.deleted.splice(0..0, jobs);
         let staying = staying(selection, snapshot);
         for key in selection.keys.iter().filter(|key| key.kind == Kind::Network) {
-            match staying.iter().find(|(_, json)| uses_network(json, &key.id)) {
+            match staying.iter().find(|(_, workload)| uses_network(workload, &key.id)) {
                 Some((user, _)) => removal.remarks.push(format!("{key} stays, because {user} uses it")),
                 None => removal.deleted.push(key.clone()),
             }
@@ -96,11 +94,12 @@ impl Removal {
     fn add_replica_volumes(
         &mut self,
         selection: &Selection<'_>,
-        staying: &BTreeMap<Key, &Value>,
+        staying: &BTreeMap<Key, &Definition>,
         agents: &[AgentState],
     ) {
         let group = format!("/{}", selection.stack.name);
-        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect_tree();
+        let mounted: BTreeSet<String> =
+            staying.values().flat_map(|workload| workload.named_volumes()).collect_tree();
         let is_removed = |path: &&String| {
             // An earlier `delete` may have been interrupted, or have missed an agent.
             let is_left = !selection.is_stack_kept
@@ -135,21 +134,22 @@ impl Removal {
         &mut self,
         selection: &Selection<'_>,
         snapshot: &Snapshot,
-        staying: &BTreeMap<Key, &Value>,
+        staying: &BTreeMap<Key, &Definition>,
         agents: &[AgentState],
     ) {
-        let mut workloads: Vec<&Value> =
-            selection.keys.iter().map(|key| &snapshot.objects[key].json).collect();
+        let mut workloads: Vec<&Definition> =
+            selection.keys.iter().map(|key| &snapshot.objects[key].definition).collect();
         // The files still name the volumes of a stack that was deleted before.
         workloads.extend(selection.stack.objects.iter().map(|object| &object.definition));
         let mut paths: BTreeSet<String> =
-            workloads.iter().flat_map(|json| named_volumes(json)).collect_tree();
-        for json in &workloads {
-            for path in json["labels"][EXTERNAL_LABEL].as_str().unwrap_or_default().split(',') {
+            workloads.iter().flat_map(|workload| workload.named_volumes()).collect_tree();
+        for workload in &workloads {
+            for path in workload.label(EXTERNAL_LABEL).unwrap_or_default().split(',') {
                 paths.remove(path);
             }
         }
-        let mounted: BTreeSet<String> = staying.values().flat_map(|json| named_volumes(json)).collect_tree();
+        let mounted: BTreeSet<String> =
+            staying.values().flat_map(|workload| workload.named_volumes()).collect_tree();
         paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
         let remark = |path: &String| remark_about(path);
         if !selection.destroys {
@@ -217,34 +217,18 @@ fn remark_about(path: &str) -> String {
 }
 
 /// The definitions that exist after the removal.
-fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Key, &'a Value> {
+fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Key, &'a Definition> {
     let removed: BTreeSet<&Key> = selection.keys.iter().collect_tree();
     let others = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
-    let mut staying: BTreeMap<Key, &Value> = others.map(|(key, one)| (key.clone(), &one.json)).collect_tree();
+    let mut staying: BTreeMap<Key, &Definition> =
+        others.map(|(key, one)| (key.clone(), &one.definition)).collect_tree();
     let kept = selection.stack.objects.iter().filter(|_| selection.is_stack_kept);
     staying.extend(kept.map(|object| (Key::of(object), &object.definition)));
     staying
 }
 
-fn uses_network(workload: &Value, name: &str) -> bool {
-    let lists = [&workload["networks"], &workload["container"]["networkInfos"]];
-    lists.into_iter().filter_map(Value::as_array).flatten().any(|network| network["name"] == name)
-}
-
-/// The paths of the named volumes that an app, a pod or a job mounts.
-pub(crate) fn named_volumes(workload: &Value) -> Vec<String> {
-    let text = |field: &str| workload[field].as_str().unwrap_or_default();
-    let path = PathId::new(&format!("{}/{}/{}", text("group"), text("name"), text("id")));
-    let home = path.top().unwrap_or_else(PathId::root);
-    let container = Container::of(workload);
-    let of_pod = workload["volumes"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|one| one["external"]["name"].as_str());
-    let names = container.volumes.items().iter().filter_map(|one| one.external_name()).chain(of_pod);
-    let named = names.filter_map(|name| NamedVolume::at(name, "/").ok());
-    named.filter_map(|volume| Some(volume.path(path.as_str(), home.as_str()).ok()?.to_string())).collect()
+fn uses_network(workload: &Definition, name: &str) -> bool {
+    workload.networks().iter().any(|network| network.name.as_str() == name)
 }
 
 /// Records the external volumes of a Compose project on the workloads that mount them.
@@ -252,10 +236,10 @@ pub(super) fn label_external_volumes(stack: &mut Stack) {
     for set in &stack.placement_sets {
         for member in &set.members {
             let definition = &mut stack.objects[*member].definition;
-            let mut own = named_volumes(definition);
+            let mut own = definition.named_volumes();
             own.retain(|path| set.volumes.iter().any(|volume| volume.external && volume.path == *path));
             if !own.is_empty() {
-                definition["labels"][EXTERNAL_LABEL] = json!(own.join(","));
+                definition.set_label(EXTERNAL_LABEL, &own.join(","));
             }
         }
     }
@@ -264,6 +248,7 @@ pub(super) fn label_external_volumes(stack: &mut Stack) {
 #[cfg(test)]
 mod tests {
     use model::overview::VolumeRow;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::stack::fixtures::{agent, snapshot, stack};

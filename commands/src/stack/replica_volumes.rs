@@ -1,33 +1,27 @@
 //! Checks that the replicas of a stack can get [their own volumes](model::replicas), which Marathon places.
 
-use api::labels::INSTANCES_LABEL;
+use api::Count;
 use client::{Error, Marathon, StackStatus};
 use compose::stack::{Object, Stack};
 use http::StatusCode;
 use model::replicas::{for_replica, replica_of};
 use model::volumes::{Obstacle, VolumeMap, VolumeRecord};
-use serde_json::Value;
 
 use super::Findings;
 use super::agents::AgentState;
 use super::plan::Plan;
-use super::removal::named_volumes;
 use super::snapshot::Snapshot;
 
 /// The recorded volumes that an app's replicas would mount.
 pub(super) fn in_use(app: &Object, map: &VolumeMap) -> Vec<String> {
-    let count = app.definition["instances"].as_u64().unwrap_or(1);
-    let own = named_volumes(&app.definition);
+    let count = app.definition.count().number().unwrap_or(1);
+    let own = app.definition.named_volumes();
     let is_used = |path: &&String| {
         replica_of(path).is_some_and(|number| {
-            u64::from(number) <= count && own.iter().any(|first| for_replica(first, number) == **path)
+            number <= count && own.iter().any(|first| for_replica(first, number) == **path)
         })
     };
     map.paths.keys().filter(is_used).cloned().collect()
-}
-
-fn is_global(app: &Value) -> bool {
-    app["instances"].is_string() || !app["labels"][INSTANCES_LABEL].is_null()
 }
 
 /// Reports the volumes that are missing or unreachable. Returns those that `force` gives up, and takes them off the map.
@@ -43,7 +37,7 @@ pub(super) fn check(
         agents.iter().any(|state| state.agent.id == copy.agent_id && state.has_volume(&copy.path))
     };
     let mut given_up = Vec::new();
-    for app in stack.objects.iter().filter(|app| !is_global(&app.definition)) {
+    for app in stack.objects.iter().filter(|app| app.definition.count() != Count::All) {
         let is_deployed = snapshot.find(app).is_some();
         for path in in_use(app, map) {
             let copies = map.copies(&path).to_vec();
@@ -81,7 +75,7 @@ pub(super) fn check(
 
 /// Refuses to send such apps to an older Marathon, which would give all replicas the volumes of the first.
 pub(super) async fn check_scheduler(marathon: &Marathon, plan: &Plan, findings: &mut Findings) {
-    let has_any = |app: &Object| named_volumes(&app.definition).iter().any(|path| replica_of(path).is_some());
+    let has_any = |app: &Object| app.definition.named_volumes().iter().any(|path| replica_of(path).is_some());
     // After a rejected dry run, the plan shows no change.
     let is_rejected = !findings.errors.is_empty();
     let Some((app, _)) =
@@ -102,7 +96,7 @@ pub(super) async fn check_scheduler(marathon: &Marathon, plan: &Plan, findings: 
 #[cfg(test)]
 mod tests {
     use model::volumes::{MapContext, Presence};
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};

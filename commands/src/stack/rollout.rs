@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, anyhow, bail};
 use api::JobName;
 use api::PathId;
+use api::definition::Definition;
+use api::labels::{DEPLOYMENT_FAILURES_LABEL, STARTED_LABEL};
 use client::{App, Chronos, History, Marathon, escape, pod_path};
 use command_line::print::{self, visible};
-use compose::stack::{Kind, Object, STARTED_LABEL};
+use compose::stack::{Kind, Object};
 use futures_util::future::join_all;
 use http::Method;
 use model::CollectTree as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::plan::{self, Action, Plan};
 use super::snapshot::Key;
@@ -21,15 +23,16 @@ use crate::app::{expose, status};
 use crate::job::run::run_once;
 use crate::volume;
 
-const FAILURES_LABEL: &str = "TEPUI_DEPLOYMENT_FAILURES";
-
 /// Creates the networks, volumes and secrets.
 pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
     let master = &clients.master;
     for (network, _) in
         plan.steps().filter(|(object, action)| object.kind == Kind::Network && action.is_change())
     {
-        master.create_network(&network.definition).await.with_context(|| failed_to_send(network))?;
+        master
+            .create_network(&network.definition.to_json())
+            .await
+            .with_context(|| failed_to_send(network))?;
     }
     for lost in &plan.given_up {
         volume::named::forget(master, lost).await?;
@@ -54,7 +57,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     let may_roll_back = |(object, action): &(&Object, &Action)| {
         matches!(action, Action::Update(_))
             && action.replaces()
-            && object.definition["labels"][FAILURES_LABEL].is_string()
+            && object.definition.label(DEPLOYMENT_FAILURES_LABEL).is_some()
     };
     let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
     // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
@@ -66,7 +69,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         Box::pin(schedule.send(&clients.master)).await?;
     }
     create_resources(clients, plan).await?;
-    Box::pin(teardown::delete_workloads(clients, name, &plan.twins)).await?;
+    Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
     for one in plan.blockers.iter().chain(&plan.predecessors) {
         teardown::stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
     }
@@ -174,10 +177,10 @@ async fn deploy(
     // Pods go first, since apps can depend on them.
     for (pod, _) in changed(Kind::Pod) {
         let path = format!("{}?force={force}", pod_path(&PathId::new(&pod.id)));
-        let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition)).await;
+        let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition.to_json())).await;
         started.insert(pod.id.clone(), Some(accepted.with_context(|| failed_to_send(pod))?.version));
     }
-    let apps: Vec<&Value> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
+    let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
         let path = format!("/v2/apps?partialUpdate=false&force={force}");
@@ -191,14 +194,15 @@ async fn deploy(
 /// runs, and as under Compose they may exit until it accepts connections.
 fn early_starters(plan: &Plan) -> Vec<PathId> {
     let changed = plan.steps().filter(|(_, action)| action.is_change());
-    let changed: BTreeMap<&str, &Value> =
+    let changed: BTreeMap<&str, &Definition> =
         changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect_tree();
     let is_early = |app: &&Object| {
-        let started = app.definition["labels"][STARTED_LABEL].as_str().unwrap_or_default();
-        let dependencies = app.definition["dependencies"].as_array().into_iter().flatten();
-        dependencies.filter_map(Value::as_str).any(|id| {
+        let started = app.definition.label(STARTED_LABEL).unwrap_or_default();
+        let dependencies = app.definition.app().into_iter().flat_map(|app| app.dependencies.items());
+        dependencies.map(String::as_str).any(|id| {
             changed.get(id).is_some_and(|other| {
-                other["healthChecks"][0].is_null() || started.split(',').any(|own| own == id)
+                other.app().is_none_or(|app| app.health_checks.items().is_empty())
+                    || started.split(',').any(|own| own == id)
             })
         })
     };

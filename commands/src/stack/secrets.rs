@@ -104,7 +104,10 @@ pub(super) async fn prune(clients: &Clients, name: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     let snapshot = Snapshot::fetch(clients).await?;
-    snapshot.objects.values().for_each(|deployed| remove_mentioned(&deployed.json, &mut unused));
+    snapshot
+        .objects
+        .values()
+        .for_each(|deployed| remove_mentioned(&deployed.definition.to_json(), &mut unused));
     for key in snapshot.objects.keys().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)) {
         let id = PathId::new(&key.id);
         if !unused.is_empty() && directory.contains(&id) {

@@ -3,20 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
+use api::labels::GENERATION_LABEL;
 use command_line::print::visible;
 use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
 use model::CollectTree as _;
 use model::overview::FieldChange;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::plan::{Action, Plan};
 use super::snapshot::{Deployed, Key, Snapshot};
 
-/// Counts the restarts of a service without a change. As part of the definition they follow the order of dependencies,
-/// and an interrupted `apply` can't lose them.
-const GENERATION_LABEL: &str = "tepui.stack.generation";
 /// The field of the change that stands for such a restart.
 pub(super) const RESTART_FIELD: &str = "restarts";
 
@@ -61,13 +59,13 @@ impl ServiceSelection {
     pub fn complete(&self, stack: &mut Stack, project: &Project, snapshot: &Snapshot) {
         for (name, index) in indexes(project, stack) {
             let object = &mut stack.objects[index];
-            if let Some(count) = self.scale.get(name).filter(|_| object.kind == Kind::App) {
-                object.definition["instances"] = json!(count);
+            if let Some((count, app)) = self.scale.get(name).zip(object.definition.app_mut()) {
+                app.instances = api::Count::from(*count).into();
             }
             if let Some(generation) =
-                snapshot.find(object).and_then(|deployed| deployed.label(GENERATION_LABEL))
+                snapshot.find(object).and_then(|deployed| deployed.definition.label(GENERATION_LABEL))
             {
-                object.definition["labels"][GENERATION_LABEL] = generation.into();
+                object.definition.set_label(GENERATION_LABEL, generation);
             }
         }
     }
@@ -85,10 +83,10 @@ impl ServiceSelection {
                 plan.actions[index] = Action::Keep;
                 continue;
             }
-            let twin = twin(&plan.stack, name, index);
-            plan.twins.extend(
-                (snapshot.objects.get(&twin).and_then(Deployed::owner) == Some(&plan.stack.name))
-                    .then_some(twin),
+            let other_kind = other_kind(&plan.stack, name, index);
+            plan.former_kinds.extend(
+                (snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name))
+                    .then_some(other_kind),
             );
             if runs && self.no_recreate && plan.actions[index].replaces() {
                 plan.actions[index] = Action::Keep;
@@ -120,7 +118,7 @@ fn indexes<'a>(project: &'a Project, stack: &Stack) -> BTreeMap<&'a str, usize> 
 }
 
 /// The job of a service that is an app now, or the reverse.
-fn twin(stack: &Stack, name: &str, index: usize) -> Key {
+fn other_kind(stack: &Stack, name: &str, index: usize) -> Key {
     let [app, job] = ids(&stack.name, name);
     if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
 }
@@ -129,9 +127,10 @@ fn restart(plan: &mut Plan, index: usize, reason: &str) {
     if plan.actions[index].replaces() {
         return;
     }
-    let label = &mut plan.stack.objects[index].definition["labels"][GENERATION_LABEL];
-    let generation = label.as_str().and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
-    *label = generation.wrapping_add(1).to_string().into();
+    let definition = &mut plan.stack.objects[index].definition;
+    let generation =
+        definition.label(GENERATION_LABEL).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
+    definition.set_label(GENERATION_LABEL, &generation.wrapping_add(1).to_string());
     let change = FieldChange { field: RESTART_FIELD.to_owned(), old: Value::Null, new: reason.into() };
     match &mut plan.actions[index] {
         Action::Update(changes) => changes.push(change),

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::bail;
+use api::Count;
+use api::definition::{Definition, NetworkDefinition};
 use client::stack_apps::STOPPED_LABEL;
 use client::{Deployment, Volumes};
 use compose::stack::{Kind, LABEL, Object, Stack};
@@ -40,30 +42,25 @@ impl fmt::Display for Key {
 #[derive(Debug)]
 pub(super) struct Deployed {
     /// As its API lists it. A pod has the form of an app.
-    pub json: Value,
+    pub definition: Definition,
     /// The persistent volumes of a resident app or pod; `None` for all others.
     pub volumes: Option<Vec<VolumeRow>>,
 }
 
 impl Deployed {
-    pub fn label(&self, name: &str) -> Option<&str> {
-        self.json["labels"][name].as_str()
-    }
-
     pub fn owner(&self) -> Option<&str> {
-        self.label(LABEL)
+        self.definition.label(LABEL)
     }
 
     pub fn is_stopped(&self) -> bool {
-        self.label(STOPPED_LABEL).is_some() && self.json["instances"] == 0
+        self.definition.is_stopped()
     }
 
-    /// The number of instances, or `"all"`. For a stopped app, that from before.
-    pub fn count(&self) -> Value {
-        let stopped = self.label(STOPPED_LABEL).filter(|_| self.is_stopped());
-        match stopped.or_else(|| self.label(api::labels::INSTANCES_LABEL)) {
-            Some(text) => text.parse::<u32>().map_or_else(|_| json!(text), Value::from),
-            None => self.json["instances"].clone(),
+    /// The number of instances. For a stopped app, that from before.
+    pub fn count(&self) -> Count {
+        match self.definition.label(STOPPED_LABEL).map(str::parse) {
+            Some(Ok(before)) if self.is_stopped() => before,
+            _ => self.definition.count(),
         }
     }
 }
@@ -91,10 +88,12 @@ impl Snapshot {
         let mut resident: BTreeMap<_, _> =
             resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect_tree();
         for json in apps?.remove("apps").unwrap_or_default() {
-            let kind = if json["pod"].is_null() { Kind::App } else { Kind::Pod };
-            let key = Key::new(kind, json["id"].as_str().unwrap_or_default());
+            let definition = Definition::of_app(&json);
+            let kind =
+                if definition.app().is_some_and(|app| app.pod.is_set()) { Kind::Pod } else { Kind::App };
+            let key = Key::new(kind, definition.id());
             let volumes = resident.remove(&key.id);
-            snapshot.objects.insert(key, Deployed { json, volumes });
+            snapshot.objects.insert(key, Deployed { definition, volumes });
         }
         let jobs = match jobs {
             Err(error) if clients.is_chronos_optional => {
@@ -103,10 +102,12 @@ impl Snapshot {
             }
             jobs => jobs?,
         };
-        let networks = snapshot.networks.networks.iter().map(|network| (Kind::Network, json!(network)));
-        for (kind, json) in networks.chain(jobs.into_iter().map(|job| (Kind::Job, job))) {
-            let key = Key::new(kind, json["name"].as_str().unwrap_or_default());
-            snapshot.objects.insert(key, Deployed { json, volumes: None });
+        let networks = snapshot.networks.networks.iter().map(|network| {
+            (Kind::Network, Definition::Network(Box::new(NetworkDefinition::from_json(&json!(network)))))
+        });
+        for (kind, definition) in networks.chain(jobs.iter().map(|job| (Kind::Job, Definition::of_job(job))))
+        {
+            snapshot.objects.insert(Key::new(kind, definition.id()), Deployed { definition, volumes: None });
         }
         Ok(snapshot)
     }
@@ -115,7 +116,7 @@ impl Snapshot {
     /// another team.
     pub fn match_job_names(&mut self, stack: &Stack) {
         for job in stack.objects.iter().filter(|object| object.kind == Kind::Job) {
-            let group = job.definition["group"].as_str().unwrap_or(&stack.name);
+            let group = job.definition.job().and_then(|job| job.group.get()).unwrap_or(&stack.name);
             let team = group.trim_start_matches('/').split('/').next().unwrap_or_default();
             let listed = Key::new(Kind::Job, &format!("{team}.{}", job.id));
             if self.objects.get(&listed).is_some_and(|it| it.owner() == Some(&stack.name))

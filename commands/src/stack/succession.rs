@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::definition::{AppDefinition, Container};
+use api::definition::Definition;
+use api::published::of_mappings;
 use compose::stack::{Kind, Object, Stack};
 use model::CollectTree as _;
 use model::replicas::replica_of;
-use serde_json::Value;
 
 use super::Findings;
-use super::removal::{Stop, named_volumes};
+use super::removal::Stop;
 use super::snapshot::{Deployed, Key, Snapshot};
 
 /// The `leftovers` that have a volume or a host port of a new app, and must stop before it starts. Without `prunes` a
@@ -24,22 +24,21 @@ pub(super) fn predecessors(
     let is_new =
         |object: &&Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
     let volumes: BTreeMap<String, &Object> = (stack.objects.iter().filter(is_new))
-        .flat_map(|app| named_volumes(&app.definition).into_iter().map(move |path| (path, app)))
+        .flat_map(|app| app.definition.named_volumes().into_iter().map(move |path| (path, app)))
         .collect_tree();
-    let published = stack.published_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
+    let published = stack.fixed_host_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
     let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect_tree();
     ports.extend(
-        stack.objects.iter().flat_map(|app| api::published::of_app(&app.definition)).map(|one| one.port),
+        stack.objects.iter().flat_map(|app| of_mappings(app.definition.port_mappings())).map(|one| one.port),
     );
     let mut stops = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
-        let old = &snapshot.objects[key].json;
-        let shared = named_volumes(old).into_iter().find_map(|path| volumes.get_key_value(&path));
-        let app = AppDefinition::from_json(old);
-        let has_port = api::published::of_app(old).iter().any(|one| ports.contains(&one.port));
+        let old = &snapshot.objects[key].definition;
+        let shared = old.named_volumes().into_iter().find_map(|path| volumes.get_key_value(&path));
+        let has_port = of_mappings(old.port_mappings()).iter().any(|one| ports.contains(&one.port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
-        } else if let Some((path, new)) = shared.filter(|_| app.instances != 0.into()) {
+        } else if let Some((path, new)) = shared.filter(|_| old.count() != 0.into()) {
             findings.errors.push(new.location.problem(format!(
                 "{} would use the volume {path} together with {}, which is no longer in the files; --prune stops that \
                  one first",
@@ -53,12 +52,13 @@ pub(super) fn predecessors(
 /// Reports the volumes that the stack's workloads give up, since their data would seem to be lost.
 pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
     let mut seen: BTreeSet<String> =
-        stack.objects.iter().flat_map(|object| named_volumes(&object.definition)).collect_tree();
+        stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect_tree();
     for object in &stack.objects {
-        let before = snapshot.find(object).map(|deployed| named_volumes(&deployed.json));
+        let before = snapshot.find(object).map(|deployed| deployed.definition.named_volumes());
         for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
             let until = if replica_of(&path).is_some() { " until the service is deleted" } else { "" };
-            let new = snapshot.find(object).and_then(|old| successor(&path, &old.json, &object.definition));
+            let new =
+                snapshot.find(object).and_then(|old| successor(&path, &old.definition, &object.definition));
             let advice = new.map(|new| {
                 format!(
                     ". To carry it over, stop the service and run `tepui run -v {path}:/old:ro -v /{new}:/new busybox \
@@ -76,16 +76,15 @@ pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut 
 }
 
 /// The name of the volume that takes over the mount point of the one with this path.
-fn successor(path: &str, old: &Value, new: &Value) -> Option<String> {
-    let [old, new] = [old, new].map(Container::of);
-    let before = old.volumes.items().iter().find(|one| one.external_name() == path.strip_prefix('/'))?;
-    let after = new.volumes.items().iter().find(|one| one.container_path == before.container_path)?;
+fn successor(path: &str, old: &Definition, new: &Definition) -> Option<String> {
+    let before = old.volumes().iter().find(|one| one.external_name() == path.strip_prefix('/'))?;
+    let after = new.volumes().iter().find(|one| one.container_path == before.container_path)?;
     after.external_name().filter(|name| name.contains('/')).map(str::to_owned)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};

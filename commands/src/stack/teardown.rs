@@ -113,10 +113,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
 pub(super) async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> anyhow::Result<Accepted> {
     let id = PathId::new(&key.id);
     let mark = |labels: &mut Scalars| {
-        labels.insert(
-            STOPPED_LABEL.to_owned(),
-            count.as_str().map_or_else(|| count.to_string(), str::to_owned).into(),
-        );
+        labels.insert(STOPPED_LABEL.to_owned(), count.to_string().into());
         labels.remove(INSTANCES_LABEL);
     };
     let (path, body) = if key.kind == Kind::Pod {

@@ -9,6 +9,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use model::CollectTree as _;
+use model::overview::VolumeState;
 use model::volumes::backups::{BackupStatus, DuePurge};
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use super::list::fetch_unreachable;
 use super::lookup::choose;
 use super::quota::describe_share;
 use super::session::{Session, confirm, transfer, with_session};
-use super::{REPLACED, Volume, is_below, paths_for, volume_argument, volume_of};
+use super::{Volume, is_below, paths_for, volume_argument, volume_of};
 
 model::flags! {
     pub struct BackupsFlags {
@@ -136,7 +137,7 @@ fn place(volume: &VolumeRef) -> String {
 struct Row<'a> {
     #[serde(flatten)]
     status: &'a BackupStatus,
-    state: &'a str,
+    state: String,
     host: Option<&'a str>,
 }
 
@@ -146,10 +147,10 @@ fn summarize<'a>(statuses: &'a [BackupStatus], all: &'a [Volume]) -> Vec<Row<'a>
     for status in statuses.iter().filter(|one| one.history.succeeded.is_some() || one.history.failures > 0) {
         let copy = find_copy(all, &status.volume, &status.copy);
         let state = match copy {
-            Some(copy) => copy.state.as_str(),
-            None if status.history.is_replaced => REPLACED,
-            None if status.history.was_idle => "gone, was unused",
-            None => GONE,
+            Some(copy) => copy.state.to_string(),
+            None if status.history.is_replaced => VolumeState::Replaced.to_string(),
+            None if status.history.was_idle => "gone, was unused".to_owned(),
+            None => GONE.to_owned(),
         };
         rows.push(Row { status, state, host: copy.map(|copy| copy.host.as_str()) });
     }
@@ -168,7 +169,7 @@ fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
         let BackupStatus { volume, history, .. } = row.status;
         let last = history.succeeded.map_or_else(|| "-".to_owned(), print::utc);
         let host = row.host.unwrap_or("-").to_owned();
-        table.row([last, history.failures.to_string(), row.state.to_owned(), host, volume.to_string()]);
+        table.row([last, history.failures.to_string(), row.state.clone(), host, volume.to_string()]);
     }
     (table, json!({"volumes": rows}))
 }
@@ -259,11 +260,11 @@ mod tests {
         let all = [Volume {
             volume: "pg#data#3".into(),
             agent_id: "S2".into(),
-            state: "in use".into(),
+            state: VolumeState::InUse,
             ..Volume::default()
         }];
         let rows = summarize(&statuses, &all);
-        let found: Vec<_> = rows.iter().map(|row| (row.status.copy.as_str(), row.state)).collect();
-        assert_eq!(found, [("b", GONE), ("S2", "in use"), ("S1", "gone, was unused"), ("S1", REPLACED)]);
+        let found: Vec<_> = rows.iter().map(|row| (row.status.copy.as_str(), row.state.as_str())).collect();
+        assert_eq!(found, [("b", GONE), ("S2", "in use"), ("S1", "gone, was unused"), ("S1", "replaced")]);
     }
 }

@@ -6,13 +6,11 @@ use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
+use model::overview::VolumeState;
 use model::volumes::Presence;
 use serde_json::json;
 
-use super::{
-    Kind, MISSING, TRASHED, UNREACHABLE, dependents, fetch_all, fetch_trash, find, named, volume_argument,
-    volume_of,
-};
+use super::{Kind, dependents, fetch_all, fetch_trash, find, named, volume_argument, volume_of};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -48,15 +46,19 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let is_confirmed = flags.typed::<DeleteFlags>().yes.get()?;
     let (volume, is_erased) = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(flags, &master, &all, volume_of(matches), |one| one.state != TRASHED).await?;
+        let volume =
+            find(flags, &master, &all, volume_of(matches), |one| one.state != VolumeState::Trashed).await?;
         let name = visible(&volume.volume);
-        ensure!(volume.state != TRASHED, "{name} is in the trash; `tepui volume purge` deletes its data");
+        ensure!(
+            volume.state != VolumeState::Trashed,
+            "{name} is in the trash; `tepui volume purge` deletes its data"
+        );
         ensure!(
             volume.kind == Kind::Named,
             "{name} is a persistent volume; use `tepui app wipe` or `tepui reservation release`"
         );
         ensure!(
-            ![MISSING, UNREACHABLE].contains(&volume.state.as_str()),
+            ![VolumeState::Missing, VolumeState::Unreachable].contains(&volume.state),
             "{name} on {} is {}; bring it back first, or give it up with `tepui volume forget {}`",
             visible(&volume.host),
             volume.state,

@@ -1,26 +1,25 @@
 //! Finds the workloads that will mount a named volume again. Its agent knows only of those that run now.
 
+use api::definition::Definition;
 use api::labels::STOPPED_FOR_VOLUME_LABEL;
 use client::{App, Marathon, Master, WithJson};
 use command_line::connection::MarathonFlag;
 use command_line::flags::Flags;
 use model::replicas::{is_of_app, replica_of};
-use serde_json::{Value, json};
 
 use super::Volume;
 use super::jobs::Jobs;
 use super::named::Records;
-use crate::stack::removal::named_volumes;
 
 api::responses! {
     struct Definitions { apps: Vec<WithJson<App>> }
 }
 
-fn will_mount(app: &App, definition: &Value, path: &str) -> bool {
+fn will_mount(app: &App, definition: &Definition, path: &str) -> bool {
     let is_interrupted = app.labels.contains_key(STOPPED_FOR_VOLUME_LABEL);
     let is_mounted = match replica_of(path) {
         Some(number) => is_of_app(path, &app.id) && (is_interrupted || u64::from(number) <= app.instances),
-        None => named_volumes(definition).iter().any(|own| own == path),
+        None => definition.named_volumes().iter().any(|own| own == path),
     };
     is_mounted && (is_interrupted || app.progress.finished < app.instances)
 }
@@ -43,10 +42,7 @@ pub(super) async fn of(
         Err(_) if !is_expected => Vec::new(),
         listed => listed?.apps,
     };
-    let mounting = apps.iter().filter(|app| {
-        let pod = json!({"id": app.id, "volumes": app.json["pod"]["volumes"]});
-        will_mount(app, if app.pod.is_some() { &pod } else { &app.json }, &volume.volume)
-    });
+    let mounting = apps.iter().filter(|app| will_mount(app, &Definition::of_app(&app.json), &volume.volume));
     let mut names: Vec<String> = mounting.map(|app| app.id.clone()).collect();
     let jobs = Jobs::of(flags, std::slice::from_ref(volume), &[]).await?;
     names.extend(jobs.mounting(volume).await?.iter().map(|name| format!("the job {name}")));
@@ -55,6 +51,8 @@ pub(super) async fn of(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -62,7 +60,7 @@ mod tests {
         let definition =
             json!({"id": "/shop/db", "container": {"volumes": [{"external": {"name": "data"}}]}});
         let paths = ["/shop/data", "/data", "/shop/anon.db_var.1", "/shop/anon.db_var.2"];
-        let needed = |app: &App| paths.map(|path| will_mount(app, &definition, path));
+        let needed = |app: &App| paths.map(|path| will_mount(app, &Definition::of_app(&definition), path));
         let mut app = App { id: "/shop/db".to_owned(), instances: 1, ..App::default() };
         assert_eq!(needed(&app), [true, false, true, false]);
         app.progress.finished = 1;

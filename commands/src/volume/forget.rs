@@ -6,10 +6,11 @@ use command_line::connection::{Connection, with_master};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
+use model::overview::VolumeState;
 use serde_json::json;
 
 use super::session::with_session;
-use super::{MISSING, UNREACHABLE, fetch_all, find, named, volume_argument, volume_of};
+use super::{fetch_all, find, named, volume_argument, volume_of};
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 
@@ -31,7 +32,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
         let volume = find(flags, &master, &all, volume_of(matches), |one| {
-            [MISSING, UNREACHABLE].contains(&one.state.as_str())
+            [VolumeState::Missing, VolumeState::Unreachable].contains(&one.state)
         })
         .await?;
         let record = volume.record.as_ref().with_context(|| {

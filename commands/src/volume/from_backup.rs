@@ -9,6 +9,7 @@ use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use model::CollectTree as _;
+use model::overview::VolumeState;
 use model::volumes::backups::BackupStatus;
 use model::volumes::operations::Source;
 use model::volumes::transfers::{Backup, VolumeRef};
@@ -20,7 +21,7 @@ use super::lookup::{Host, choose};
 use super::session::{Session, confirm, with_session};
 use super::switch::Switch;
 use super::users::group_of;
-use super::{MISSING, REPLACED, Volume, is_below, paths_for};
+use super::{Volume, is_below, paths_for};
 
 pub(super) struct Request<'a> {
     pub volume: &'a str,
@@ -89,7 +90,7 @@ fn source(names: &BTreeMap<String, VolumeRef>, backup: &Backup) -> Source {
 async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec<String>> {
     let paths = paths_for(&session.master(), wanted).await;
     let all = session.volumes().await?;
-    let named = all.iter().filter(|one| one.state == MISSING && is_below(&paths, &one.volume));
+    let named = all.iter().filter(|one| one.state == VolumeState::Missing && is_below(&paths, &one.volume));
     let mut names: Vec<String> = named.map(|one| one.id.clone()).collect();
     let mut statuses: Vec<_> =
         session.backups.statuses.iter().filter(|one| one.history.succeeded.is_some()).collect();
@@ -100,13 +101,15 @@ async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec
     statuses.sort_unstable_by_key(|one| std::cmp::Reverse(one.history.succeeded));
     for app in session.marathon.get::<Volumes>("/v2/volumes").await?.apps {
         let state_of =
-            |id: &str| app.volumes.iter().find(|row| row.persistence_id == id).map(|row| row.state.as_str());
-        let live = app.volumes.iter().filter(|row| !["lost", REPLACED].contains(&row.state.as_str()));
+            |id: &str| app.volumes.iter().find(|row| row.persistence_id == id).map(|row| row.state);
+        let live =
+            app.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
         let live = live.map(|row| &row.instance).collect_tree::<BTreeSet<_>>().len() as u64;
         let lacking = session.marathon.app(&PathId::new(&app.id)).await?.instances.saturating_sub(live);
         let mut seen = BTreeSet::new();
         let awaited = statuses.iter().filter(|BackupStatus { volume, history, .. }| {
-            let is_gone = state_of(&volume.name).map_or(history.is_foreign, |state| state == "lost");
+            let is_gone =
+                state_of(&volume.name).map_or(history.is_foreign, |state| state == VolumeState::Lost);
             let instance = volume.instance().filter(|(owner, _)| *owner == app.id);
             is_gone
                 && !history.is_replaced

@@ -7,10 +7,10 @@ use api::{PathId, ReservationId, Uuid};
 use client::{AppVolumes, Volumes};
 use command_line::print::visible;
 use model::CollectTree as _;
+use model::overview::VolumeState;
 use model::volumes::operations::{Handover, Part};
 use model::volumes::transfers::VolumeRef;
 
-use super::REPLACED;
 use super::named::Records;
 use super::session::Session;
 use super::users::retry;
@@ -58,11 +58,12 @@ pub(super) async fn plan(
     let count = session.marathon.app(app).await?.instances;
     let displaced = choose_displaced(&own, count, first, instance)?;
     let down = Records::fetch(&session.master()).await?.list.down;
-    let is_lost_source =
-        |id: &str, state: &str| state == "lost" && parts.iter().any(|part| part.volume.name == id);
+    let is_lost_source = |id: &str, state: VolumeState| {
+        state == VolumeState::Lost && parts.iter().any(|part| part.volume.name == id)
+    };
     let mut replaces = Vec::new();
     for row in &own.volumes {
-        if displaced == Some(row.instance.as_str()) || is_lost_source(&row.persistence_id, &row.state) {
+        if displaced == Some(row.instance.as_str()) || is_lost_source(&row.persistence_id, row.state) {
             ensure!(
                 !down.contains(&row.agent_id),
                 "{} doesn't respond, and may still run {app}; wait for it, or remove it",
@@ -88,12 +89,13 @@ fn choose_displaced<'a>(
             found.with_context(|| format!("{} has no instance {} with volumes", own.id, visible(named)))?;
         return Ok(Some(&row.instance));
     }
-    let rows = || own.volumes.iter().filter(|row| !["lost", REPLACED].contains(&row.state.as_str()));
+    let rows =
+        || own.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
     if let Some(row) = rows().find(|row| row.persistence_id == volume) {
         return Ok(Some(&row.instance));
     }
     let active: BTreeSet<(&str, &str)> = rows()
-        .filter(|row| row.state != "kept")
+        .filter(|row| row.state != VolumeState::Kept)
         .map(|row| (row.instance.as_str(), row.host.as_str()))
         .collect_tree();
     if active.len() < 2 || (active.len() as u64) < count {

@@ -1,5 +1,6 @@
 //! Finds the jobs that mount volumes, and checks that they can follow them.
 
+use api::definition::Definition;
 use client::{Agent, Chronos};
 use command_line::connection::{ChronosFlag, Connection};
 use command_line::flags::Flags;
@@ -8,25 +9,20 @@ use serde_json::Value;
 
 use super::users::{retry, workloads};
 use super::{Volume, constraints};
-use crate::stack::removal::named_volumes;
 
 pub(super) struct Jobs {
     chronos: Chronos,
     names: Vec<String>,
 }
 
-fn name_of(job: &Value) -> &str {
-    job["name"].as_str().unwrap_or_default()
-}
-
 /// A job that has not run yet is in no record, so its definition counts as well.
-fn is_user(job: &Value, volume: &Volume, all: &[Volume]) -> bool {
-    let path = format!("{}/{}", job["group"].as_str().unwrap_or_default(), name_of(job));
-    let pin = constraints::pinned(&job["constraints"]);
+fn is_user(job: &Definition, volume: &Volume, all: &[Volume]) -> bool {
+    let path = job.path();
+    let pin = job.pinned_host();
     let mut others = all.iter().filter(|one| one.volume == volume.volume && one.id != volume.id);
     let has_other =
         others.any(|one| pin == Some(one.host.as_str()) || workloads(one).contains(path.as_str()));
-    workloads(volume).contains(path.as_str()) || !has_other && named_volumes(job).contains(&volume.volume)
+    workloads(volume).contains(path.as_str()) || !has_other && job.named_volumes().contains(&volume.volume)
 }
 
 impl Jobs {
@@ -45,34 +41,39 @@ impl Jobs {
                 listed => listed?,
             };
         }
+        let mut jobs: Vec<Definition> = jobs.iter().map(Definition::of_job).collect();
         jobs.retain(|job| volumes.iter().any(|volume| is_user(job, volume, all)));
-        Ok(Jobs { chronos, names: jobs.iter().map(|job| name_of(job).to_owned()).collect() })
+        Ok(Jobs { chronos, names: jobs.iter().map(|job| job.id().to_owned()).collect() })
     }
 
-    async fn fetch(&self) -> anyhow::Result<Vec<Value>> {
+    async fn fetch(&self) -> anyhow::Result<Vec<Definition>> {
         if self.names.is_empty() {
             return Ok(Vec::new());
         }
-        let mut jobs: Vec<Value> = retry(|| self.chronos.get("/jobs")).await?;
-        jobs.retain(|job| self.names.iter().any(|name| name == name_of(job)));
+        let jobs: Vec<Value> = retry(|| self.chronos.get("/jobs")).await?;
+        let mut jobs: Vec<Definition> = jobs.iter().map(Definition::of_job).collect();
+        jobs.retain(|job| self.names.iter().any(|name| name == job.id()));
         Ok(jobs)
     }
 
     /// The names of the enabled jobs whose current definition mounts a volume.
     pub async fn mounting(&self, volume: &Volume) -> anyhow::Result<Vec<String>> {
         let mut jobs = self.fetch().await?;
-        jobs.retain(|job| job["disabled"] != true && named_volumes(job).contains(&volume.volume));
-        Ok(jobs.iter().map(|job| name_of(job).to_owned()).collect())
+        jobs.retain(|job| {
+            job.job().is_some_and(|job| job.disabled.get() != Some(&true))
+                && job.named_volumes().contains(&volume.volume)
+        });
+        Ok(jobs.iter().map(|job| job.id().to_owned()).collect())
     }
 
     pub async fn check(&self, agent: &Agent) -> anyhow::Result<()> {
-        self.fetch().await?.iter().try_for_each(|job| constraints::check(name_of(job), job, agent))
+        self.fetch().await?.iter().try_for_each(|job| constraints::check(job, agent))
     }
 
     /// Names the jobs whose pins will follow to a host.
     pub async fn pinned_elsewhere(&self, host: &str) -> anyhow::Result<Vec<String>> {
         let mut jobs = self.fetch().await?;
-        jobs.retain(|job| constraints::pinned(&job["constraints"]).is_some_and(|pin| pin != host));
-        Ok(jobs.iter().map(|job| name_of(job).to_owned()).collect())
+        jobs.retain(|job| job.pinned_host().is_some_and(|pin| pin != host));
+        Ok(jobs.iter().map(|job| job.id().to_owned()).collect())
     }
 }

@@ -8,9 +8,10 @@ use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
+use model::overview::VolumeState;
 use serde_json::json;
 
-use super::{Kind, REPLACED, UNREACHABLE, Volume, fetch_all};
+use super::{Kind, Volume, fetch_all};
 
 model::flags! {
     pub struct ListFlags {
@@ -68,7 +69,11 @@ pub(super) async fn fetch_unreachable(
         volumes.extend(rows.map(|row| Volume {
             id: "-".to_owned(),
             volume: row.persistence_id,
-            state: if row.state == REPLACED { REPLACED } else { UNREACHABLE }.to_owned(),
+            state: if row.state == VolumeState::Replaced {
+                VolumeState::Replaced
+            } else {
+                VolumeState::Unreachable
+            },
             app: Some(app.id.clone()),
             agent_id: row.agent_id,
             host: row.host,
@@ -97,7 +102,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
         let destroyed = one.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
         let size = or_dash((one.kind == Kind::Persistent).then(|| print::mebibytes(one.size)));
-        let state = if one.is_kept { "replaced".to_owned() } else { one.state };
+        let state = if one.is_kept { VolumeState::Replaced } else { one.state }.to_string();
         let app = or_dash(one.app);
         if is_wide {
             let users = one.users.into_iter().chain(one.past_users.iter().map(|path| format!("({path})")));

@@ -6,12 +6,13 @@ use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgMatches};
 use command_line::print::visible;
 use model::named_volumes::VolumePath;
+use model::overview::VolumeState;
 use model::volumes::transfers::{Backup, Step, VolumeRef};
 
 use super::list::fetch_unreachable;
 use super::named::Records;
 use super::session::{Session, transfer};
-use super::{MISSING, TRASHED, UNREACHABLE, Volume, fetch_all, find, paths_for};
+use super::{Volume, fetch_all, find, paths_for};
 
 /// How many names of one persistent volume are searched for backups.
 const MAX_NAMES: usize = 20;
@@ -47,7 +48,7 @@ impl Volume {
     pub(super) fn require_present(&self) -> anyhow::Result<()> {
         let name = self.reference();
         ensure!(
-            ![MISSING, UNREACHABLE].contains(&self.state.as_str()),
+            ![VolumeState::Missing, VolumeState::Unreachable].contains(&self.state),
             "{name} on {} is {}; bring it back, or run `tepui volume restore {name} --backup=latest --to=AGENT`",
             visible(&self.host),
             self.state
@@ -60,7 +61,7 @@ impl Session<'_> {
     /// All volumes outside of the trash.
     pub async fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
         let mut all = Box::pin(fetch_all(&self.master(), &self.marathon)).await?;
-        all.retain(|one| one.state != TRASHED);
+        all.retain(|one| one.state != VolumeState::Trashed);
         Ok(all)
     }
 

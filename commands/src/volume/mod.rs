@@ -47,6 +47,7 @@ use http::StatusCode;
 use hyper::body::Bytes;
 use model::CollectTree as _;
 use model::overview::Reservation;
+use model::overview::VolumeState;
 use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
 use sdk::http::HttpRequest;
 use security::access::Path;
@@ -60,11 +61,6 @@ const COMMANDS: &[Member] = members![
     list, create, delete, restore, purge, forget, export, import, relocate as "move", backup, backups, schedule, target,
     quota
 ];
-const ORPHANED: &str = "orphaned";
-const TRASHED: &str = "trashed";
-const REPLACED: &str = "replaced";
-const MISSING: &str = "missing";
-const UNREACHABLE: &str = "unreachable";
 /// A host may have failed before the master has noticed it.
 const TRASH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of agents whose volumes are listed in parallel.
@@ -104,7 +100,7 @@ struct Volume {
     /// The persistence id, or the path of a named volume.
     volume: String,
     kind: Kind,
-    state: String,
+    state: VolumeState,
     /// The app that it belongs to.
     app: Option<String>,
     agent_id: String,
@@ -164,15 +160,15 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
         reservation.zip(known.reservations.as_ref()).is_some_and(|(id, all)| all.iter().all(|one| one != id));
     let state = match of_app {
         // Its agent is back, which Marathon learns only from an offer.
-        Some((_, row)) if row.state == "lost" => REPLACED,
-        Some((_, row)) => row.state.as_str(),
-        None if is_unknown && !is_of_other && row.used_by.is_empty() => ORPHANED,
-        None if row.used_by.is_empty() => "unused",
-        None => "in use",
+        Some((_, row)) if row.state == VolumeState::Lost => VolumeState::Replaced,
+        Some((_, row)) => row.state,
+        None if is_unknown && !is_of_other && row.used_by.is_empty() => VolumeState::Orphaned,
+        None if row.used_by.is_empty() => VolumeState::Unused,
+        None => VolumeState::InUse,
     };
     Some(Volume {
         id: row.id.clone(),
-        state: state.to_owned(),
+        state,
         app: of_app.map(|(app, _)| app.to_owned()),
         instance: of_app.map(|(_, row)| row.instance.clone()),
         users: of_app
@@ -239,9 +235,10 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
-    for volume in volumes.iter_mut().filter(|one| one.state == "in use" && list.down.contains(&one.agent_id))
+    for volume in
+        volumes.iter_mut().filter(|one| one.state == VolumeState::InUse && list.down.contains(&one.agent_id))
     {
-        UNREACHABLE.clone_into(&mut volume.state);
+        volume.state = VolumeState::Unreachable;
     }
     for host in list.unlisted.values() {
         print::note(visible(&format!("the named volumes of {host} are not known yet")));
@@ -255,16 +252,16 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
         volume.last_backup = time;
     }
     for operation in list.operations.iter().flatten() {
-        let state = if operation.plan.is_move() { "moving" } else { "restoring" };
+        let state = if operation.plan.is_move() { VolumeState::Moving } else { VolumeState::Restoring };
         let is_old = |volume: &Volume| {
             let mut old = operation.plan.parts.iter().filter_map(|part| Some((part, part.old.as_ref()?)));
             old.any(|(part, old)| part.volume.name == volume.volume && old.agent_id == volume.agent_id)
         };
-        for volume in
-            volumes.iter_mut().filter(|one| ["in use", "unused", "waiting"].contains(&one.state.as_str()))
-        {
+        for volume in volumes.iter_mut().filter(|one| {
+            [VolumeState::InUse, VolumeState::Unused, VolumeState::Waiting].contains(&one.state)
+        }) {
             if is_old(volume) {
-                state.clone_into(&mut volume.state);
+                volume.state = state;
             }
         }
     }
@@ -275,18 +272,22 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
 fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
     let ListedVolume { record, users } = row;
     let state = match record.state {
-        Presence::Missing | Presence::Stranded | Presence::Deleted => MISSING,
-        _ if down.contains(&record.agent_id) => UNREACHABLE,
-        _ if record.is_sealed => "moving",
-        _ if record.containers > 0 || !users.is_empty() => "in use",
-        _ => "unused",
+        Presence::Missing | Presence::Stranded | Presence::Deleted => VolumeState::Missing,
+        _ if down.contains(&record.agent_id) => VolumeState::Unreachable,
+        _ if record.is_sealed => VolumeState::Moving,
+        _ if record.containers > 0 || !users.is_empty() => VolumeState::InUse,
+        _ => VolumeState::Unused,
     };
     Volume {
         // An agent can have a missing and a present copy of one path.
-        id: if state == MISSING { record.id.clone() } else { named::id_of(&record.agent_id, &record.path) },
+        id: if state == VolumeState::Missing {
+            record.id.clone()
+        } else {
+            named::id_of(&record.agent_id, &record.path)
+        },
         volume: record.path.clone(),
         kind: Kind::Named,
-        state: state.to_owned(),
+        state,
         agent_id: record.agent_id.clone(),
         host: if record.is_only_backed_up() { "-".to_owned() } else { record.host.clone() },
         role: record.role().to_owned(),
@@ -334,7 +335,7 @@ async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result
         id: entry.id,
         volume: entry.volume,
         kind: if entry.is_named { Kind::Named } else { Kind::Persistent },
-        state: TRASHED.to_owned(),
+        state: VolumeState::Trashed,
         role: entry.role,
         size: entry.size,
         destroyed: entry.destroyed,
@@ -347,7 +348,7 @@ async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result
 
 /// Whether a volume is a named one outside of the trash, which can't be restored or purged.
 fn is_live_named(volume: &Volume) -> bool {
-    volume.kind == Kind::Named && volume.state != TRASHED
+    volume.kind == Kind::Named && volume.state != VolumeState::Trashed
 }
 
 /// The paths that a name may stand for. A plain name is in the user's team, as it is for the team's workloads.
@@ -373,7 +374,7 @@ fn is_below(paths: &[String], place: &str) -> bool {
 /// A line for each current volume of the apps, jobs and stacks at these paths.
 fn list_below(volumes: &[Volume], paths: &[String]) -> String {
     let is_own = |one: &&Volume| {
-        ![TRASHED, REPLACED].contains(&one.state.as_str())
+        ![VolumeState::Trashed, VolumeState::Replaced].contains(&one.state)
             && (is_below(paths, &one.volume)
                 || users::workloads(one).iter().any(|path| is_below(paths, path)))
     };

@@ -8,12 +8,12 @@ use command_line::connection::{Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
+use model::overview::VolumeState;
 use serde_json::json;
 use wire::query::encode;
 
 use super::{
-    ORPHANED, REPLACED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label,
-    volume_argument, volume_of,
+    Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label, volume_argument, volume_of,
 };
 use crate::reservation;
 use crate::reservation::release::release;
@@ -67,9 +67,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
     let agent = master.agent(&volume.agent_id).await?;
     let name = visible(&volume.volume);
-    let id = match (volume.state.as_str(), &volume.app) {
-        (TRASHED, _) => volume.id.clone(),
-        (ORPHANED, _) => {
+    let id = match (volume.state, &volume.app) {
+        (VolumeState::Trashed, _) => volume.id.clone(),
+        (VolumeState::Orphaned, _) => {
             release_orphan(master, volume).await?;
             let entries = fetch_trash(&agent).await?;
             let entry =
@@ -82,7 +82,7 @@ async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
         _ if is_live_named(volume) => {
             bail!("{name} is not in the trash; `tepui volume delete` moves it there")
         }
-        (REPLACED, Some(app)) => bail!(
+        (VolumeState::Replaced, Some(app)) => bail!(
             "{name} still has its reservation; `tepui app wipe {} {}` moves it to the trash",
             visible(app),
             visible(volume.instance.as_deref().unwrap_or_default())

@@ -6,6 +6,7 @@ use command_line::connection::ChronosFlag;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
+use model::overview::VolumeState;
 use model::volumes::operations::Source;
 use model::volumes::transfers::Step;
 use serde_json::json;
@@ -16,7 +17,7 @@ use super::named::Records;
 use super::session::{Session, with_session};
 use super::switch::Switch;
 use super::users::group_of;
-use super::{Kind, REPLACED, Volume, follow, volume_argument, volume_of};
+use super::{Kind, Volume, follow, volume_argument, volume_of};
 use crate::agents;
 
 model::flags! {
@@ -79,7 +80,11 @@ async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Res
         _ => {}
     }
     group.iter().try_for_each(Volume::require_present)?;
-    ensure!(first.state != REPLACED, "its app no longer uses {}; see `tepui volume list`", first.reference());
+    ensure!(
+        first.state != VolumeState::Replaced,
+        "its app no longer uses {}; see `tepui volume list`",
+        first.reference()
+    );
     if first.agent_id == to.id {
         // An earlier client may have left them sealed.
         for copy in &group {

@@ -13,6 +13,7 @@ use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use http::Method;
 use model::CollectTree as _;
+use model::overview::VolumeState;
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
 use wire::query::encode;
@@ -22,8 +23,7 @@ use super::lookup::{text_of, to_argument};
 use super::session::transfer;
 use super::users::retry;
 use super::{
-    Kind, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument,
-    volume_of,
+    Kind, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument, volume_of,
 };
 use crate::app::app_of;
 
@@ -102,7 +102,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
                 ensure!(
-                    volume.state == TRASHED,
+                    volume.state == VolumeState::Trashed,
                     "{name} is not in the trash; for a backup, give --backup=latest"
                 );
                 ensure!(
@@ -132,7 +132,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
             None => {
                 ensure!(
-                    volume.state == TRASHED && parts(volume).is_none(),
+                    volume.state == VolumeState::Trashed && parts(volume).is_none(),
                     "specify the app to restore the volume to"
                 );
                 let agent = master.agent(&volume.agent_id).await?;
@@ -184,7 +184,7 @@ impl Restore<'_> {
     async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
         let reservation = match &volume.reservation {
             Some(reservation) => reservation.clone(),
-            None if volume.state == TRASHED => self.recreate(all, volume).await?,
+            None if volume.state == VolumeState::Trashed => self.recreate(all, volume).await?,
             None => bail!("{} belongs to another framework", visible(&volume.volume)),
         };
         self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(&reservation, volume))).await?;
@@ -208,8 +208,9 @@ impl Restore<'_> {
         let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
         let sibling = |name: &str| {
             let wanted = Some((name, parts(volume)?.1));
-            all.iter()
-                .find(|one| one.state == TRASHED && one.agent_id == volume.agent_id && parts(one) == wanted)
+            all.iter().find(|one| {
+                one.state == VolumeState::Trashed && one.agent_id == volume.agent_id && parts(one) == wanted
+            })
         };
         let entries: BTreeMap<&str, &Volume> = match names[..] {
             [only] => [(only, volume)].into(),
@@ -255,7 +256,7 @@ impl Restore<'_> {
             )?;
             let trash = fetch_trash(agent).await?;
             let is_restored = |entry: &&Volume| trash.iter().any(|one| one.id == entry.id && one.is_restored);
-            if new.state != "being created" && entries.values().all(is_restored) {
+            if new.state != VolumeState::BeingCreated && entries.values().all(is_restored) {
                 return Ok(());
             }
         }

@@ -1,7 +1,8 @@
 //! Checks that an agent can take volumes and the instances that run on them, before those are stopped. No I/O.
 
 use anyhow::{bail, ensure};
-use client::{Agent, App, ResourceSummary, RoleQuotas, WithJson};
+use api::definition::AppDefinition;
+use client::{Agent, App, RoleQuotas, WithJson};
 use command_line::print::visible;
 use model::overview::amount_text;
 
@@ -10,16 +11,12 @@ use super::Volume;
 /// Amounts have three decimals.
 const TOLERANCE: f64 = 0.0005;
 
-fn amount(resources: &ResourceSummary, name: &str) -> f64 {
-    resources.scalar(name).unwrap_or_default()
-}
-
-fn fixed_ports(app: &WithJson<App>) -> impl Iterator<Item = u16> {
-    let mappings = app.json["container"]["portMappings"].as_array().into_iter().flatten();
-    let required = app.json["portDefinitions"].as_array().filter(|_| app.json["requirePorts"] == true);
-    let ports =
-        mappings.map(|one| &one["hostPort"]).chain(required.into_iter().flatten().map(|one| &one["port"]));
-    ports.filter_map(|port| u16::try_from(port.as_u64()?).ok()).filter(|port| *port != 0)
+fn fixed_ports(app: &WithJson<App>) -> Vec<u16> {
+    let app = AppDefinition::from_json(&app.json);
+    let required = if app.require_ports.get() == Some(&true) { app.port_definitions.items() } else { &[] };
+    let fields =
+        app.port_mappings().iter().map(|one| &one.host_port).chain(required.iter().map(|one| &one.port));
+    fields.filter_map(|port| port.get().copied()).filter(|port| *port != 0).collect()
 }
 
 /// `moved` are the volumes that come from another agent, and `apps` their users.
@@ -47,16 +44,12 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
             "{id} allows one instance per host, and has one on {host}"
         );
         let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.used_resources.has_port(*port);
-        if let Some(port) = fixed_ports(app).find(is_taken).filter(|_| count > 0) {
+        if let Some(port) = fixed_ports(app).into_iter().find(is_taken).filter(|_| count > 0) {
             bail!("{id} needs the port {port}, which is not free on {host}; choose another agent");
         }
     }
     for (name, needed) in needs {
-        let foreign =
-            agent.reserved_resources.iter().filter(|(role, _)| apps.iter().all(|app| app.role != **role));
-        let reserved: f64 = foreign.map(|(_, resources)| amount(resources, name)).sum();
-        let free =
-            (amount(&agent.resources, name) - amount(&agent.used_resources, name).max(reserved)).max(0.0);
+        let free = agent.room(name, &Vec::from_iter(apps.iter().map(|app| app.role.as_str())));
         ensure!(
             needed <= free + TOLERANCE,
             "the users of {} need {}, but {host} has {} free; make room there, or choose another agent",
@@ -73,7 +66,7 @@ pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result
     for role in &quotas.roles {
         let Some(limit) = role.quota.limit.scalar("disk") else { continue };
         let needed: f64 = old.iter().filter(|one| one.role == role.name).map(|one| one.size).sum();
-        let left = (limit - amount(&role.quota.consumed, "disk")).max(0.0);
+        let left = (limit - role.quota.consumed.amount("disk")).max(0.0);
         ensure!(
             needed <= left + TOLERANCE,
             "the new copy needs {}, but the quota of {} has {} left; delete replaced volumes, or ask an admin",

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
+use api::definition::Definition;
 use command_line::print::visible;
+use model::overview::VolumeState;
 use model::volumes::operations::{OldCopy, Part, Plan, Source};
 use model::volumes::transfers::{Step, VolumeRef};
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +16,7 @@ use super::jobs::Jobs;
 use super::lookup::Host;
 use super::session::{RETRY_INTERVAL, Session, random, transfer};
 use super::users::{Users, group_of, workloads};
-use super::{MISSING, REPLACED, UNREACHABLE, Volume, constraints, follow, handover, room};
+use super::{Volume, constraints, follow, handover, room};
 
 /// How long an agent may take to answer, and Marathon to adopt volumes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,11 +54,13 @@ impl<'a> Switch<'a> {
         session.require_current_master()?;
         for copy in old.iter().filter(|copy| copy.agent_id != to.id) {
             let name = copy.reference();
-            ensure!(copy.state != UNREACHABLE, "{}", silence(copy));
+            ensure!(copy.state != VolumeState::Unreachable, "{}", silence(copy));
             let is_rival =
                 |one: &Volume| one.volume == copy.volume && one.agent_id == to.id && one.is_bound();
             ensure!(!all.iter().any(is_rival), "{} has its own copy of {name} in use", visible(&to.name));
-            let stays = |one: &Volume| one.state != MISSING && old.iter().all(|other| other.id != one.id);
+            let stays = |one: &Volume| {
+                one.state != VolumeState::Missing && old.iter().all(|other| other.id != one.id)
+            };
             if let Some(other) = group_of(all, copy).into_iter().find(stays) {
                 bail!(
                     "{name} shares a workload with {}; omit --to, and use `tepui volume move` afterwards",
@@ -91,7 +95,7 @@ impl<'a> Switch<'a> {
         let agent = agent.with_context(|| format!("{} has left the cluster", visible(&self.to.name)))?;
         let apps = self.users.fetch().await?;
         room::check(&agent, &moved, &apps)?;
-        apps.iter().try_for_each(|app| constraints::check(&app.id, &app.json, &agent))?;
+        apps.iter().try_for_each(|app| constraints::check(&Definition::of_app(&app.json), &agent))?;
         self.jobs.check(&agent).await
     }
 
@@ -105,7 +109,7 @@ impl<'a> Switch<'a> {
         let users: Vec<&str> = self.old.first().into_iter().flat_map(workloads).collect();
         let users =
             if users.is_empty() { String::new() } else { format!(" It affects {}.", users.join(", ")) };
-        if !self.old.is_empty() && self.old.iter().all(|copy| copy.state == MISSING) {
+        if !self.old.is_empty() && self.old.iter().all(|copy| copy.state == VolumeState::Missing) {
             return format!("This takes the place of the missing volume, even if that returns.{users}");
         }
         let to = &self.to.name;
@@ -115,7 +119,7 @@ impl<'a> Switch<'a> {
     }
 
     fn sources(&self) -> impl Iterator<Item = &Volume> {
-        self.old.iter().filter(|copy| copy.agent_id != self.to.id && copy.state != MISSING)
+        self.old.iter().filter(|copy| copy.agent_id != self.to.id && copy.state != VolumeState::Missing)
     }
 
     fn part(&self, (volume, source): (VolumeRef, Source)) -> Part {
@@ -155,7 +159,7 @@ impl<'a> Switch<'a> {
         let mut pinned = self.jobs.pinned_elsewhere(&self.to.name).await?;
         for app in self.users.fetch().await? {
             pinned.extend(
-                constraints::pinned(&app.json["constraints"])
+                api::constraints::pinned_host(&app.constraints)
                     .filter(|pin| *pin != self.to.name)
                     .map(|_| app.id.clone()),
             );
@@ -182,7 +186,8 @@ impl<'a> Switch<'a> {
         loop {
             let rows = handover::fetch_app(self.session, &app).await?.volumes;
             if rows.iter().any(|row| {
-                is_new(&row.persistence_id) && ![REPLACED, "being created"].contains(&row.state.as_str())
+                is_new(&row.persistence_id)
+                    && ![VolumeState::Replaced, VolumeState::BeingCreated].contains(&row.state)
             }) {
                 return Ok(());
             }

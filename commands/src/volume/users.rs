@@ -6,10 +6,11 @@ use std::time::Duration;
 use api::PathId;
 use client::{App, Error, Marathon, Outage, WithJson};
 use model::CollectTree as _;
+use model::overview::VolumeState;
 use tokio::time::{Instant, sleep};
 
+use super::Volume;
 use super::session::RETRY_INTERVAL;
-use super::{REPLACED, Volume};
 
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,7 +35,9 @@ pub(super) fn group_of(all: &[Volume], first: &Volume) -> Vec<Volume> {
     };
     let mut rest: Vec<&Volume> = all
         .iter()
-        .filter(|one| one.agent_id == first.agent_id && one.id != first.id && one.state != REPLACED)
+        .filter(|one| {
+            one.agent_id == first.agent_id && one.id != first.id && one.state != VolumeState::Replaced
+        })
         .collect();
     let mut group = vec![first.clone()];
     while let Some(index) = rest.iter().position(|one| group.iter().any(|member| is_tied(member, one))) {

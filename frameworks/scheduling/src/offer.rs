@@ -35,7 +35,7 @@ impl Agent {
     /// Its value for the field of a constraint.
     pub fn value(&self, field: &str) -> Option<&str> {
         match field {
-            "hostname" | "@hostname" => Some(&self.host),
+            _ if api::constraints::is_hostname(field) => Some(&self.host),
             "@region" => self.region.as_deref(),
             "@zone" => self.zone.as_deref(),
             attribute => self.attributes.get(attribute).map(String::as_str),

@@ -20,3 +20,32 @@ pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
 pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
+/// Counts the restarts of a Compose service without a change. As part of the definition they follow the order of
+/// dependencies, and an interrupted `apply` can't lose them.
+pub const GENERATION_LABEL: &str = "tepui.stack.generation";
+/// The dependencies of a Compose service that need only run, not be healthy, separated by commas.
+pub const STARTED_LABEL: &str = "tepui.stack.after-start";
+/// The seconds for which new instances must run before they count as working.
+pub const READY_DELAY_LABEL: &str = "TEPUI_READY_DELAY";
+/// The seconds after which a deployment has failed.
+pub const DEPLOYMENT_TIMEOUT_LABEL: &str = "TEPUI_DEPLOYMENT_TIMEOUT";
+/// The number of failed instances that a deployment tolerates.
+pub const DEPLOYMENT_FAILURES_LABEL: &str = "TEPUI_DEPLOYMENT_FAILURES";
+/// The seconds after which a restart no longer counts against the attempts of [`RESTART_LABEL`].
+pub const RESTART_WINDOW_LABEL: &str = "TEPUI_RESTART_WINDOW";
+/// The number of failed health checks after which an instance is unhealthy.
+pub const HEALTH_RETRIES_LABEL: &str = "TEPUI_HEALTH_RETRIES";
+/// The number of instances that an update replaces at a time.
+pub const UPDATE_PARALLELISM_LABEL: &str = "TEPUI_UPDATE_PARALLELISM";
+/// [`STOP_FIRST`] or [`START_FIRST`].
+pub const UPDATE_ORDER_LABEL: &str = "TEPUI_UPDATE_ORDER";
+/// An instance stops before its replacement starts.
+pub const STOP_FIRST: &str = "stop-first";
+/// An instance stops once its replacement works.
+pub const START_FIRST: &str = "start-first";
+/// Marks a framework that moves its tasks off an agent that is drained.
+pub const MOVES_TASKS_LABEL: &str = "TEPUI_MOVES_TASKS";
+/// Marks the framework of `tepui run`.
+pub const RUN_LABEL: &str = "tepui.run";
+/// The label of one whose task outlives the command.
+pub const DETACHED_RUN: (&str, &str) = (RUN_LABEL, "detached");

@@ -6,6 +6,7 @@
 extern crate self as api;
 
 mod body;
+pub mod constraints;
 mod count;
 pub mod definition;
 mod error;

@@ -6,7 +6,8 @@ use std::fmt;
 pub use model::services::{
     ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, stack_domain,
 };
-use serde_json::Value;
+
+use crate::definition::Port;
 
 /// Label of a port mapping that has a substitute: the port that the Compose file asks for.
 pub const REQUESTED_LABEL: &str = "tepui.requested_port";
@@ -50,19 +51,20 @@ impl fmt::Display for Published {
     }
 }
 
-/// The published ports and fixed host ports of an app.
-pub fn of_app(app: &Value) -> Vec<Published> {
-    app["container"]["portMappings"].as_array().into_iter().flatten().flat_map(of_mapping).collect()
+/// The published ports and fixed host ports among an app's port mappings.
+pub fn of_mappings(mappings: &[Port]) -> Vec<Published> {
+    mappings.iter().flat_map(of_mapping).collect()
 }
 
 /// The same for one port mapping.
-pub fn of_mapping(mapping: &Value) -> Vec<Published> {
-    let number = |key: &str| u16::try_from(mapping[key].as_u64()?).ok().filter(|port| *port > 0);
-    let label = |key: &str| mapping["labels"][key].as_str().and_then(Publication::parse);
-    let fixed = number("hostPort").map(|port| Publication { port, address: Some(Ipv4Addr::UNSPECIFIED) });
+pub fn of_mapping(mapping: &Port) -> Vec<Published> {
+    let number = |field: Option<&u16>| field.copied().filter(|port| *port > 0);
+    let label = |key: &str| mapping.label(key).and_then(Publication::parse);
+    let fixed = number(mapping.host_port.get())
+        .map(|port| Publication { port, address: Some(Ipv4Addr::UNSPECIFIED) });
     let Some(Publication { port, address }) = label(PUBLISH_LABEL).or(fixed) else { return Vec::new() };
     let requested = label(REQUESTED_LABEL).map_or(port, |requested| requested.port);
-    let target = number("containerPort").unwrap_or(port);
-    let protocols = mapping["protocol"].as_str().unwrap_or_default().split(',');
+    let target = number(mapping.container_port.get()).unwrap_or(port);
+    let protocols = mapping.protocol.as_str().split(',');
     protocols.map(|name| Published { port, address, target, is_udp: name == "udp", requested }).collect()
 }

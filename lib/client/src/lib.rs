@@ -13,6 +13,7 @@ mod identify;
 mod marathon;
 mod master;
 mod mesos;
+mod placement;
 mod pulls;
 mod sandbox;
 mod scheduler;

@@ -238,6 +238,11 @@ impl ResourceSummary {
         self.0.get(name)?.as_f64()
     }
 
+    /// 0 if the resource is missing.
+    pub fn amount(&self, name: &str) -> f64 {
+        self.scalar(name).unwrap_or_default()
+    }
+
     /// Port ranges such as `[31000-31000, 31002-31005]`; empty without ports.
     pub fn ports(&self) -> &str {
         self.0.get("ports").and_then(Value::as_str).unwrap_or_default()

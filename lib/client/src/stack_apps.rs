@@ -28,15 +28,15 @@ fn label<'a>(app: &'a App, key: &str) -> Option<&'a str> {
 /// The published ports of an app, with the host ports that an instance was given.
 pub fn ports_of(app: &WithJson<App>, instance: Option<&Instance>) -> Vec<Published> {
     let mut given = instance.into_iter().flat_map(|instance| &instance.ports);
-    let mappings = app.json["container"]["portMappings"].as_array().into_iter().flatten().cloned();
+    let mappings = app.container.port_mappings.items().iter().cloned();
     // Published and ingress ports have an internal host port, too.
     let has_all = given.clone().count() == mappings.clone().count();
     let ports = mappings.flat_map(|mut mapping| {
-        if (has_all || mapping["hostPort"].is_number())
+        if (has_all || mapping.host_port.is_set())
             && let Some(port) = given.next()
-            && mapping["hostPort"].is_number()
+            && mapping.host_port.is_set()
         {
-            mapping["hostPort"] = json!(port);
+            mapping.host_port = u16::try_from(*port).ok().into();
         }
         of_mapping(&mapping)
     });

@@ -6,7 +6,7 @@ use crate::dotenv::{EnvFile, EnvFiles};
 use crate::files::STDIN;
 use crate::interpolate::Variables;
 use crate::problem::Report;
-use crate::{Location, Node, Options, files, legacy, yaml};
+use crate::{Location, Node, Options, files, version_1, yaml};
 
 /// Reads the files of one project.
 pub(crate) struct Source<'a> {
@@ -41,7 +41,7 @@ impl Source<'_> {
             .and_then(|bytes| yaml::parse_documents(&file, &bytes, &mut self.report));
         let mut documents = parsed.unwrap_or_default();
         for document in &mut documents {
-            legacy::upgrade(document, &mut self.report);
+            version_1::upgrade(document, &mut self.report);
         }
         documents
     }

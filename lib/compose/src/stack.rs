@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::project_files::{COPIED_LABEL, CopiedDirectories};
-use serde_json::{Value, json};
+use api::definition::Definition;
 
 use crate::build::{Build, LargeDirectory};
 use crate::{Location, Problem};
 
 /// The label whose value names the stack that owns an object.
-pub const LABEL: &str = "tepui.stack";
-/// Tells Marathon which dependencies of a service need only run, not be healthy.
-pub const STARTED_LABEL: &str = "tepui.stack.after-start";
+pub use model::services::STACK_LABEL as LABEL;
 /// Number of characters of a digest in the name of a secret entry.
 const DIGEST_LENGTH: usize = 16;
 
@@ -36,7 +33,7 @@ pub struct Stack {
     /// The directories that travel as images.
     pub large_directories: Vec<LargeDirectory>,
     /// The fixed host ports.
-    pub published_ports: Vec<PublishedPort>,
+    pub fixed_host_ports: Vec<FixedHostPort>,
     /// Whether services find each other by name, for which agents need `--dns`.
     pub needs_dns: bool,
     /// Settings that don't have their usual effect. They are errors with `--strict`.
@@ -77,7 +74,7 @@ pub struct Object {
     /// The path of an app or pod, or the name of a job or network.
     pub id: String,
     /// The request body for its API. The network of a Compose project has no subnet yet.
-    pub definition: Value,
+    pub definition: Definition,
     /// Phases are applied in ascending order: first the apps of a phase, then its one-shot jobs.
     pub phase: usize,
     /// Whether it is a job that runs once, and again only if it has changed or failed.
@@ -103,20 +100,6 @@ pub struct PlacementSet {
     pub constraints: Vec<Vec<String>>,
     /// Where the first member is defined.
     pub location: Location,
-}
-
-impl PlacementSet {
-    /// Whether the agent with this hostname and these attributes meets the constraints.
-    pub fn accepts(&self, hostname: &str, attribute: impl Fn(&str) -> Option<String>) -> bool {
-        self.constraints.iter().all(|constraint| {
-            let [field, operator, expected] = constraint.as_slice() else { return true };
-            let actual = if field == "hostname" { Some(hostname.to_owned()) } else { attribute(field) };
-            match operator.as_str() {
-                "UNLIKE" => actual.is_none_or(|actual| escape_regex(&actual) != *expected),
-                _ => actual.as_ref() == Some(expected),
-            }
-        })
-    }
 }
 
 /// A regular expression that matches only this text.
@@ -187,7 +170,7 @@ pub struct Reference {
 
 /// A host port that some agent must offer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PublishedPort {
+pub struct FixedHostPort {
     /// Its number.
     pub port: u16,
     /// Index of the [object](Stack::objects) that publishes it.
@@ -200,14 +183,7 @@ impl Stack {
     /// Constrains the members of the placement set with this index to an agent.
     pub fn pin(&mut self, set: usize, hostname: &str) {
         for member in &self.placement_sets[set].members {
-            let object = &mut self.objects[*member];
-            let operator = if object.kind == Kind::Job { "EQUALS" } else { "IS" };
-            let constraint = json!(["hostname", operator, hostname]);
-            match &mut object.definition["constraints"] {
-                Value::Array(own) if own.contains(&constraint) => {}
-                Value::Array(own) => own.push(constraint),
-                missing => *missing = json!([constraint]),
-            }
+            self.objects[*member].definition.pin(hostname);
         }
     }
 
@@ -218,52 +194,14 @@ impl Stack {
         let placeholder = secret.placeholder(entry);
         let path = format!("{}-{}", secret.prefix, digest.get(..DIGEST_LENGTH).unwrap_or(digest));
         for user in &secret.users {
-            let uses: Vec<&mut Value> = match &mut self.objects[*user].definition["secrets"] {
-                Value::Object(of_app) => of_app.values_mut().collect(),
-                Value::Array(of_job) => of_job.iter_mut().collect(),
-                _ => Vec::new(),
-            };
-            for one in uses.into_iter().filter(|one| one["source"] == placeholder) {
-                one["source"] = json!(path);
-            }
+            let definition = &mut self.objects[*user].definition;
+            let mut files = definition.secret_files();
+            files
+                .values_mut()
+                .filter(|file| file.source == placeholder)
+                .for_each(|file| file.source.clone_from(&path));
+            definition.set_secret_files(&files);
         }
         path
     }
-}
-
-/// The agent to which the definition of an app or a job is pinned.
-pub fn pinned_host(definition: &Value) -> Option<&str> {
-    let is_pin = |one: &&Value| one[0] == "hostname" && (one[1] == "IS" || one[1] == "EQUALS");
-    definition["constraints"].as_array()?.iter().rfind(is_pin)?[2].as_str()
-}
-
-/// A file from the secret store.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SecretFile {
-    /// Its path there.
-    pub source: String,
-    /// Octal digits.
-    pub mode: String,
-}
-
-/// The secret files in the definition of an app or a job, each with its path in the container.
-pub fn secret_files(definition: &Value) -> Vec<(String, SecretFile)> {
-    let file = |path: &Value, secret: &Value, mode: &Value| {
-        let file =
-            SecretFile { source: secret["source"].as_str()?.to_owned(), mode: mode.as_str()?.to_owned() };
-        Some((path.as_str()?.to_owned(), file))
-    };
-    let secrets = &definition["secrets"];
-    let of_job =
-        secrets.as_array().into_iter().flatten().filter_map(|one| file(&one["file"], one, &one["fileMode"]));
-    let volumes = definition["container"]["volumes"].as_array().into_iter().flatten();
-    let of_app = volumes
-        .filter_map(|one| file(&one["containerPath"], &secrets[one["secret"].as_str()?], &one["fileMode"]));
-    of_job.chain(of_app).collect()
-}
-
-/// The project directories whose files an app or a job has copied into volumes.
-pub fn copied_directories(definition: &Value) -> CopiedDirectories {
-    let label = definition["labels"][COPIED_LABEL].as_str();
-    label.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
 }

@@ -20,7 +20,7 @@ pub const PORT_VARIABLES_LABEL: &str = "TEPUI_PORT_VARIABLES";
 /// Label of a task or executor: its mapped host ports that accept only the cluster's hosts, separated by commas.
 pub const INTERNAL_PORTS_LABEL: &str = "tepui.internal_ports";
 /// The same for ports that also accept the clients that the host's firewall accepts.
-pub const UNPUBLISHED_PORTS_LABEL: &str = "tepui.unpublished_ports";
+pub const FIREWALLED_PORTS_LABEL: &str = "tepui.unpublished_ports";
 /// The same for ports that accept no other host.
 pub const LOCAL_PORTS_LABEL: &str = "tepui.local_ports";
 /// The PTR records of this name list the zones that agents forward to the DNS servers of `tepui server`.

@@ -8,6 +8,8 @@ use wire::v1;
 
 /// Label with the name of a task's stack.
 pub const STACK_LABEL: &str = "tepui.stack";
+/// Further DNS names of a task in its group's domain, separated by commas.
+pub const ALIASES_LABEL: &str = "tepui.aliases";
 /// With `dnsrr`, the names of a service resolve to its instances.
 pub const ENDPOINT_MODE_LABEL: &str = "tepui.endpoint_mode";
 /// With `true`, a service meets other stacks in its first network too. All stacks of a team have the same one.

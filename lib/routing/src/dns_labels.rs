@@ -4,7 +4,7 @@
 pub const MAX_LABEL: usize = 63;
 
 /// Label of a task with further DNS names in its group, separated by commas.
-pub const ALIASES_LABEL: &str = "tepui.aliases";
+pub use model::services::ALIASES_LABEL;
 /// Maximum number of aliases of a task.
 const MAX_ALIASES: usize = 32;
 

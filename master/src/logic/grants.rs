@@ -127,7 +127,12 @@ fn is_user_command(framework: &Framework, before: &AccessPolicy) -> bool {
 
 /// Whether a `tepui run` has left its task running on purpose. Like an app, that task belongs to the team.
 fn is_detached(framework: &Framework) -> bool {
-    framework.info.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == "tepui.run")
+    framework
+        .info
+        .labels
+        .iter()
+        .flat_map(|labels| &labels.labels)
+        .any(|label| label.key == api::labels::RUN_LABEL)
 }
 
 /// Whether a subscribed framework loses its rights by a change.

@@ -14,7 +14,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
-use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
 use model::problems::{Problem, Subject};
 use model::{CollectTree as _, ContainerId};
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ impl ContainerPorts {
             mapped.iter().copied().filter(|(_, port)| numbers.contains(port)).collect_tree()
         };
         let internal = listed(INTERNAL_PORTS_LABEL);
-        let unpublished = listed(UNPUBLISHED_PORTS_LABEL);
+        let unpublished = listed(FIREWALLED_PORTS_LABEL);
         let local = listed(LOCAL_PORTS_LABEL);
         (!ports.is_empty()).then(|| ContainerPorts {
             mapped,

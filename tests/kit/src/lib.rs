@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod constraints;
 mod ports;
 
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Derives from a job's definition what the placement rule of [`model::volumes`] needs to know.
 
 use api::JobName;
+use api::constraints::{is_host_pin, is_hostname};
 use model::AgentId;
-use model::volumes::operations::is_host_pin;
 use model::volumes::{Demand, Terms, VolumeMap, named_in_parameters};
 use scheduling::Agent;
 use scheduling::container::Parameter;
@@ -18,10 +18,7 @@ pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -
     let mut demand = map.demand(&spec.path(name), role, &volumes, Terms::single());
     map.exclude(&mut demand, |copy| {
         let agent = Agent::new(AgentId::from(copy.agent_id.as_str()), copy.host.clone());
-        spec.task
-            .constraints
-            .iter()
-            .any(|one| one.items()[0].trim_start_matches('@') == "hostname" && !one.allows(&agent))
+        spec.task.constraints.iter().any(|one| is_hostname(one.items()[0]) && !one.allows(&agent))
     });
     demand
 }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::JobName;
+use api::constraints::Rule;
 use model::resources::Ranges;
 use model::secrets::FileMode;
 use model::{CollectTree as _, Milli};
 pub use scheduling::container::{Fetch, NetworkMode, Parameter, PortMapping, Volume, VolumeMode};
-use scheduling::{Agent, Expression, ResourceLimits, milli, number_text};
+use scheduling::{Agent, ResourceLimits, milli};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::schedule::Schedule;
@@ -227,49 +228,32 @@ pub struct Constraint {
     value: String,
 }
 
-#[derive(Clone, Debug)]
-enum Rule {
-    Equals,
-    Like(Expression),
-    Unlike(Expression),
-}
-
 impl Constraint {
     /// Parses a constraint; the operator's letter case doesn't matter.
     pub fn new(field: &str, operator: &str, value: &str) -> Result<Constraint, String> {
-        let expression = || Expression::new(value).map_err(|why| format!("'{value}' can't be used: {why}"));
-        let rule = match operator.trim().to_ascii_uppercase().as_str() {
-            // `IS` is Marathon's name.
-            "EQUALS" | "IS" => Rule::Equals,
-            "LIKE" => Rule::Like(expression()?),
-            "UNLIKE" => Rule::Unlike(expression()?),
-            _ => {
-                return Err(format!(
-                    "'{operator}' is not a valid operator; expected one of EQUALS, LIKE and UNLIKE"
-                ));
-            }
-        };
+        if !Constraint::has_operator(operator) {
+            return Err(format!(
+                "'{operator}' is not a valid operator; expected one of EQUALS, LIKE and UNLIKE"
+            ));
+        }
+        let rule = Rule::parse(operator, value).map_err(|why| format!("'{value}' can't be used: {why}"))?;
         Ok(Constraint { field: field.trim().to_owned(), rule, value: value.to_owned() })
     }
 
+    /// `IS` is Marathon's name for `EQUALS`.
     pub fn has_operator(name: &str) -> bool {
         ["EQUALS", "IS", "LIKE", "UNLIKE"].contains(&name.trim().to_ascii_uppercase().as_str())
     }
 
-    /// Whether an agent meets the constraint. Chronos: an agent without the attribute only meets UNLIKE.
+    /// Whether an agent meets the constraint.
     pub(super) fn allows(&self, agent: &Agent) -> bool {
-        match (agent.value(&self.field), &self.rule) {
-            (None, rule) => matches!(rule, Rule::Unlike(_)),
-            (Some(value), Rule::Equals) => value == number_text(&self.value),
-            (Some(value), Rule::Like(expression)) => expression.is_match(value),
-            (Some(value), Rule::Unlike(expression)) => !expression.is_match(value),
-        }
+        self.rule.allows(agent.value(&self.field))
     }
 
     /// Field, operator and value.
     pub fn items(&self) -> [&str; 3] {
         let operator = match self.rule {
-            Rule::Equals => "EQUALS",
+            Rule::Is(_) | Rule::Present => "EQUALS",
             Rule::Like(_) => "LIKE",
             Rule::Unlike(_) => "UNLIKE",
         };
@@ -323,25 +307,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn constraints_match_agent_attributes() {
-        let attributes = [("rack", "r1"), ("level", "2.5")].map(|(k, v)| (k.to_owned(), v.to_owned()));
-        let agent = Agent {
-            id: AgentId::new("S1"),
-            host: "a1.example.org".to_owned(),
-            region: None,
-            zone: None,
-            attributes: attributes.into(),
-        };
-        for (field, operator, value, expect) in [
-            ("rack", "EQUALS", "r1", true),
-            ("rack", "equals", "r2", false),
-            ("level", "EQUALS", "2.50", true),
-            ("hostname", "LIKE", "a[12][.].*", true),
-            ("rack", "LIKE", "r", false),
-            ("rack", "UNLIKE", "r[12]", false),
-            ("other", "EQUALS", "", false),
-            ("other", "UNLIKE", ".*", true),
-        ] {
+    fn constraints_are_decided_as_in_marathon_and_the_clients() {
+        use testkit::constraints::{ATTRIBUTES, CASES, HOST};
+        let attributes = ATTRIBUTES.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let agent = Agent { attributes, ..Agent::new(AgentId::new("S1"), HOST.to_owned()) };
+        let own = [(["level", "equals", "2.50"], true), (["other", "EQUALS", ""], false)];
+        for ([field, operator, value], expect) in CASES.into_iter().chain(own) {
             let constraint = Constraint::new(field, operator, value).unwrap();
             assert_eq!(constraint.allows(&agent), expect, "{constraint:?}");
         }

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::constraints::is_host_pin;
 use api::{InstanceId, PathId, ReservationId};
 use model::replicas::for_replica;
-use model::volumes::operations::{Arrival, Handover, is_host_pin};
+use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
 use model::{AgentId, CollectTree as _, CowMap, Timestamp};
 use scheduling::Agent;

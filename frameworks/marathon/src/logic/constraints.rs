@@ -91,24 +91,21 @@ impl Spread {
     }
 
     fn allows(&self, constraint: &Constraint, counts: &BTreeMap<String, u32>, agent: &Agent) -> bool {
-        let operator = &constraint.operator;
-        let Some(value) = agent.value(&constraint.field) else {
-            return matches!(operator, Operator::Unlike(_));
-        };
-        let count = counts.get(value).copied().unwrap_or_default();
-        match operator {
+        let value = agent.value(&constraint.field);
+        if !constraint.rule.allows(value) {
+            return false;
+        }
+        let count = value.and_then(|value| counts.get(value)).copied().unwrap_or_default();
+        match &constraint.operator {
             Operator::Unique => count == 0,
-            Operator::Cluster(Some(wanted)) => value == wanted,
             Operator::Cluster(None) => counts.is_empty() || count > 0,
             // Only a preference, see `sharing`.
             Operator::GroupBy(None) => true,
             Operator::GroupBy(Some(groups)) => {
                 self.wanted.is_none_or(|wanted| count < wanted.div_ceil((*groups).max(1)))
             }
-            Operator::Like(expression) => expression.is_match(value),
-            Operator::Unlike(expression) => !expression.is_match(value),
             Operator::MaxPer(most) => count < *most,
-            Operator::Is(wanted) => value == wanted,
+            Operator::Cluster(Some(_)) | Operator::Like | Operator::Unlike | Operator::Is => true,
         }
     }
 
@@ -204,6 +201,23 @@ mod tests {
         check(&["rack", "MAX_PER", "2"], &["1", "1", "2"], "1", false);
         check(&["rack", "IS", "2.50"], &[], "2.5", true);
         check(&["hostname", "IS", "b.example.org"], &[], "", true);
+    }
+
+    #[test]
+    fn constraints_are_decided_as_in_chronos_and_the_clients() {
+        use testkit::constraints::{ATTRIBUTES, CASES, HOST};
+        let attributes = ATTRIBUTES.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let agent = Agent { attributes, ..Agent::new(AgentId::new("S1"), HOST.to_owned()) };
+        let spread = Spread {
+            wanted: Some(1),
+            by_constraint: Vec::new(),
+            by_agent: BTreeMap::new(),
+            outdated: BTreeMap::new(),
+        };
+        for ([field, operator, value], expected) in CASES {
+            let constraint = Constraint::new(field, operator, Some(value)).unwrap();
+            assert_eq!(spread.allows(&constraint, &BTreeMap::new(), &agent), expected, "{constraint:?}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::constraints::is_hostname;
 use api::{InstanceId, PathId};
 use model::replicas::for_replica;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
@@ -14,7 +15,7 @@ use scheduling::{Agent, ExternalVolume, KnownVolumes};
 
 use super::records::RecordChange;
 use super::replicas::free_replicas;
-use super::spec::{Constraint, Operator, SharedSpec, Spec};
+use super::spec::{Operator, SharedSpec, Spec};
 use super::state::{AppState, Goal, Instance, InstanceState, Settings, State, View};
 use super::{Effect, Target};
 
@@ -83,13 +84,7 @@ impl VolumePlaces {
 }
 
 fn excludes(spec: &Spec, host: &str) -> bool {
-    let is_on_host = |one: &&Constraint| matches!(one.field.as_str(), "hostname" | "@hostname");
-    spec.constraints.iter().filter(is_on_host).any(|constraint| match &constraint.operator {
-        Operator::Is(wanted) | Operator::Cluster(Some(wanted)) => wanted != host,
-        Operator::Like(expression) => !expression.is_match(host),
-        Operator::Unlike(expression) => expression.is_match(host),
-        _ => false,
-    })
+    spec.constraints.iter().any(|one| is_hostname(&one.field) && !one.rule.allows(Some(host)))
 }
 
 /// The least number of hosts on which the definition allows `count` instances.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::labels::STARTED_LABEL;
 use api::{DeploymentId, PathId, Version};
 use model::Timestamp;
 
@@ -11,9 +12,6 @@ use super::notice::NoticeKind;
 use super::spec::Count;
 use super::state::{AppState, Deployment, Goal, Phase, State, instances_of};
 use super::{Effect, Health, LaunchDelay};
-
-/// Lists the dependencies of a Compose service that need only run, not be healthy.
-const STARTED_LABEL: &str = "tepui.stack.after-start";
 
 /// The steps of a deployment, as the API shows them. The logic itself doesn't need steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

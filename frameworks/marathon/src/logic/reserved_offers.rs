@@ -19,7 +19,7 @@ use super::ports::{self, PortRequest};
 use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
 use super::resize::volume_sizes;
 use super::restore::DiskRoots;
-use super::spec::{DiskType, Operator, PersistentVolume, Spec};
+use super::spec::{DiskType, PersistentVolume, Spec};
 use super::state::{Goal, InstanceState, State};
 
 /// The resources of reservations in an offer.
@@ -66,11 +66,7 @@ fn fitting_size(disk: &Resource, volume: &PersistentVolume) -> Option<Milli> {
         None => return None,
     };
     let root = source.map_or("", |source| source.root);
-    let meets_constraints = volume.constraints.iter().all(|constraint| match &constraint.operator {
-        Operator::Like(expression) => expression.is_match(root),
-        Operator::Unlike(expression) => !expression.is_match(root),
-        _ => false,
-    });
+    let meets_constraints = volume.constraints.iter().all(|constraint| constraint.rule.allows(Some(root)));
     let is_free = kind.reservations.is_empty() && !kind.revocable;
     let has_profile = source.and_then(|source| source.profile) == volume.profile_name.as_deref();
     let has_size = *size >= whole(volume.size) && volume.max_size.is_none_or(|most| *size <= whole(most));

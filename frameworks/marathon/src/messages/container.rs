@@ -1,6 +1,6 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
-use model::endpoints::{INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL, UNPUBLISHED_PORTS_LABEL};
+use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
 use model::replicas::for_replica;
 use model::services::{INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, STACK_LABEL};
 use scheduling::container::{DockerSettings, container_info};
@@ -65,12 +65,12 @@ fn volume_to_wire(spec: &Spec, volume: &Volume, pull: bool) -> Option<v1::Volume
 }
 
 /// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,
-/// and those with `hostPort` 0 are unpublished, like all dynamic ports of a stack. Those behind a port that only their
+/// and those with `hostPort` 0 are firewalled, like all dynamic ports of a stack. Those behind a port that only their
 /// own host publishes are local.
 pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
     let spec = &launch.spec;
     let mut internal = Vec::new();
-    let mut unpublished = Vec::new();
+    let mut firewalled = Vec::new();
     let mut local = Vec::new();
     for (index, (port, request)) in ports(launch).iter().zip(spec.host_ports()).enumerate() {
         if !port.on_host || spec.is_on_host_network() {
@@ -86,15 +86,12 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
         } else if is_dynamic
             && (spec.labels.contains_key(STACK_LABEL) || exposes(&spec.labels, port.labels, index))
         {
-            unpublished.push(port.number.to_string());
+            firewalled.push(port.number.to_string());
         }
     }
-    let all = [
-        (INTERNAL_PORTS_LABEL, internal),
-        (UNPUBLISHED_PORTS_LABEL, unpublished),
-        (LOCAL_PORTS_LABEL, local),
-    ]
-    .into_iter();
+    let all =
+        [(INTERNAL_PORTS_LABEL, internal), (FIREWALLED_PORTS_LABEL, firewalled), (LOCAL_PORTS_LABEL, local)]
+            .into_iter();
     all.filter(|(_, ports)| !ports.is_empty()).map(|(key, ports)| (key.to_owned(), ports.join(","))).collect()
 }
 

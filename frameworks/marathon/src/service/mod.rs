@@ -37,9 +37,6 @@ pub use flags::{Flags, IGNORED};
 /// Heartbeat interval of event streams. Marathon: 10 s; nixy gives up after 15.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// With this label of the framework, the master drains an agent only after its instances have left.
-const MOVES_TASKS: &str = "TEPUI_MOVES_TASKS";
-
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
 pub fn start(config: Config) -> BoxFuture<'static, Result<SchedulerProcess, SchedulerError>> {
     Box::pin(async move {
@@ -84,7 +81,10 @@ impl Service for MarathonService {
             "leading"
         );
         let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
-        let moves_tasks = wire::v1::Label { key: MOVES_TASKS.to_owned(), value: Some("true".to_owned()) };
+        let moves_tasks = wire::v1::Label {
+            key: api::labels::MOVES_TASKS_LABEL.to_owned(),
+            value: Some("true".to_owned()),
+        };
         info.labels.get_or_insert_default().labels.push(moves_tasks);
         if stored.restore_point.is_some() {
             scheduling::RestorePoint::request_facts(&mut info);

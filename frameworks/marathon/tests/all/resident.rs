@@ -89,7 +89,7 @@ impl Fixture {
 
     pub fn states(&self) -> Vec<String> {
         let mut states: Vec<_> =
-            self.scheduler.view().volumes(&db()).into_iter().map(|one| one.state).collect();
+            self.scheduler.view().volumes(&db()).into_iter().map(|one| one.state.to_string()).collect();
         states.sort();
         states
     }

@@ -60,7 +60,7 @@ fn orphaned_volume_can_be_assigned_to_another_app() {
     fixture.scheduler = fixture.scheduler.fail_over(std::time::Duration::ZERO);
     assert_eq!(fixture.run().iter().map(volume).collect::<Vec<_>>(), [volume(&orphan[0])]);
     let rows = fixture.scheduler.view().volumes(&PathId::new("/other"));
-    let rows: Vec<_> = rows.into_iter().map(|row| (row.persistence_id, row.state)).collect();
+    let rows: Vec<_> = rows.into_iter().map(|row| (row.persistence_id, row.state.to_string())).collect();
     assert_eq!(rows, [(volume(&orphan[0]), "in use".into()), (volume(&empty[0]), "replaced".into())]);
     let reserved = fixture.agents[0].filter(model::Resource::is_dynamically_reserved);
     assert_eq!(reserved.cpus(), orphan[0].resources.cpus(), "the replaced volume keeps only its disk");

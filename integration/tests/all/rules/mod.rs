@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod dependencies;
+mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

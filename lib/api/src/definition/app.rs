@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use model::image_pull::ImageInfo;
 use serde_json::{Number, Value};
 
 use super::field::objects;
-use super::{Container, Docker, Field, Port, ResourceLimits, Scalars};
+use super::{Container, Docker, Field, PodDefinition, Port, ResourceLimits, Scalars};
 use crate::Count;
 
 /// Keys that Marathon adds to an app in responses.
@@ -36,6 +37,7 @@ objects! {
         instances: Count,
         cpus: Number,
         mem: Number,
+        disk: Number,
         gpus: Number,
         resource_limits as "resourceLimits": ResourceLimits,
         container: Container,
@@ -49,6 +51,12 @@ objects! {
         labels: Scalars,
         upgrade_strategy as "upgradeStrategy": UpgradeStrategy,
         kill_grace_period as "taskKillGracePeriodSeconds": Number,
+        backoff as "backoffSeconds": Number,
+        max_launch_delay as "maxLaunchDelaySeconds": Number,
+        /// An [`ImageInfo`] by each image's name, or `"pull"`.
+        resolved_images as "resolvedImages": BTreeMap<String, Value>,
+        /// Only in Marathon's lists, which present a pod as an app.
+        pod: PodDefinition,
         /// The format of Marathon 0.x, whose items are plain numbers.
         ports: Vec<Port>,
         /// The format before Marathon 1.5.
@@ -58,7 +66,7 @@ objects! {
     struct Discovery { ports: Vec<Port> }
 
     /// Only overlay and CNI networks have a name. The networks of a job have no mode.
-    struct Network { mode: String, name: String }
+    struct Network { mode: String, name: String, labels: Scalars }
 
     struct HealthCheck {
         protocol: String,
@@ -95,6 +103,15 @@ impl AppDefinition {
 
     pub fn docker_mut(&mut self) -> Option<&mut Docker> {
         self.container.get_mut()?.docker.get_mut()
+    }
+
+    /// What the image of this name was resolved to.
+    pub fn resolved_image(&self, name: &str) -> Option<ImageInfo> {
+        serde_json::from_value(self.resolved_images.get()?.get(name)?.clone()).ok()
+    }
+
+    pub fn set_resolved_image(&mut self, name: &str, image: &ImageInfo) {
+        self.resolved_images.edit().insert(name.to_owned(), serde_json::json!(image));
     }
 
     pub fn port_mappings(&self) -> &[Port] {
@@ -136,7 +153,7 @@ impl Network {
     }
 
     pub fn overlay(name: &str) -> Network {
-        Network { mode: "container".into(), name: name.into(), unknown: None }
+        Network { mode: "container".into(), name: name.into(), ..Network::default() }
     }
 
     pub fn is_host(&self) -> bool {

@@ -64,11 +64,6 @@ objects! {
 }
 
 impl Container {
-    /// The container in the definition of an app or a job; empty if it has none.
-    pub fn of(definition: &Value) -> Container {
-        definition.get("container").map(Container::from_json).unwrap_or_default()
-    }
-
     /// Gives a container without an image and a type the type MESOS, the only one that needs no image.
     pub fn default_to_mesos(&mut self) {
         if !self.docker.is_set() && !self.image.is_set() && !self.kind.is_set() {
@@ -92,6 +87,10 @@ impl Field<Container> {
 }
 
 impl Port {
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.labels.get()?.get(key)?.as_str()
+    }
+
     /// A port definition; 0 means any port.
     pub fn on_host(port: u16) -> Port {
         Port { port: port.into(), ..Port::default() }

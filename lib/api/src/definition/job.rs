@@ -27,6 +27,8 @@ objects! {
         secrets: Vec<JobSecret>,
         cpus: Number,
         mem: Number,
+        disk: Number,
+        gpus: Number,
         resource_limits as "resourceLimits": ResourceLimits,
         container: Container,
         constraints: Vec<Vec<String>>,
@@ -34,6 +36,8 @@ objects! {
         owner: String,
         description: String,
         success_count as "successCount": Number,
+        errors_since_last_success as "errorsSinceLastSuccess": Number,
+        last_success as "lastSuccess": String,
     }
     struct Variable { name: String, value: Value }
     struct JobSecret {

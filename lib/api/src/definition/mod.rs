@@ -5,6 +5,7 @@
 //! which accepts more notations than these types describe. A field is declared here only if a client uses it;
 //! [`fields`](crate::fields) lists all of them.
 
+mod any;
 mod app;
 mod container;
 mod field;
@@ -13,6 +14,7 @@ mod pod;
 #[cfg(test)]
 mod tests;
 
+pub use any::*;
 pub use app::*;
 pub use container::*;
 pub use field::{Field, Json};

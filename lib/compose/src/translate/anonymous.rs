@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use api::definition::{Container, External, Volume};
+use api::definition::{External, Volume};
 use model::CollectTree as _;
 use model::replicas::{mount_point, replica_of, volume_path};
 
@@ -44,9 +44,8 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
 }
 
 fn deployed(service: &Service<'_>) -> Vec<String> {
-    let container = service.deployed().map(Container::of).unwrap_or_default();
     let own =
-        container.volumes.items().iter().filter(|one| one.external_name().and_then(replica_of).is_some());
+        service.deployed_volumes().iter().filter(|one| one.external_name().and_then(replica_of).is_some());
     own.filter_map(|one| one.container_path.get().cloned()).collect()
 }
 

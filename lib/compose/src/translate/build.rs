@@ -63,8 +63,7 @@ fn last_image(context: &Context<'_>, service: &str) -> Option<String> {
         let ids = [app, format!("{team}.{job}"), job];
         return ids.iter().find_map(|id| context.options.build.kept.get(id)).cloned();
     };
-    let container = &deployed["container"];
-    container["docker"]["image"].as_str().or(container["image"].as_str()).map(str::to_owned)
+    Some(deployed.image().to_owned())
 }
 
 /// The name of the image that a service runs.

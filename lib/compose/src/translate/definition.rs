@@ -1,12 +1,12 @@
 //! Assembles the definition of an app or a job from the parts of a service.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use api::definition::{
-    AppDefinition, Container, Docker, JobDefinition, JobSecret, Scalars, SecretSource, Volume,
-};
+use api::definition::{AppDefinition, Container, Definition, Docker, JobDefinition, Scalars, Volume};
 use model::CollectTree as _;
+use model::endpoints::PORT_VARIABLES_LABEL;
 use model::project_files::COPIED_LABEL;
+use model::services::ALIASES_LABEL;
 use serde_json::{Value, json};
 
 use super::deploy::{self, Exclusive, Replicas};
@@ -79,7 +79,16 @@ impl<'a> Workload<'a> {
         has_data && self.replicas != Replicas::Global
     }
 
-    pub fn app(&self, id: &str) -> Value {
+    pub fn definition(&self, id: &str) -> Definition {
+        let mut definition = match self.service.is_job {
+            true => Definition::Job(Box::new(self.job(id))),
+            false => Definition::App(Box::new(self.app(id))),
+        };
+        definition.set_secret_files(&self.mounts.files);
+        definition
+    }
+
+    fn app(&self, id: &str) -> AppDefinition {
         let node = self.service.node;
         let has_fixed_port = self.network == Network::Host || self.ports.fixed().next().is_some();
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
@@ -92,17 +101,10 @@ impl<'a> Workload<'a> {
             external.shared = (!stops_first).into();
         }
         volumes.extend(anonymous::volumes(self.service, &self.mounts));
-        let mut secrets = BTreeMap::new();
-        for (number, (target, file)) in self.mounts.files.iter().enumerate() {
-            let name = format!("file{number}");
-            volumes
-                .push(Volume { file_mode: file.mode.as_str().into(), ..Volume::secret_file(target, &name) });
-            secrets.insert(name, SecretSource::new(&file.source));
-        }
         let mut labels = self.labels();
         if !self.aliases.is_empty() {
             labels.insert(
-                "tepui.aliases".to_owned(),
+                ALIASES_LABEL.to_owned(),
                 Vec::from_iter(self.aliases.iter().cloned()).join(",").into(),
             );
         }
@@ -129,18 +131,15 @@ impl<'a> Workload<'a> {
             upgrade_strategy: deploy::upgrade_strategy(self.service, replicas, stops_first).into(),
             kill_grace_period: self.grace_period().into(),
             labels: labels.into(),
-            secrets: secrets.into(),
             container: Container { docker: docker.into(), ..docker_container(volumes) }.into(),
             ..AppDefinition::default()
         };
         self.ports.add_to(&mut app, &self.network);
         lifecycle::add_to(&mut app, self.service, stops_first);
-        let mut json = app.to_json();
-        lifecycle::set_delay(&mut json, self.service);
-        json
+        app
     }
 
-    pub fn job(&self, name: &str) -> Value {
+    fn job(&self, name: &str) -> JobDefinition {
         let node = self.service.node;
         let mut parameters = Parameters(self.parameters.0.clone());
         self.mounts.anonymous.keys().for_each(|target| parameters.add("volume", target));
@@ -163,12 +162,6 @@ impl<'a> Workload<'a> {
         let constraints = self.constraints.iter().filter(|one| deploy::selects_agents(one));
         let constraints =
             constraints.map(|one| vec![one[0].clone(), one[1].replace("IS", "EQUALS"), one[2].clone()]);
-        let files = self.mounts.files.iter().map(|(target, file)| JobSecret {
-            source: file.source.as_str().into(),
-            file: target.as_str().into(),
-            file_mode: file.mode.as_str().into(),
-            ..JobSecret::default()
-        });
         let mut job = JobDefinition {
             name: name.into(),
             group: format!("/{}", self.service.context.stack).into(),
@@ -182,12 +175,11 @@ impl<'a> Workload<'a> {
             resource_limits: self.resources.limits(self.service.context).into(),
             constraints: constraints.collect(),
             labels: self.labels().into(),
-            secrets: files.collect(),
             container: container.into(),
             ..JobDefinition::default()
         };
         job.set_env(self.environment());
-        job.to_json()
+        job
     }
 
     fn environment(&self) -> impl Iterator<Item = (String, Value)> {
@@ -200,7 +192,7 @@ impl<'a> Workload<'a> {
         let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
         let own = own.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
-        let added = [("TEPUI_PORT_VARIABLES", "false"), (LABEL, &self.service.context.stack)];
+        let added = [(PORT_VARIABLES_LABEL, "false"), (LABEL, &self.service.context.stack)];
         own.chain(network::labels(self))
             .chain(added)
             .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))

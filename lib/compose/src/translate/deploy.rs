@@ -60,7 +60,7 @@ impl Replicas {
 fn was_global(service: &Service<'_>) -> bool {
     let deployed = service.deployed().filter(|_| !service.is_legacy());
     deployed
-        .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app["labels"][*key] == "all"))
+        .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
 }
 
 pub(super) fn check_keys(service: &Service<'_>) {

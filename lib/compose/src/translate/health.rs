@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::definition::{AppDefinition, CheckCommand, HealthCheck};
+use api::definition::{CheckCommand, HealthCheck};
 use model::image_pull::ImageHealthcheck;
 
 use super::service::{Service, texts};
@@ -59,7 +59,7 @@ fn test(service: &Service<'_>) -> Option<CheckCommand> {
 /// Marathon's health check for a service.
 pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     if is_unknown(service) {
-        return AppDefinition::from_json(service.deployed()?).health_checks.items().first().cloned();
+        return service.deployed()?.app()?.health_checks.items().first().cloned();
     }
     let check = service.node.get("healthcheck");
     if let Some(check) = check.filter(|_| own_test(service).is_empty() && is_missing(service)) {

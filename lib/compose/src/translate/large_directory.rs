@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use api::definition::Container;
 use model::CollectTree as _;
 use model::cluster_images::HOST;
 
@@ -25,8 +24,7 @@ pub(super) fn describe(
     let number = bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     // No service has an underscore in its id.
     let repository = format!("{HOST}/{}/{}_files{number}", service.context.stack, app_segment(service.name));
-    let container = service.deployed().map(Container::of).unwrap_or_default();
-    let mut images = container.volumes.items().iter().filter_map(|volume| volume.image.get());
+    let mut images = service.deployed_volumes().iter().filter_map(|volume| volume.image.get());
     let deployed = images.find(|image| is_in(image, &repository)).cloned();
     let known = service.context.options.build.made.get(&repository).or(deployed.as_ref());
     let image = known.cloned().unwrap_or_else(|| format!("{repository}@{UNKNOWN_DIGEST}"));

@@ -1,8 +1,15 @@
 //! Translates restart policies and `update_config` into Marathon's option labels.
 
 use api::definition::AppDefinition;
+use api::labels::DEPLOYMENT_FAILURES_LABEL;
+use api::labels::HEALTH_RETRIES_LABEL;
+use api::labels::READY_DELAY_LABEL;
 use api::labels::RESTART_LABEL;
-use serde_json::json;
+use api::labels::RESTART_WINDOW_LABEL;
+use api::labels::STARTED_LABEL;
+use api::labels::UPDATE_ORDER_LABEL;
+use api::labels::UPDATE_PARALLELISM_LABEL;
+use api::labels::{START_FIRST, STOP_FIRST};
 
 use super::health::seconds;
 use super::service::{Service, quoted};
@@ -22,41 +29,37 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
     {
         service.refuse(unknown, "failure_action must be pause, rollback or continue");
     }
-    let order = if must_stop_first { Some("stop-first") } else { update("order").map(|_| "start-first") };
+    let order = if must_stop_first { Some(STOP_FIRST) } else { update("order").map(|_| START_FIRST) };
     let parallelism = update("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
     let started = node.map("depends_on").filter(|(_, how)| how.text("condition") == Some("service_started"));
     let started: Vec<String> =
         started.map(|(name, _)| super::ids(&service.context.stack, name)).map(|[app, _]| app).collect();
     let labels = [
-        (crate::stack::STARTED_LABEL, (!started.is_empty()).then(|| started.join(","))),
+        (STARTED_LABEL, (!started.is_empty()).then(|| started.join(","))),
         (RESTART_LABEL, restart(service)),
         (
-            "TEPUI_RESTART_WINDOW",
+            RESTART_WINDOW_LABEL,
             time(node.find(&["deploy", "restart_policy", "window"])).filter(|time| time != "0"),
         ),
-        ("TEPUI_UPDATE_PARALLELISM", Some(parallelism.to_string())),
-        ("TEPUI_UPDATE_ORDER", order.map(str::to_owned)),
+        (UPDATE_PARALLELISM_LABEL, Some(parallelism.to_string())),
+        (UPDATE_ORDER_LABEL, order.map(str::to_owned)),
         (
-            "TEPUI_READY_DELAY",
+            READY_DELAY_LABEL,
             if action == Some("continue") { Some("0".to_owned()) } else { time(update("monitor")) },
         ),
         // Without a limit, Marathon pauses: old instances stay until new ones work.
-        ("TEPUI_DEPLOYMENT_FAILURES", (action == Some("rollback")).then(|| "0".to_owned())),
-        ("TEPUI_HEALTH_RETRIES", health_retries(service)),
+        (DEPLOYMENT_FAILURES_LABEL, (action == Some("rollback")).then(|| "0".to_owned())),
+        (HEALTH_RETRIES_LABEL, health_retries(service)),
     ];
     for (name, value) in labels {
         if let Some(value) = value {
             app.labels.edit().entry(name.to_owned()).or_insert(value.into());
         }
     }
-}
-
-/// Sets the constant launch delay of `restart_policy.delay`.
-pub(super) fn set_delay(app: &mut serde_json::Value, service: &Service<'_>) {
-    let delay = service.node.find(&["deploy", "restart_policy", "delay"]).and_then(Node::duration);
-    if let Some(delay) = delay.filter(|delay| !delay.is_zero() && !service.is_legacy()) {
-        app["backoffSeconds"] = json!(seconds(delay));
-        app["maxLaunchDelaySeconds"] = json!(seconds(delay));
+    let delay = node.find(&["deploy", "restart_policy", "delay"]).and_then(Node::duration);
+    if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+        app.backoff = seconds(delay).into();
+        app.max_launch_delay = seconds(delay).into();
     }
 }
 
@@ -74,9 +77,8 @@ fn restart(service: &Service<'_>) -> Option<String> {
     let given = policy.and_then(|policy| policy.get("condition")).or(service.node.get("restart"));
     let text = given.map(super::service::scalar).unwrap_or_default().trim().to_ascii_lowercase();
     let (name, attempts) = text.split_once(':').unwrap_or((&text, "0"));
-    let has_always_restarted = || {
-        service.deployed().is_some_and(|app| app["id"].is_string() && app["labels"][RESTART_LABEL].is_null())
-    };
+    let has_always_restarted =
+        || service.deployed().is_some_and(|app| app.app().is_some() && app.label(RESTART_LABEL).is_none());
     let attempts = attempts.trim().parse::<u32>().ok();
     let condition = match name {
         "" if policy.is_some() => "always",

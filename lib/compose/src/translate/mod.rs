@@ -27,7 +27,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use crate::stack::{Kind, Object, PublishedPort, Stack};
+use crate::stack::{FixedHostPort, Kind, Object, Stack};
 use crate::{Problems, Project};
 
 use definition::Workload;
@@ -43,7 +43,7 @@ pub struct Options {
     /// The services that keep the first format of the translation, because they run in it and are unchanged.
     pub legacy: BTreeSet<String>,
     /// The app or job of each service that is in the cluster already.
-    pub deployed: std::collections::BTreeMap<String, serde_json::Value>,
+    pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
     /// Whether an agent's version has neither published ports nor service addresses.
@@ -96,7 +96,7 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         let (kind, id) = if service.is_job { (Kind::Job, job) } else { (Kind::App, app) };
         stack.objects.push(Object {
             kind,
-            definition: if service.is_job { workload.job(&id) } else { workload.app(&id) },
+            definition: workload.definition(&id),
             id,
             phase: service.phase,
             one_shot: service.is_job && workload.replicas.count() > 0,
@@ -104,7 +104,7 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         });
         stack.large_directories.extend_from_slice(&workload.mounts.large);
         let fixed = workload.ports.fixed();
-        stack.published_ports.extend(fixed.map(|(port, at)| PublishedPort {
+        stack.fixed_host_ports.extend(fixed.map(|(port, at)| FixedHostPort {
             port,
             object: index,
             location: at.clone(),

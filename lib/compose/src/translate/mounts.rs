@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use api::definition::{self, External};
+use api::definition::{self, External, SecretFile};
 use model::CollectTree as _;
 use model::project_files::{CopiedDirectories, CopiedDirectory, SOURCE_PREFIX};
 use model::replicas::mount_point;
@@ -13,7 +13,7 @@ use super::large_directory;
 use super::service::{Service, Services, quoted, texts};
 use crate::Node;
 use crate::build::LargeDirectory;
-use crate::stack::{Reference, SecretEntry, SecretFile, Volume, copied_directories, secret_files};
+use crate::stack::{Reference, SecretEntry, Volume};
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Maximum length of the name of a volume.
@@ -398,10 +398,10 @@ impl Builder<'_> {
                 own.external_name() == one.external_name() && own.container_path == one.container_path
             })
         };
-        let has_volume = definition::Container::of(deployed).volumes.items().iter().any(is_same);
-        let Some(about) = copied_directories(deployed).remove(target).filter(|_| has_volume) else { return };
+        let has_volume = deployed.volumes().iter().any(is_same);
+        let Some(about) = deployed.copied_directories().remove(target).filter(|_| has_volume) else { return };
         let inside = CopiedDirectory { except: &about.except | &below(&self.targets, target), ..about };
-        for (path, file) in secret_files(deployed) {
+        for (path, file) in deployed.secret_files() {
             if inside.path_of(target, Path::new(&path)).is_some() {
                 self.mounts.files.insert(path, file);
             }
@@ -431,8 +431,7 @@ impl Builder<'_> {
         }
         if TIME_ZONE_FILES.contains(&&*text) {
             // Only some users can see what agents allow, and the others must not undo their result.
-            let deployed = self.service.deployed().map(definition::Container::of).unwrap_or_default();
-            let is_mounted = deployed.volumes.items().iter().any(|one| one.host_path.as_str() == text);
+            let is_mounted = self.service.deployed_volumes().iter().any(|one| one.host_path.as_str() == text);
             if !self.service.context.options.time_zone_files && !is_mounted {
                 return;
             }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use api::definition;
+use api::definition::{self, Definition, NetworkDefinition};
 use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use model::CollectTree as _;
-use serde_json::json;
 
 use super::definition::Workload;
 use super::deploy::Replicas;
@@ -177,10 +176,13 @@ pub(super) fn object(context: &Context<'_>, workloads: &[Workload<'_>]) -> Optio
     let members: Vec<&Service<'_>> = members.map(|workload| workload.service).collect();
     check_isolation(&members);
     let first = members.first().filter(|_| context.options.network.is_none())?;
+    let network = NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
+    let mut definition = Definition::Network(Box::new(network));
+    definition.set_label(LABEL, &context.stack);
     Some(Object {
         kind: Kind::Network,
         id: context.network(),
-        definition: json!({"name": context.network(), "labels": {LABEL: context.stack}}),
+        definition,
         phase: 0,
         one_shot: false,
         location: first.node.at.clone(),

@@ -56,7 +56,8 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
         return looks_like_job
             && service
                 .deployed()
-                .is_some_and(|job| job["lastSuccess"].as_str().is_some_and(|time| !time.is_empty()));
+                .and_then(api::definition::Definition::job)
+                .is_some_and(|job| !job.last_success.as_str().is_empty());
     }
     if is_never && !looks_like_job || text.starts_with("on-failure") {
         service.warn(

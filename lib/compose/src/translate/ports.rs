@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use api::definition::{AppDefinition, Port, Scalars};
+use api::definition::{AppDefinition, Definition, Port, Scalars};
 use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
 use model::CollectTree as _;
-use serde_json::Value;
 
 use super::network::Network;
 use super::service::{Service, quoted, texts};
@@ -85,14 +84,14 @@ impl Ports {
 
     /// A service with the host ports of an earlier version keeps that exposure until its ports change.
     fn choose_form(service: &Service<'_>, list: &Node) -> Form {
-        let deployed = service.deployed().unwrap_or(&Value::Null);
-        let mut mappings = deployed["container"]["portMappings"].as_array().into_iter().flatten();
-        if mappings.any(|mapping| mapping["labels"][PUBLISH_LABEL].is_string()) {
+        let deployed = service.deployed().map_or(&[][..], Definition::port_mappings);
+        if deployed.iter().any(|mapping| mapping.label(PUBLISH_LABEL).is_some()) {
             return Form::Published;
         }
         let mut app = AppDefinition::default();
         Ports::in_form(service, list, Form::HostPort).0.add_to(&mut app, &Network::Bridge);
-        let [before, now] = [deployed, &app.to_json()].map(|app| BTreeSet::from_iter(published::of_app(app)));
+        let [before, now] =
+            [deployed, app.port_mappings()].map(|all| BTreeSet::from_iter(published::of_mappings(all)));
         let is_unchanged = !before.is_empty() && before == now;
         if is_unchanged || service.is_legacy() || service.context.options.has_old_agents {
             Form::HostPort

@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::definition::{Definition, Volume};
+
 use super::Options;
 use crate::{Node, Problem, Project};
 
@@ -70,8 +72,12 @@ impl Service<'_> {
     }
 
     /// Its app or job in the cluster.
-    pub fn deployed(&self) -> Option<&serde_json::Value> {
+    pub fn deployed(&self) -> Option<&Definition> {
         self.context.options.deployed.get(self.name)
+    }
+
+    pub fn deployed_volumes(&self) -> &[Volume] {
+        self.deployed().map_or(&[], Definition::volumes)
     }
 
     pub fn refuse(&self, node: &Node, message: &str) {

@@ -3,12 +3,13 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
+use api::definition::Definition;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{Options, translate};
 use crate::Problems;
-use crate::stack::{Kind, Stack, pinned_host};
+use crate::stack::{Kind, Stack};
 
 /// The directory of the project `shop`.
 struct Shop(TempDir);
@@ -42,11 +43,11 @@ fn web(keys: &str) -> String {
 }
 
 fn app(keys: &str) -> Value {
-    stack(&web(keys)).objects.remove(0).definition
+    stack(&web(keys)).objects.remove(0).definition.to_json()
 }
 
-fn definition<'a>(stack: &'a Stack, id: &str) -> &'a Value {
-    &stack.objects.iter().find(|object| object.id == id).unwrap().definition
+fn definition(stack: &Stack, id: &str) -> Value {
+    stack.objects.iter().find(|object| object.id == id).unwrap().definition.to_json()
 }
 
 fn parameters(app: &Value) -> Vec<String> {
@@ -71,7 +72,7 @@ fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
             "tepui.stack.format": "2", "TEPUI_RESTART": "on-failure", "TEPUI_UPDATE_PARALLELISM": "1"})
     );
     assert_eq!(
-        parameters(app),
+        parameters(&app),
         ["hostname=my-web", "dns-search=shop.marathon.mesos", "network-alias=my_web"]
     );
     assert!(app.get("instances").is_none() && stack.needs_dns);
@@ -87,7 +88,7 @@ fn runtime_keys_become_docker_parameters() {
     let app = definition(&stack, "/shop/web");
     assert_eq!(app["args"], json!(["-c", "date"]));
     assert_eq!(
-        parameters(app).join(" "),
+        parameters(&app).join(" "),
         "entrypoint=sh tty=true stop-signal=SIGQUIT read-only=true cap-drop=ALL ulimit=core=-1:-1 \
          sysctl=net.core.somaxconn=9 device=/dev/fuse:/dev/fuse:rwm pid=host security-opt=no-new-privileges \
          network=none dns=10.0.0.1"
@@ -137,7 +138,8 @@ fn resource_requests_never_exceed_limits() {
         ("mem_reservation: 1g", &capped, 1024.0, json!(1024.0)),
         ("deploy: {resources: {limits: {memory: 1g}}}", &of_team, 1024.0, Value::Null),
     ] {
-        let app = Shop::with(&[]).translate(&web(keys), options).unwrap().objects.remove(0).definition;
+        let app =
+            Shop::with(&[]).translate(&web(keys), options).unwrap().objects.remove(0).definition.to_json();
         assert_eq!((&app["mem"], &app["resourceLimits"]["mem"]), (&json!(request), &limit), "{keys}");
     }
     assert_eq!(
@@ -165,13 +167,19 @@ fn restart_policies_and_updates_become_labels() {
     scaled["instances"] = json!(3);
     assert_eq!(scaled, app("scale: 3, networks: {default: {aliases: [www]}}"), "scaling restarts nothing");
     let global = json!({"labels": {"TEPUI_INSTANCES": "all"}});
-    let options = Options { deployed: [("web".to_owned(), global)].into(), ..Options::default() };
+    let options =
+        Options { deployed: [("web".to_owned(), Definition::of_app(&global))].into(), ..Options::default() };
     let replicated = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
     assert_eq!(definition(&replicated, "/shop/web")["instances"], 1);
-    let options =
-        Options { deployed: [("web".to_owned(), json!({"id": "/shop/web"}))].into(), ..Options::default() };
+    let options = Options {
+        deployed: [("web".to_owned(), Definition::of_app(&json!({"id": "/shop/web"})))].into(),
+        ..Options::default()
+    };
     let edited = Shop::with(&[]).translate(&web("tty: true"), &options).unwrap();
-    assert!(edited.objects[0].definition["labels"]["TEPUI_RESTART"].is_null(), "it keeps restarting");
+    assert!(
+        edited.objects[0].definition.to_json()["labels"]["TEPUI_RESTART"].is_null(),
+        "it keeps restarting"
+    );
 }
 
 #[test]
@@ -185,19 +193,25 @@ fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
         {"containerPort": 9, "labels": {"tepui.publish": "127.0.0.1:9"}, "protocol": "tcp"},
         {"containerPort": 7, "hostPort": 0, "protocol": "tcp"},
     ]);
-    assert_eq!(stack.objects[0].definition["container"]["portMappings"], expected);
+    assert_eq!(stack.objects[0].definition.to_json()["container"]["portMappings"], expected);
     let dynamic = Options { dynamic_ports: true, ..Options::default() };
     let dynamic = Shop::with(&[]).translate(&yaml, &dynamic).unwrap();
-    assert_eq!(dynamic.objects[0].definition["container"]["portMappings"][1]["hostPort"], 0);
+    assert_eq!(dynamic.objects[0].definition.to_json()["container"]["portMappings"][1]["hostPort"], 0);
 }
 
 #[test]
 fn deployed_host_ports_stay_until_the_ports_change() {
     let deployed = json!({"container": {"portMappings": [{"containerPort": 80, "hostPort": 31_500, "protocol": "tcp"}]}});
-    let options = Options { deployed: [("web".to_owned(), deployed)].into(), ..Options::default() };
+    let options = Options {
+        deployed: [("web".to_owned(), Definition::of_app(&deployed))].into(),
+        ..Options::default()
+    };
     for (keys, host_port) in [("ports: ['31500:80']", json!(31_500)), ("ports: ['31500:81']", Value::Null)] {
         let stack = Shop::with(&[]).translate(&web(keys), &options).unwrap();
-        assert_eq!(stack.objects[0].definition["container"]["portMappings"][0]["hostPort"], host_port);
+        assert_eq!(
+            stack.objects[0].definition.to_json()["container"]["portMappings"][0]["hostPort"],
+            host_port
+        );
     }
 }
 
@@ -233,12 +247,12 @@ fn services_that_share_data_are_pinned_together() {
         volumes.collect::<Vec<_>>(),
         [("/shop/bind.certs", false), ("/shop/one", false), ("/shop/two", true)]
     );
-    assert_eq!(["h.1", "hx1"].map(|host| sets[0].accepts(host, |_| None)), [false, true]);
+    assert_eq!(sets[0].constraints, [["hostname", "UNLIKE", r"h\.1"]]);
     assert_eq!(sets[0].mem, 512.0);
     assert_eq!(definition(&stack, "/shop/f")["container"]["volumes"].as_array().unwrap().len(), 2);
     stack.pin(0, "h2");
     assert_eq!(stack.objects[1].kind, Kind::Job);
-    let hosts: Vec<_> = stack.objects.iter().take(5).map(|object| pinned_host(&object.definition)).collect();
+    let hosts: Vec<_> = stack.objects.iter().take(5).map(|object| object.definition.pinned_host()).collect();
     assert_eq!(hosts, [Some("h2"), Some("h2"), Some("h2"), Some("h2"), None]);
 }
 
@@ -251,7 +265,7 @@ fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
     let images = [("web".to_owned(), serde_json::from_value(image).unwrap())].into();
     let yaml = web("volumes: ['data:/data', /own], tmpfs: [/cache], healthcheck: {timeout: 7s}");
     let translate =
-        |options| Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition;
+        |options| Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition.to_json();
     let app = translate(Options { images, ..Options::default() });
     let volumes = app["container"]["volumes"].as_array().unwrap().iter();
     let names: Vec<&str> = volumes.map(|one| one["external"]["name"].as_str().unwrap()).collect();
@@ -261,8 +275,10 @@ fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
         json!([check["command"]["value"], check["intervalSeconds"], check["timeoutSeconds"]]),
         json!(["ready", 2, 7])
     );
-    let later =
-        translate(Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() });
+    let later = translate(Options {
+        deployed: [("web".to_owned(), Definition::of_app(&app))].into(),
+        ..Options::default()
+    });
     assert_eq!([&later["container"], &later["healthChecks"]], [&app["container"], &app["healthChecks"]]);
 }
 
@@ -272,12 +288,13 @@ fn writable_directory_is_copied_without_secrets_and_may_be_missing_later() {
         + "secrets: {key: {external: true}}";
     let mut stack = Shop::with(&[("src/a", "1")]).translate(&yaml, &Options::default()).unwrap();
     stack.name_secret(0, "aa");
-    let app = stack.objects.remove(0).definition;
+    let app = stack.objects.remove(0).definition.to_json();
     assert_eq!(app["labels"]["tepui.copied-files"], r#"{"/src":{"except":["key"]}}"#);
-    let options = Options { deployed: [("web".to_owned(), app.clone())].into(), ..Options::default() };
+    let options =
+        Options { deployed: [("web".to_owned(), Definition::of_app(&app))].into(), ..Options::default() };
     let mut stack = Shop::with(&[]).translate(&yaml, &options).unwrap();
     assert!(stack.notes.iter().any(|note| note.message.contains("'./src' has no files here")));
-    let later = stack.objects.remove(0).definition;
+    let later = stack.objects.remove(0).definition.to_json();
     assert_eq!([&later["container"], &later["secrets"]], [&app["container"], &app["secrets"]]);
 }
 
@@ -308,7 +325,7 @@ fn project_files_become_secret_entries() {
         json!({"file0": {"source": "/shop/stack-run.sh-aa"}, "file1": {"source": "/shop/stack-run.sh-bb"}});
     assert_eq!(app["secrets"], expected);
     assert_eq!(app["container"]["volumes"][1]["containerPath"], "/conf/run.sh");
-    assert!(parameters(app).contains(&"tmpfs=/conf:mode=555".to_owned()));
+    assert!(parameters(&app).contains(&"tmpfs=/conf:mode=555".to_owned()));
     assert_eq!(stack.placement_sets, []);
 }
 
@@ -379,7 +396,10 @@ fn stack_can_be_nested_in_a_group() {
     let ids: Vec<&str> = stack.objects.iter().map(|object| object.id.as_str()).collect();
     assert_eq!(ids, ["shop-my-blog-init", "/shop/my-blog/web", "shop-my-blog"]);
     assert_eq!(stack.placement_sets[0].volumes[0].path, "/shop/my-blog/data");
-    assert_eq!(parameters(&stack.objects[1].definition)[1], "dns-search=my-blog.shop.marathon.mesos");
+    assert_eq!(
+        parameters(&stack.objects[1].definition.to_json())[1],
+        "dns-search=my-blog.shop.marathon.mesos"
+    );
 }
 
 #[test]
@@ -389,7 +409,8 @@ fn services_run_the_new_build_or_else_the_deployed_one() {
     let shop = Shop::with(&[]);
     let images = |options: &Options| {
         let stack = shop.translate(yaml, options).unwrap();
-        [0, 1, 2].map(|index| stack.objects[index].definition["container"]["docker"]["image"].clone())
+        [0, 1, 2]
+            .map(|index| stack.objects[index].definition.to_json()["container"]["docker"]["image"].clone())
     };
     let [a, old, new] =
         ["a:latest", "b@sha256:1", "b@sha256:2"].map(|end| json!(format!("tepui.internal/shop/{end}")));
@@ -401,7 +422,9 @@ fn services_run_the_new_build_or_else_the_deployed_one() {
 
     options.build.kept.insert("/shop/a".to_owned(), "other.example/shop/a@sha256:0".to_owned());
     assert_eq!(images(&options)[0], "other.example/shop/a@sha256:0");
-    options.deployed.insert("b".to_owned(), json!({"container": {"docker": {"image": old}}}));
+    options
+        .deployed
+        .insert("b".to_owned(), Definition::of_app(&json!({"container": {"docker": {"image": old}}})));
     assert_eq!(images(&options)[1..], [old.clone(), old]);
     options.build.pulls = true;
     assert_eq!(images(&options)[1], "app");
@@ -463,7 +486,7 @@ fn large_directory_is_an_image_without_its_secrets() {
         let except = stack.large_directories[0].except.iter().map(|path| path.to_str().unwrap());
         assert_eq!(except.collect::<Vec<_>>(), [".git", "api/.env.prod", "db.env", "key"]);
         assert_eq!((stack.secrets.len(), stack.placement_sets.len()), (3, volumes));
-        assert_eq!(stack.objects[0].definition["container"]["volumes"][0]["containerPath"], target);
+        assert_eq!(stack.objects[0].definition.to_json()["container"]["volumes"][0]["containerPath"], target);
     }
 }
 
@@ -474,7 +497,7 @@ fn large_file_is_an_image_unless_it_is_a_secret() {
     options.build.has_cluster_registry = true;
     let yaml = "services: {db: {image: x, volumes: ['./dump.sql:/a'], configs: [b]}}\nconfigs: {b: {file: dump.sql}}";
     let stack = shop.translate(yaml, &options).unwrap();
-    let volumes = &stack.objects[0].definition["container"]["volumes"];
+    let volumes = &stack.objects[0].definition.to_json()["container"]["volumes"];
     assert_eq!([&volumes[0]["containerPath"], &volumes[1]["containerPath"]], ["/a", "/b"]);
     assert_eq!(stack.large_directories.len(), 2);
     assert_ne!(volumes[0]["image"], volumes[1]["image"]);

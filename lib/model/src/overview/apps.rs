@@ -133,8 +133,7 @@ answers! {
         host: String,
         /// The instance that uses it, or that used it last.
         instance: String,
-        /// `being created`, `in use`, `waiting` for its instance, `kept` after scaling down, or `lost` with its agent.
-        state: String,
+        state: super::VolumeState,
     }
 
     /// `/v2/agents/{id}/moves`: the instances on an agent that is being drained.

@@ -29,6 +29,7 @@ mod reservations;
 mod roles;
 mod usage;
 mod virtual_addresses;
+mod volume_state;
 
 pub use apps::*;
 pub use audit::*;
@@ -40,13 +41,14 @@ pub use reservations::*;
 pub use roles::*;
 pub use usage::*;
 pub use virtual_addresses::*;
+pub use volume_state::VolumeState;
 
 /// Default and largest number of rows in an answer.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1000;
 
 /// The label by which apps, pods, jobs and networks belong to a stack of `tepui apply`.
-pub const STACK_LABEL: &str = "tepui.stack";
+pub use crate::services::STACK_LABEL;
 /// The value of the parameter `stack` that selects the members of all stacks.
 pub const ALL_STACKS: &str = "*";
 

@@ -225,11 +225,3 @@ pub struct Arrival {
     /// Whether the switch is done. Until then the handover's volumes are only created.
     pub is_final: bool,
 }
-
-/// Whether a constraint allows only one host, which it names.
-pub fn is_host_pin(field: &str, operator: &str, value: &str) -> bool {
-    field.trim_start_matches('@') == "hostname"
-        && ["IS", "EQUALS", "CLUSTER", "LIKE"].contains(&operator)
-        && !value.is_empty()
-        && value.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
-}

@@ -13,7 +13,7 @@ use super::{
 pub(super) const PREFIX: &str = "HAPROXY_";
 
 /// Label in which Marathon lists the service ports of a task's app; 0 for a port without TCP.
-pub(super) const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
+pub const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
 /// Maximum rounds of a password hash. More would take too long for each new client.
 const MAX_ROUNDS: u32 = 100_000;

@@ -21,6 +21,7 @@ use std::time::Duration;
 pub use allowed_network::AllowedNetwork;
 pub use header_edit::HeaderEdit;
 pub use limits::MAX_ROUTES;
+pub use marathon_lb::SERVICE_PORTS;
 pub use patterns::{HostPattern, PathPattern, PortChoice};
 
 /// Longest timeout for a response, as in HAProxy.

@@ -19,7 +19,7 @@ use crate::logic::tables::{
 use crate::logic::{agent_removal, offers, tasks};
 
 /// Label of frameworks that move their tasks away from an agent when they get an inverse offer for it.
-pub const MOVES_TASKS_LABEL: &str = "TEPUI_MOVES_TASKS";
+pub use api::labels::MOVES_TASKS_LABEL;
 
 /// Grace period that agents give a task without a kill policy. Mesos: 3 s.
 const DEFAULT_GRACE: Duration = Duration::from_secs(3);

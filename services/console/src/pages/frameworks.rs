@@ -1,5 +1,6 @@
 //! `/ui/frameworks`: frameworks, roles and offers with their resources. With `?id=`, the tasks of one framework.
 
+use api::labels::DETACHED_RUN;
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
@@ -14,7 +15,7 @@ use crate::session::PageRequest;
 use crate::time;
 
 /// Label of the frameworks that `tepui run --detach` starts.
-const DETACHED: (&str, Option<&str>) = ("tepui.run", Some("detached"));
+const DETACHED: (&str, Option<&str>) = (DETACHED_RUN.0, Some(DETACHED_RUN.1));
 
 #[derive(Template)]
 #[template(path = "frameworks.html")]

@@ -8,6 +8,7 @@ use client::Volumes;
 use http::StatusCode;
 use model::CollectTree as _;
 use model::overview::Reservations;
+use model::overview::VolumeState;
 use model::volumes::backups::History;
 use model::volumes::{ListedVolume, VolumeList};
 
@@ -97,9 +98,9 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64
     let mut of_apps = BTreeMap::new();
     for app in &known.apps {
         for one in &app.volumes {
-            let users = match one.state.as_str() {
-                "in use" => app.id.clone(),
-                "replaced" | "lost" => format!("none: a replaced volume of {}", app.id),
+            let users = match one.state {
+                VolumeState::InUse => app.id.clone(),
+                VolumeState::Replaced | VolumeState::Lost => format!("none: a replaced volume of {}", app.id),
                 _ => format!("{} (not running)", app.id),
             };
             of_apps.insert(one.persistence_id.as_str(), (one, users));

@@ -1,5 +1,6 @@
 //! Reads placement constraints.
 
+use api::constraints::Rule;
 use scheduling::json::Field;
 
 use crate::logic::spec::{BadConstraint, Constraint, Operator};
@@ -37,7 +38,8 @@ pub(super) fn read_objects(field: &Field<'_>) -> Vec<Constraint> {
 /// The constraint if it is valid; otherwise reports the error.
 fn accept(field: &Field<'_>, constraint: Result<Constraint, BadConstraint>) -> Option<Constraint> {
     let constraint = constraint.map_err(|bad| refuse(field, &bad)).ok()?;
-    if matches!(&constraint.operator, Operator::Is(value) if !is_text_or_number(value)) {
+    if matches!((&constraint.operator, &constraint.rule), (Operator::Is, Rule::Is(value)) if !is_text_or_number(value))
+    {
         field.refuse(IS_TAKES_TEXT);
     }
     Some(constraint)

@@ -43,7 +43,7 @@ fn read_constraint(field: &Field<'_>) -> Option<Constraint> {
         Constraint::from_items(&field.texts()?).map_err(|why| field.refuse(&why.to_string())).ok()?;
     if constraint.field != "path" {
         field.refuse_because("Unsupported field", "constraints of volumes have the field 'path'");
-    } else if !matches!(constraint.operator, Operator::Like(_) | Operator::Unlike(_)) {
+    } else if !matches!(constraint.operator, Operator::Like | Operator::Unlike) {
         field.refuse("Operator must be one of LIKE, UNLIKE");
     }
     Some(constraint)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use routing::claims::{self, Claim, TaskClaims};
 use routing::dns_labels::ALIASES_LABEL;
+use routing::labels::SERVICE_PORTS;
 use sdk::launch;
 use wire::v1;
 
@@ -11,9 +12,6 @@ use super::Spec;
 use crate::logic::PathId;
 
 type Labels = BTreeMap<String, String>;
-
-/// Label of a task with the service ports of its app.
-const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
 /// The labels and ports of a task, from which its claims are derived.
 pub(crate) struct NamedTask {

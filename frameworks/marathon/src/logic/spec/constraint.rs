@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use scheduling::{Expression, number_text};
+use api::constraints::Rule;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// A constraint's operator, applied to the agent's value of its field.
@@ -15,19 +15,21 @@ pub enum Operator {
     /// Instances are spread evenly over the values. With a number, strictly and over at least this many.
     GroupBy(Option<u32>),
     /// The expression matches the whole value.
-    Like(Expression),
+    Like,
     /// The expression doesn't match.
-    Unlike(Expression),
+    Unlike,
     /// Each value has at most this many instances.
     MaxPer(u32),
     /// The value is this one.
-    Is(String),
+    Is,
 }
 
 #[derive(Clone)]
 pub struct Constraint {
     pub field: String,
     pub operator: Operator,
+    /// What it requires of each agent by itself.
+    pub rule: Rule,
     /// The value as the user wrote it.
     value: Option<String>,
 }
@@ -57,7 +59,6 @@ impl Constraint {
             text.trim().parse::<u32>().map_err(|_| BadConstraint::Number(name, text.to_owned()))
         };
         let given = |name| value.filter(|text| !text.is_empty()).ok_or(BadConstraint::Missing(name));
-        let text = |name| given(name).map(str::to_owned);
         let name = operator.to_ascii_uppercase();
         // Marathon up to 1.4 accepted an empty one.
         let value = value.filter(|text| name != "UNIQUE" || !text.is_empty());
@@ -69,13 +70,16 @@ impl Constraint {
                 let groups = value.filter(|text| !text.is_empty());
                 Operator::GroupBy(groups.map(|text| number("GROUP_BY", text)).transpose()?)
             }
-            "LIKE" => Operator::Like(whole(given("LIKE")?)?),
-            "UNLIKE" => Operator::Unlike(whole(given("UNLIKE")?)?),
+            "LIKE" => given("LIKE").map(|_| Operator::Like)?,
+            "UNLIKE" => given("UNLIKE").map(|_| Operator::Unlike)?,
             "MAX_PER" => Operator::MaxPer(number("MAX_PER", given("MAX_PER")?)?),
-            "IS" => Operator::Is(number_text(&text("IS")?)),
+            "IS" => given("IS").map(|_| Operator::Is)?,
             _ => return Err(BadConstraint::Operator(operator.to_owned())),
         };
-        Ok(Constraint { field: field.to_owned(), operator, value: value.map(str::to_owned) })
+        let text = value.unwrap_or_default();
+        let rule =
+            Rule::parse(&name, text).map_err(|why| BadConstraint::Expression(text.to_owned(), why.into()))?;
+        Ok(Constraint { field: field.to_owned(), operator, rule, value: value.map(str::to_owned) })
     }
 
     pub fn from_items(items: &[String]) -> Result<Constraint, BadConstraint> {
@@ -92,18 +96,13 @@ impl Constraint {
             Operator::Unique => "UNIQUE",
             Operator::Cluster(_) => "CLUSTER",
             Operator::GroupBy(_) => "GROUP_BY",
-            Operator::Like(_) => "LIKE",
-            Operator::Unlike(_) => "UNLIKE",
+            Operator::Like => "LIKE",
+            Operator::Unlike => "UNLIKE",
             Operator::MaxPer(_) => "MAX_PER",
-            Operator::Is(_) => "IS",
+            Operator::Is => "IS",
         };
         [self.field.as_str(), operator].into_iter().chain(self.value.as_deref())
     }
-}
-
-/// Compiles an expression that must match the whole value.
-fn whole(text: &str) -> Result<Expression, BadConstraint> {
-    Expression::new(text).map_err(|why| BadConstraint::Expression(text.to_owned(), why.into()))
 }
 
 impl PartialEq for Constraint {

@@ -3,38 +3,38 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::labels::DEPLOYMENT_FAILURES_LABEL;
+use api::labels::DEPLOYMENT_TIMEOUT_LABEL;
+use api::labels::HEALTH_RETRIES_LABEL;
 use api::labels::INSTANCES_LABEL;
+use api::labels::READY_DELAY_LABEL;
 use api::labels::RESTART_LABEL;
+use api::labels::RESTART_WINDOW_LABEL;
+use api::labels::UPDATE_ORDER_LABEL;
+use api::labels::UPDATE_PARALLELISM_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::image_pull::PIN_LABEL;
 use model::time::{format_duration, parse_duration};
 
 const PREFIX: &str = "TEPUI_";
 const DRAIN_DELAY: &str = "TEPUI_DRAIN_DELAY";
-const READY_DELAY: &str = "TEPUI_READY_DELAY";
-const DEPLOYMENT_TIMEOUT: &str = "TEPUI_DEPLOYMENT_TIMEOUT";
-const DEPLOYMENT_FAILURES: &str = "TEPUI_DEPLOYMENT_FAILURES";
 const ON_FAILURE: &str = "TEPUI_DEPLOYMENT_ON_FAILURE";
 const PULL_FIRST: &str = "TEPUI_PULL_FIRST";
-const RESTART_WINDOW: &str = "TEPUI_RESTART_WINDOW";
-const HEALTH_RETRIES: &str = "TEPUI_HEALTH_RETRIES";
-const UPDATE_PARALLELISM: &str = "TEPUI_UPDATE_PARALLELISM";
-const UPDATE_ORDER: &str = "TEPUI_UPDATE_ORDER";
 const NAMES: [&str; 14] = [
     INSTANCES_LABEL,
     DRAIN_DELAY,
-    READY_DELAY,
-    DEPLOYMENT_TIMEOUT,
-    DEPLOYMENT_FAILURES,
+    READY_DELAY_LABEL,
+    DEPLOYMENT_TIMEOUT_LABEL,
+    DEPLOYMENT_FAILURES_LABEL,
     ON_FAILURE,
     PULL_FIRST,
     PIN_LABEL,
     PORT_VARIABLES_LABEL,
     RESTART_LABEL,
-    RESTART_WINDOW,
-    HEALTH_RETRIES,
-    UPDATE_PARALLELISM,
-    UPDATE_ORDER,
+    RESTART_WINDOW_LABEL,
+    HEALTH_RETRIES_LABEL,
+    UPDATE_PARALLELISM_LABEL,
+    UPDATE_ORDER_LABEL,
 ];
 
 /// The longest time between the notice to load balancers and the KILL.
@@ -96,20 +96,26 @@ impl Options {
         for (name, value) in labels.iter().filter(|(name, _)| name.starts_with(PREFIX)) {
             let read = match name.as_str() {
                 DRAIN_DELAY => time(value, MAX_DRAIN_DELAY).map(|delay| options.drain_delay = Some(delay)),
-                READY_DELAY => time(value, MAX_READY_DELAY).map(|delay| options.ready_delay = Some(delay)),
-                DEPLOYMENT_TIMEOUT => time(value, MAX_DEPLOYMENT_TIMEOUT)
+                READY_DELAY_LABEL => {
+                    time(value, MAX_READY_DELAY).map(|delay| options.ready_delay = Some(delay))
+                }
+                DEPLOYMENT_TIMEOUT_LABEL => time(value, MAX_DEPLOYMENT_TIMEOUT)
                     .map(|timeout| options.deployment_timeout = Some(timeout)),
-                DEPLOYMENT_FAILURES => number(value).map(|most| options.deployment_failures = Some(most)),
+                DEPLOYMENT_FAILURES_LABEL => {
+                    number(value).map(|most| options.deployment_failures = Some(most))
+                }
                 ON_FAILURE => on_failure(value).map(|then| options.on_failure = then),
                 PIN_LABEL => boolean(value).map(|is_on| options.pin_images = Some(is_on)),
                 PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
                 RESTART_LABEL => restart(value).map(|policy| options.restart = policy),
-                RESTART_WINDOW => {
+                RESTART_WINDOW_LABEL => {
                     time(value, MAX_DEPLOYMENT_TIMEOUT).map(|window| options.restart_window = Some(window))
                 }
-                HEALTH_RETRIES => number(value).map(|retries| options.health_retries = Some(retries)),
-                UPDATE_PARALLELISM => number(value).map(|batch| options.update_parallelism = Some(batch)),
-                UPDATE_ORDER => stops_first(value).map(|stops| options.stops_first = Some(stops)),
+                HEALTH_RETRIES_LABEL => number(value).map(|retries| options.health_retries = Some(retries)),
+                UPDATE_PARALLELISM_LABEL => {
+                    number(value).map(|batch| options.update_parallelism = Some(batch))
+                }
+                UPDATE_ORDER_LABEL => stops_first(value).map(|stops| options.stops_first = Some(stops)),
                 // Jobs have it, too, so `scheduling` reads it.
                 PORT_VARIABLES_LABEL => Ok(()),
                 _ => Err(format!("there is no such option; valid options are {}", NAMES.join(", "))),
@@ -182,7 +188,7 @@ mod tests {
             assert_eq!(read(DRAIN_DELAY, value).unwrap().drain_delay, delay, "{value}");
         }
         assert_eq!(read(ON_FAILURE, "Pause").unwrap().on_failure, OnFailure::Pause);
-        assert_eq!(read(DEPLOYMENT_FAILURES, "3").unwrap().deployment_failures, Some(3));
+        assert_eq!(read(DEPLOYMENT_FAILURES_LABEL, "3").unwrap().deployment_failures, Some(3));
         assert_eq!(read("tepui_drain", "x"), Ok(Options::default()));
     }
 
@@ -192,8 +198,8 @@ mod tests {
             (DRAIN_DELAY, "soon", "'soon' is not a duration"),
             (DRAIN_DELAY, "-1", "not a duration"),
             (DRAIN_DELAY, "2days", "'2days' is more than 1days"),
-            (DEPLOYMENT_TIMEOUT, "100days", "more than 30days"),
-            (DEPLOYMENT_FAILURES, "few", "not a whole number"),
+            (DEPLOYMENT_TIMEOUT_LABEL, "100days", "more than 30days"),
+            (DEPLOYMENT_FAILURES_LABEL, "few", "not a whole number"),
             (ON_FAILURE, "stop", "must be 'rollback' or 'pause', not 'stop'"),
             (PULL_FIRST, "no", "must be 'true' or 'false', not 'no'"),
             (

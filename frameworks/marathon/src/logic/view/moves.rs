@@ -1,12 +1,13 @@
 //! The drain progress of the instances on an agent.
 
 use api::InstanceId;
+use api::constraints::{Rule, is_hostname};
 use model::overview::{AgentMoves, InstanceMove};
 use model::{AgentId, Timestamp};
 
 use crate::logic::moves::stops_first;
 use crate::logic::plan::update_bounds;
-use crate::logic::spec::{Constraint, Operator, Spec};
+use crate::logic::spec::{Constraint, Spec};
 use crate::logic::state::{InstanceState, View};
 
 const MOVING: &str = "moving";
@@ -82,14 +83,11 @@ impl View {
                 .map(|last| &last.offer.agent)
                 .filter(|one| one.id != instance.record.agent.id)
         };
-        let mut on_hosts =
-            spec.constraints.iter().filter(|one| one.field.trim_start_matches('@') == "hostname");
-        on_hosts.find(|constraint| match &constraint.operator {
-            Operator::Cluster(Some(wanted)) | Operator::Is(wanted) => {
-                wanted == host && !others().any(|agent| agent.host == *host)
-            }
-            Operator::Like(expression) => {
-                others().next().is_some() && !others().any(|agent| expression.is_match(&agent.host))
+        let mut on_hosts = spec.constraints.iter().filter(|one| is_hostname(&one.field));
+        on_hosts.find(|constraint| match &constraint.rule {
+            Rule::Is(wanted) => wanted == host && !others().any(|agent| agent.host == *host),
+            rule @ Rule::Like(_) => {
+                others().next().is_some() && !others().any(|agent| rule.allows(Some(&agent.host)))
             }
             _ => false,
         })

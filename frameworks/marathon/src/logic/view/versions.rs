@@ -1,13 +1,11 @@
 //! Earlier versions of apps and pods.
 
+use api::labels::GENERATION_LABEL;
 use api::labels::{STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use api::{PathId, Version};
 
 use crate::logic::spec::{Count, SharedSpec, Spec};
 use crate::logic::state::{PastGoal, View};
-
-/// Counts the restarts that `tepui apply` makes without a change.
-const GENERATION_LABEL: &str = "tepui.stack.generation";
 
 /// A definition without the labels that stops and restarts of a stack change.
 fn without_marks(spec: &Spec) -> Spec {

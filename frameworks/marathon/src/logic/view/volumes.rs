@@ -2,6 +2,7 @@
 
 use api::{InstanceId, PathId};
 use model::overview::VolumeRow;
+use model::overview::VolumeState;
 use model::volumes::transfers::VolumeRef;
 use model::{Milli, Resource, Timestamp};
 use sdk::explanation::Explanation;
@@ -121,12 +122,12 @@ impl View {
         for (id, reservation) in reservations {
             let instance = reservation.instance_id(id);
             let state = match reservation {
-                _ if self.instances.contains(&instance) => "in use",
-                Reservation { lost: true, .. } => "lost",
-                Reservation { stage: Stage::Requested, .. } => "being created",
-                Reservation { replaced: true, .. } => "replaced",
-                Reservation { suspended: true, .. } => "kept",
-                _ => "waiting",
+                _ if self.instances.contains(&instance) => VolumeState::InUse,
+                Reservation { lost: true, .. } => VolumeState::Lost,
+                Reservation { stage: Stage::Requested, .. } => VolumeState::BeingCreated,
+                Reservation { replaced: true, .. } => VolumeState::Replaced,
+                Reservation { suspended: true, .. } => VolumeState::Kept,
+                _ => VolumeState::Waiting,
             };
             rows.extend(reservation.volumes.iter().map(|(name, volume)| VolumeRow {
                 name: name.clone(),
@@ -135,7 +136,7 @@ impl View {
                 agent_id: reservation.agent.id.as_str().to_owned(),
                 host: reservation.agent.host.clone(),
                 instance: self.shown_id(&instance),
-                state: state.to_owned(),
+                state,
             }));
         }
         rows

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use api::definition::Definition;
 use serde_json::Value;
 
 use super::{Options, translate};
@@ -36,15 +37,21 @@ fn unchanged_services_of_a_release_keep_their_definitions() {
     };
     let names = ["db", "My_Web", "seed"].map(str::to_owned);
     let stored: Vec<Value> = serde_json::from_str(include_str!("released.json")).unwrap();
+    let read =
+        |json: &Value| if json["id"].is_null() { Definition::of_job(json) } else { Definition::of_app(json) };
     let options = Options {
         legacy: names.clone().into(),
-        deployed: names.into_iter().zip(stored).collect(),
+        deployed: names.into_iter().zip(stored.iter().map(read)).collect(),
         ..Options::default()
     };
     let mut stack = translate(&crate::load(&load).unwrap(), &options).unwrap();
     stack.pin(0, "m1");
     stack.name_secret(0, "ebd7151cbaf41dd4");
     for (index, stored) in options.deployed.values().enumerate() {
-        assert_stored(&stack.objects[index].definition, stored, &stack.objects[index].id);
+        assert_stored(
+            &stack.objects[index].definition.to_json(),
+            &stored.to_json(),
+            &stack.objects[index].id,
+        );
     }
 }

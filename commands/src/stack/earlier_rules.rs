@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::definition::Definition;
 use api::labels::STACK_FORMAT_LABEL;
 use compose::stack::Kind;
 use compose::translate::{self, ids, stack_name, translate};
 use compose::{Node, Project};
 use model::CollectTree as _;
 use ring::digest::{SHA256, digest};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::plan::Plan;
 use super::prepare::Options;
@@ -30,7 +31,7 @@ const IGNORED_KEYS: [&[&str]; 8] = [
 ];
 
 /// The app or job of each service that the stack has in the cluster.
-pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<String, Value> {
+pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<String, Definition> {
     let stack = stack_name(&project.name);
     let team = stack.split('/').next().unwrap_or_default();
     let find = |service: &String| {
@@ -44,7 +45,7 @@ pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
             .iter()
             .filter_map(|key| snapshot.objects.get(key))
             .find(|one| one.owner() == Some(&stack))?;
-        Some((service.clone(), own.json.clone()))
+        Some((service.clone(), own.definition.clone()))
     };
     project.services.keys().filter_map(find).collect_tree()
 }
@@ -58,8 +59,8 @@ fn hash(service: &Node) -> String {
 /// The services that may be unchanged. Adds the hashes of those that the record doesn't know yet.
 pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> BTreeSet<String> {
     let mut candidates = BTreeSet::new();
-    for (name, json) in deployed(project, snapshot) {
-        if !json["labels"][STACK_FORMAT_LABEL].is_null() {
+    for (name, definition) in deployed(project, snapshot) {
+        if definition.label(STACK_FORMAT_LABEL).is_some() {
             options.settings.legacy.remove(&name);
             continue;
         }
@@ -76,7 +77,7 @@ pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut O
 pub(super) fn for_old_cluster(project: &Project, snapshot: &Snapshot) -> BTreeSet<String> {
     let deployed = deployed(project, snapshot);
     let is_old =
-        |name: &&String| deployed.get(*name).is_none_or(|json| json["labels"][STACK_FORMAT_LABEL].is_null());
+        |name: &&String| deployed.get(*name).is_none_or(|one| one.label(STACK_FORMAT_LABEL).is_none());
     project.services.keys().filter(is_old).cloned().collect_tree()
 }
 

@@ -1,4 +1,4 @@
-//! Compares agents' values with constraints.
+//! The rule of a placement constraint for a single agent. Schedulers and clients all decide by it.
 
 use regex::{Regex, RegexBuilder};
 use wire::InvalidInput;
@@ -7,6 +7,61 @@ use wire::InvalidInput;
 const MAX_EXPRESSION_SIZE: usize = 1 << 20;
 /// Backtracking limit of one comparison, after which the value doesn't match: `(a+)+(?!b)` could take forever.
 const MAX_STEPS: usize = 10_000;
+
+/// What a constraint requires of an agent's value for its field.
+#[derive(Clone, Debug)]
+pub enum Rule {
+    /// Any value. The constraint spreads instances, which only a scheduler can decide.
+    Present,
+    Is(String),
+    Like(Expression),
+    Unlike(Expression),
+}
+
+impl Rule {
+    /// Reads an operator of Marathon or Chronos in any letter case, with its value or an empty text.
+    pub fn parse(operator: &str, value: &str) -> Result<Rule, InvalidInput> {
+        Ok(match operator.trim().to_ascii_uppercase().as_str() {
+            "IS" | "EQUALS" => Rule::Is(number_text(value)),
+            "CLUSTER" if !value.is_empty() => Rule::Is(value.to_owned()),
+            "LIKE" => Rule::Like(Expression::new(value)?),
+            "UNLIKE" => Rule::Unlike(Expression::new(value)?),
+            _ => Rule::Present,
+        })
+    }
+
+    /// Marathon and Chronos: an agent without the attribute meets only UNLIKE.
+    pub fn allows(&self, value: Option<&str>) -> bool {
+        let Some(value) = value else { return matches!(self, Rule::Unlike(_)) };
+        match self {
+            Rule::Present => true,
+            Rule::Is(wanted) => value == wanted,
+            Rule::Like(expression) => expression.is_match(value),
+            Rule::Unlike(expression) => !expression.is_match(value),
+        }
+    }
+}
+
+/// Whether the field of a constraint is the agent's host name.
+pub fn is_hostname(field: &str) -> bool {
+    matches!(field, "hostname" | "@hostname")
+}
+
+/// Whether a constraint allows only one host, which it names.
+pub fn is_host_pin(field: &str, operator: &str, value: &str) -> bool {
+    is_hostname(field)
+        && ["IS", "EQUALS", "CLUSTER", "LIKE"].contains(&operator)
+        && !value.is_empty()
+        && value.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+}
+
+/// The host to which constraints pin their workload.
+pub fn pinned_host(constraints: &[Vec<String>]) -> Option<&str> {
+    constraints.iter().rev().find_map(|constraint| match &constraint[..] {
+        [field, operator, value] if is_host_pin(field, operator, value) => Some(value.as_str()),
+        _ => None,
+    })
+}
 
 /// A regular expression in Java's syntax that must match a whole value.
 #[derive(Clone, Debug)]

@@ -1,0 +1,72 @@
+//! What a client can tell about one agent before a scheduler decides: whether it meets constraints, and how much room it
+//! has. No I/O.
+
+use api::constraints::{Rule, is_hostname, number_text};
+use serde_json::Value;
+
+use crate::Agent;
+
+impl Agent {
+    /// Whether the agent meets a constraint. What only a scheduler can decide counts as allowed.
+    pub fn meets(&self, constraint: &[String]) -> bool {
+        let [field, operator, value @ ..] = constraint else { return true };
+        let Ok(rule) = Rule::parse(operator, value.first().map_or("", String::as_str)) else { return true };
+        if is_hostname(field) {
+            return rule.allows(Some(&self.hostname));
+        }
+        // The master keeps no attributes of a lost agent, and clients don't read fault domains.
+        if !self.address.is_empty() || field.starts_with('@') {
+            return true;
+        }
+        match self.attributes.get(field) {
+            None => rule.allows(None),
+            Some(Value::Number(number)) => rule.allows(Some(&number_text(&number.to_string()))),
+            Some(Value::String(text)) if !text.starts_with(['[', '{']) => rule.allows(Some(text)),
+            // Schedulers write ranges and sets in another way.
+            Some(_) => true,
+        }
+    }
+
+    /// Whether the agent meets all of these constraints.
+    pub fn meets_all(&self, constraints: &[Vec<String>]) -> bool {
+        constraints.iter().all(|constraint| self.meets(constraint))
+    }
+
+    /// The amount of a resource that new tasks of these roles can get.
+    pub fn room(&self, resource: &str, roles: &[&str]) -> f64 {
+        let is_usable =
+            |reserved: &str| roles.iter().any(|role| std::path::Path::new(role).starts_with(reserved));
+        let foreign = self.reserved_resources.iter().filter(|(role, _)| !is_usable(role));
+        let reserved: f64 = foreign.map(|(_, resources)| resources.amount(resource)).sum();
+        // The used resources may be those reservations.
+        (self.resources.amount(resource) - self.used_resources.amount(resource).max(reserved)).max(0.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use testkit::constraints::{CASES, HOST};
+
+    use super::*;
+    use crate::view;
+
+    #[test]
+    fn constraints_are_decided_as_in_the_schedulers() {
+        let agent: Agent = view(&json!({"hostname": HOST, "attributes": {"rack": "r1", "level": 2.5}}));
+        for (constraint, expected) in CASES {
+            assert_eq!(agent.meets(&constraint.map(str::to_owned)), expected, "{constraint:?}");
+        }
+        for open in ["rack UNIQUE", "rack MAX_PER 1", "@zone IS z1", "rack LIKE ("] {
+            assert!(agent.meets(&Vec::from_iter(open.split(' ').map(str::to_owned))), "{open}");
+        }
+    }
+
+    #[test]
+    fn reservations_of_other_roles_are_not_room() {
+        let agent: Agent = view(&json!({
+            "resources": {"mem": 100}, "used_resources": {"mem": 10}, "reserved_resources": {"db": {"mem": 60}},
+        }));
+        assert_eq!([["web"], ["db"], ["db/eu"]].map(|roles| agent.room("mem", &roles)), [40.0, 90.0, 90.0]);
+    }
+}
