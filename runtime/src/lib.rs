@@ -99,5 +99,5 @@ pub use spec::{
     AttachedNetwork, Capability, ContainerId, ContainerKind, ContainerSpec, Controller, Device, DeviceAccess,
     DeviceEdits, DriverLink, DriverMount, HostEntry, HugetlbLimit, IdRange, Inode, InvalidId, InvalidLimits,
     IoMax, Isolation, Limits, MemoryDir, NameResolution, Network, Rlimit, Rootfs, RotateBy, Rotation,
-    SandboxMount, Secret, Stdin, UnknownCapability, Volume, VolumeSource, WindowSize,
+    SandboxMount, Secret, SecretOwner, Stdin, UnknownCapability, Volume, VolumeSource, WindowSize,
 };

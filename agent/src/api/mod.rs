@@ -51,6 +51,7 @@ use crate::AgentError;
 use crate::config::{Config, READONLY, READWRITE};
 use crate::containerizer::ImagePull;
 use crate::logic::View;
+use crate::service::host_paths::HostDirs;
 use crate::service::{AgentContext, AgentPolicy};
 use client::{ClientPages, ClientView};
 use drivers::Drivers;
@@ -122,6 +123,7 @@ pub(crate) struct Api {
     audit: AuditLog,
     limits: ClientLimits,
     drivers: Drivers,
+    host_dirs: HostDirs,
 }
 
 impl Api {
@@ -148,6 +150,7 @@ impl Api {
             audit: AuditLog::open(&config.audit)?,
             limits: ClientLimits::new(config.rate_limits),
             drivers: Drivers::load(config)?,
+            host_dirs: HostDirs::of(config),
         })
     }
 
@@ -235,7 +238,11 @@ impl Api {
                 if matches!(query.get("action"), Some("order" | "read" | "write")) {
                     return Box::pin(transfers::handle(self, request, &query, &caller)).await;
                 }
-                if matches!(query.get("action"), Some("compare" | "overwrite")) {
+                if query.get("action") == Some("locate") {
+                    let body = self.bodies.read(request).await?;
+                    return volumes::locate(self, &query, &caller, &body).await;
+                }
+                if matches!(query.get("action"), Some("compare" | "overwrite" | "list" | "inspect")) {
                     let body = self.bodies.read(request).await?;
                     return volumes::compare(self, &query, &caller, &body).await;
                 }

@@ -73,6 +73,7 @@ pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Bod
     };
     let mut report = report
         .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "The master has no published ports"))?;
+    report.keeps_files = true;
     report.platform = images::host_platform();
     Ok(with_type(StatusCode::OK, media::JSON, serde_json::json!(report).to_string().into_bytes().into()))
 }

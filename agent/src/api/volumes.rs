@@ -1,11 +1,13 @@
 //! `/volumes` lists the agent's named volumes. `POST /api/volumes` creates or deletes one, or compares it with a
 //! directory of a Compose project.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
 use model::named_volumes::VolumePath;
 use model::project_files::Listing;
+use model::stacks::{HostPath, MAX_LOCATED_PATHS};
 use security::Caller;
 use security::access::{Action, Object};
 use serde_json::json;
@@ -14,6 +16,7 @@ use wire::media;
 use wire::query::Query;
 
 use super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required, with_type};
+use crate::service::host_paths;
 use crate::service::named_volumes::{NamedVolumeError, NamedVolumes};
 
 /// How long a deletion waits for a volume's last container, which is removed just after its task has exited.
@@ -36,7 +39,10 @@ pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
 pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
     NamedVolumes::request_scan();
     let store = NamedVolumes::new(&api.context.paths);
-    let all = blocking(move || store.list()).await?.map_err(|error| refusal(&error))?;
+    let list = move || {
+        store.list().map(|all| all.into_iter().filter(|(path, _)| !store.is_provisional(path)).collect())
+    };
+    let all: Vec<(VolumePath, usize)> = blocking(list).await?.map_err(|error| refusal(&error))?;
     let rights = api.context.policy.now().rights(caller.subject());
     let visible = all.iter().filter(|(path, _)| rights.may(Action::ViewRole, &Object::role(path.role())));
     let rows = visible
@@ -46,7 +52,7 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
 }
 
 /// `action=compare&volume=PATH` with a [`Listing`]. The response says something about the data, so viewers get none.
-/// `action=overwrite` also decides the conflicts for the project.
+/// `action=overwrite` also decides the conflicts for the project. `action=list` and `inspect` return the copied files.
 pub(super) async fn compare(
     api: &Api,
     query: &Query,
@@ -68,9 +74,39 @@ pub(super) async fn compare(
     api.permit(caller, vec![(Action::CreateVolume, Object::role(path.role()))])?;
     let wanted: Listing = serde_json::from_slice(body).map_err(bad_request)?;
     let store = NamedVolumes::new(&api.context.paths);
+    if let Some(action @ ("list" | "inspect")) = query.get("action") {
+        let inspects = action == "inspect";
+        let copied = blocking(move || store.list_copied(&path, &wanted.directory, inspects))
+            .await?
+            .map_err(|error| refusal(&error))?;
+        return Ok(with_type(StatusCode::OK, media::JSON, json!(copied).to_string().into()));
+    }
     let find = if overwrites { NamedVolumes::allow_overwrite } else { NamedVolumes::find_conflicts };
     let conflicts = blocking(move || find(&store, &path, &wanted)).await?.map_err(|error| refusal(&error))?;
     Ok(with_type(StatusCode::OK, media::JSON, json!(conflicts).to_string().into()))
+}
+
+/// `action=locate&stack=NAME` with a list of host paths. The response has the [`HostPath`] of each that the stack may mount.
+pub(super) async fn locate(
+    api: &Api,
+    query: &Query,
+    caller: &Caller,
+    body: &[u8],
+) -> Result<Response<Body>, ErrorResponse> {
+    let stack = required(query.get("stack"), "stack")?;
+    serving::audit::set_summary(format!("look for the host paths of the stack {stack}"));
+    let object = Object::role(stack);
+    let policy = api.context.policy.now();
+    let dirs = api.host_dirs.allowed(policy.grants.restrictions_at(&object.path)).to_vec();
+    api.permit(caller, vec![(Action::CreateVolume, object)])?;
+    let paths: Vec<String> = serde_json::from_slice(body).map_err(bad_request)?;
+    if paths.len() > MAX_LOCATED_PATHS {
+        return Err(bad_request(format!("Expecting up to {MAX_LOCATED_PATHS} paths")));
+    }
+    let describe = move |path: String| Some((path.clone(), host_paths::describe(path.as_ref(), &dirs)?));
+    let found: BTreeMap<String, HostPath> =
+        blocking(move || paths.into_iter().filter_map(describe).collect()).await?;
+    Ok(with_type(StatusCode::OK, media::JSON, json!(found).to_string().into()))
 }
 
 /// `action=create&volume=PATH`, or `action=delete&volume=PATH`, which moves the volume to the trash. If the disk
@@ -110,7 +146,11 @@ pub(super) async fn change(
                 }
             }
         }
-        _ => return Err(bad_request("'action' must be create, delete, compare or overwrite")),
+        _ => {
+            return Err(bad_request(
+                "'action' must be create, delete, compare, overwrite, list, inspect or locate",
+            ));
+        }
     };
     done.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
 }

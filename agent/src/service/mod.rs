@@ -9,6 +9,7 @@ mod context;
 mod disk;
 mod driver;
 mod executors;
+pub(crate) mod file_watcher;
 mod gpus;
 mod grants;
 mod host;
@@ -33,6 +34,7 @@ mod waiters;
 
 pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore};
 pub(crate) use confinement::Confinement;
+pub(crate) use containerizer::host_paths;
 pub(crate) use containerizer::join_request;
 pub(crate) use context::AgentContext;
 pub(crate) use disk::DiskUsage;

@@ -61,7 +61,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
                     hashes.get(&file.source)?.clone(),
                 ))
             });
-            let listing = Listing { files: files.collect_tree(), directory, is_large: false };
+            let listing = Listing { files: files.collect_tree(), directory, ..Listing::default() };
             let mut services = project.into_iter().flat_map(|project| project.services.keys());
             let service = services.find(|name| ids(&stack.name, name).contains(id)).unwrap_or(id).clone();
             all.push(Directory { object, service, target, volume: format!("/{name}"), listing, large: None });

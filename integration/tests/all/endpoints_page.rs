@@ -49,7 +49,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/api/v1/executor", "the [executor API](../mesos/schedulers.md#custom-executors)"),
     ("/api/v1/resource_provider", "not supported"),
     ("/api/v1/scheduler", "the [scheduler API](../mesos/schedulers.md)"),
-    ("/api/volumes", "creates and deletes [named volumes](../workloads/volumes.md#named-volumes)"),
+    (
+        "/api/volumes",
+        "creates and deletes [named volumes](../workloads/volumes.md#named-volumes), and compares them and host paths with a project",
+    ),
     ("/audit", "the [audit log](../security/audit.md)"),
     ("/stacks", "[records of stacks](../workloads/stacks.md#the-stacks-record)"),
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),

@@ -19,6 +19,7 @@ const MAX_NAME_LENGTH: usize = 128;
 const MAX_QUOTED: usize = 200;
 const CREATE_OPTION: &str = "create";
 const COPY_OPTION: &str = "copy";
+const FILE_OPTION: &str = "file";
 
 /// Why a task can't have a named volume.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -153,6 +154,8 @@ pub struct NamedVolume {
     pub creates: bool,
     /// Whether its first use copies the image's files at the mount point into it.
     pub copies: bool,
+    /// Whether it is the copy of a [single file](crate::project_files::SINGLE_FILE) of a project, which is mounted alone.
+    pub is_file: bool,
 }
 
 impl NamedVolume {
@@ -163,7 +166,13 @@ impl NamedVolume {
             return Err(VolumeError::Name(quoted(name)));
         }
         name.parse::<VolumePath>()?;
-        Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true })
+        Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true, is_file: false })
+    }
+
+    /// Whether the agent keeps it to itself until a container has changed its file. Until then it ties no workload to an
+    /// agent.
+    pub fn is_provisional(&self) -> bool {
+        self.is_file && self.creates
     }
 
     /// Like [`NamedVolume::new`], but also for a path as `tepui volume list` prints it. Plain names are in `home`.
@@ -190,6 +199,7 @@ impl NamedVolume {
         match (key.trim(), value.trim().to_ascii_lowercase().parse()) {
             (CREATE_OPTION, Ok(value)) => self.creates = value,
             (COPY_OPTION, Ok(value)) => self.copies = value,
+            (FILE_OPTION, Ok(value)) => self.is_file = value,
             // Other values may be credentials of a file server.
             _ => return Err(VolumeError::Option(quoted(key))),
         }
@@ -205,10 +215,14 @@ impl NamedVolume {
 
     /// Mesos' message for a mount of the volume.
     pub fn to_wire(&self, container_path: &str, mode: Mode) -> v1::Volume {
-        let disabled = [(CREATE_OPTION, self.creates), (COPY_OPTION, self.copies)];
-        let disabled = disabled.into_iter().filter(|(_, is_on)| !is_on);
-        let parameter: Vec<_> = disabled
-            .map(|(key, _)| v1::Parameter { key: key.to_owned(), value: "false".to_owned() })
+        let options = [
+            (CREATE_OPTION, self.creates, true),
+            (COPY_OPTION, self.copies, true),
+            (FILE_OPTION, self.is_file, false),
+        ];
+        let given = options.into_iter().filter(|(_, value, default)| value != default);
+        let parameter: Vec<_> = given
+            .map(|(key, value, _)| v1::Parameter { key: key.to_owned(), value: value.to_string() })
             .collect();
         let docker = DockerVolume {
             driver: Some(DRIVER.to_owned()),

@@ -1,5 +1,5 @@
-//! The writable directories of a Compose project. Each is a named volume. Its files travel as secrets of the task, and
-//! the agent copies them into the volume instead of mounting them. So a rollback brings the earlier files back.
+//! The writable directories and files of a Compose project. Each is a named volume. Its files travel as secrets of the task,
+//! and the agent copies them into the volume instead of mounting them. So a rollback brings the earlier files back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// Label of a task with its [`CopiedDirectories`] as JSON.
 pub const COPIED_LABEL: &str = "tepui.copied-files";
+/// Label of a task with its [`Owners`] as JSON.
+pub const OWNERS_LABEL: &str = "tepui.file-owners";
 /// An image volume at this prefix plus the mount point of a named volume is not mounted. It has the files of a directory
 /// that is too large for secrets.
 pub const SOURCE_PREFIX: &str = "/.tepui-files";
@@ -15,8 +17,23 @@ pub const SOURCE_PREFIX: &str = "/.tepui-files";
 pub const MAX_LARGE_BYTES: u64 = 2 << 30;
 /// Maximum number of its files and subdirectories.
 pub const MAX_LARGE_ENTRIES: usize = 100_000;
-/// Of an image volume with this file at its top, only that file is mounted.
+/// The name of a single mounted file in its image or its volume.
 pub const SINGLE_FILE: &str = ".tepui-file";
+
+/// The bits of a directory's mode that are kept: permissions, sticky and set-group-ID.
+pub const DIRECTORY_BITS: u32 = 0o3777;
+
+/// In place of a hash, it precedes the target of a symlink.
+pub const LINK: &str = "link:";
+/// The files that keep a directory in git while its content is ignored.
+const PLACEHOLDERS: [&str; 6] = [".gitkeep", ".keep", ".gitignore", ".placeholder", ".empty", ".DS_Store"];
+/// The SHA-256 of no bytes.
+const EMPTY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+/// Whether the volume with this path stands for a writable directory or file of a project.
+pub fn is_project_volume(volume: &str) -> bool {
+    volume.rsplit('/').next().and_then(|name| name.split('.').next()) == Some("bind")
+}
 
 /// The volumes that get files, by their mount points.
 pub type CopiedDirectories = BTreeMap<String, CopiedDirectory>;
@@ -55,4 +72,118 @@ pub struct Listing {
     pub files: BTreeMap<String, String>,
     /// Whether the directory travels as an image. `files` is then any part of it.
     pub is_large: bool,
+    /// With `action=overwrite`: the SHA-256 of the [text](Dropped::text) of files that may be removed although they are data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removal: Option<String>,
+}
+
+impl CopiedFiles {
+    /// Decides about the copied files that a project no longer has. They are data if a container has written to the
+    /// directory, or if the project has only what keeps an ignored directory in git, as in a fresh clone.
+    pub fn compare(&self, project: &BTreeSet<&str>, about: &CopiedDirectory) -> Dropped {
+        let is_placeholder = |path: &&str| PLACEHOLDERS.iter().any(|name| Path::new(path).ends_with(name));
+        let is_data = self.is_written || project.iter().all(is_placeholder);
+        let mut dropped = Dropped::default();
+        for (path, is_kept) in &self.files {
+            if !project.contains(path.as_str()) && !about.is_covered(path) {
+                let list = if is_data || *is_kept { &mut dropped.kept } else { &mut dropped.removed };
+                list.insert(path.clone());
+            }
+        }
+        dropped
+    }
+}
+
+/// The response to an agent's `POST /api/volumes?action=list` or `action=inspect`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopiedFiles {
+    /// The files that came from the project, each with whether it has been kept as data.
+    pub files: BTreeMap<String, bool>,
+    /// Whether a container has added, changed or deleted a file. Only `inspect` tells.
+    pub is_written: bool,
+}
+
+/// The copied files that a project no longer has.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Dropped {
+    /// Those that go to the trash.
+    pub removed: BTreeSet<String>,
+    /// Those that stay as data.
+    pub kept: BTreeSet<String>,
+}
+
+impl Dropped {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.removed.is_empty() && self.kept.is_empty()
+    }
+
+    /// All of them, as the text whose hash is [`Listing::removal`].
+    pub fn text(&self) -> String {
+        self.removed.union(&self.kept).flat_map(|path| [path, "\0"]).collect()
+    }
+}
+
+/// What happens to a file of a project in its volume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The volume's version stays.
+    Keep,
+    /// The volume has none.
+    Create,
+    /// No container has changed the volume's version.
+    Replace,
+    /// Both sides have changed it.
+    Conflict,
+}
+
+/// Compares the hashes of a file: as it was copied last, as the volume has it, and as the project has it.
+pub fn judge(last: Option<&str>, current: Option<&str>, new: &str) -> Verdict {
+    match current {
+        _ if last == Some(new) || current == Some(new) => Verdict::Keep,
+        None => Verdict::Create,
+        // An empty file is the mount point that a secret file has left.
+        Some(current) if current == last.unwrap_or(EMPTY_HASH) => Verdict::Replace,
+        Some(_) => Verdict::Conflict,
+    }
+}
+
+/// Whether a file or directory keeps its mode and owner, because someone has chosen them: not everyone may read it,
+/// everyone may write to it, or it belongs to neither root nor the owner of the project. Others get the same in every
+/// checkout.
+pub fn keeps_access(mode: u32, uid: u32, project_uid: u32) -> bool {
+    mode & 0o006 != 0o004 || ![0, project_uid].contains(&uid)
+}
+
+/// The owners of the files and writable directories of a task that [keep theirs](keeps_access), by their paths in the
+/// container.
+pub type Owners = BTreeMap<String, Owner>;
+
+/// The owner of a file in a container whose user is root. In other containers it belongs to their user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Owner {
+    /// Its user.
+    pub uid: u32,
+    /// Its group.
+    pub gid: u32,
+    /// Whether it applies in those other containers too, as the `uid` of a secret does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_fixed: bool,
+    /// Set for a directory. A file's mode is that of its secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub directory_mode: Option<u32>,
+}
+
+impl Owner {
+    /// The owner that a file has in the project.
+    pub fn new(uid: u32, gid: u32) -> Owner {
+        Owner { uid, gid, ..Owner::default() }
+    }
+
+    /// Likewise for a directory, with its mode.
+    pub fn of_directory(uid: u32, gid: u32, mode: u32) -> Owner {
+        Owner { directory_mode: Some(mode & DIRECTORY_BITS), ..Owner::new(uid, gid) }
+    }
 }

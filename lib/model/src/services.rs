@@ -10,6 +10,10 @@ use wire::v1;
 pub const STACK_LABEL: &str = "tepui.stack";
 /// Further DNS names of a task in its group's domain, separated by commas.
 pub const ALIASES_LABEL: &str = "tepui.aliases";
+/// Marks a Compose service that behaves as on one host: see `docs/workloads/compose.md`. Those of earlier releases lack it.
+pub const ONE_HOST_LABEL: &str = "tepui.stack.one_host";
+/// Marks the task of a service whose names resolve to its only instance.
+pub const SOLE_INSTANCE_LABEL: &str = "tepui.sole_instance";
 /// With `dnsrr`, the names of a service resolve to its instances.
 pub const ENDPOINT_MODE_LABEL: &str = "tepui.endpoint_mode";
 /// With `true`, a service meets other stacks in its first network too. All stacks of a team have the same one.
@@ -125,6 +129,8 @@ pub struct PortReport {
     pub remedies: Vec<String>,
     /// The platform of the host's images, such as `linux/amd64`. Empty from agents that can't pull from the servers.
     pub platform: String,
+    /// Whether the agent has the rules of [`ONE_HOST_LABEL`], and keeps the files of a directory that is data.
+    pub keeps_files: bool,
 }
 
 #[cfg(test)]

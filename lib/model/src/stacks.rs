@@ -8,6 +8,21 @@ use serde::{Deserialize, Serialize};
 /// A lease that isn't renewed for this long can be taken by another client.
 pub const LEASE_TIME: Duration = Duration::from_secs(20);
 
+/// Maximum number of host paths that an agent is asked about at once.
+pub const MAX_LOCATED_PATHS: usize = 1000;
+
+/// What an agent's host has at a path, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HostPath {
+    /// Nothing.
+    Missing,
+    /// An empty directory, such as an earlier mount has created.
+    Empty,
+    /// Anything else.
+    Present,
+}
+
 /// The response to `GET /stacks`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -57,7 +72,7 @@ pub struct StackSettings {
     /// `--build_registry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_registry: Option<String>,
-    /// For each service in the first format of the translation, a hash of the keys that this format ignores.
+    /// For each service under the rules of an earlier release, a hash of the keys that those ignore.
     pub legacy: BTreeMap<String, String>,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,
@@ -65,6 +80,13 @@ pub struct StackSettings {
     pub pulled: BTreeSet<String>,
     /// What deleted apps last ran, as `name:tag@digest` by their ids.
     pub images: BTreeMap<String, String>,
+    /// The host of each host path to which apps and jobs write, by path. It outlasts them, as their data does.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, String>,
+    /// The subnet of each network by its name, and the addresses of each service by the network's name and its id. They
+    /// outlast the stack if its data does, since that may have the addresses of peers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<String, String>,
 }
 
 /// The right of one command to change a stack.
@@ -137,6 +159,8 @@ pub enum StackChange {
     MarkPulled(BTreeSet<String>),
     /// Replaces [`StackSettings::images`].
     KeepImages(BTreeMap<String, String>),
-    /// Removes the record. If these volumes or its images remain, it stays without a result.
+    /// Adds to [`StackSettings::hosts`].
+    KeepHosts(BTreeMap<String, String>),
+    /// Removes the record. If these volumes, its hosts or its images remain, it stays without a result.
     Delete(BTreeSet<String>),
 }

@@ -62,7 +62,12 @@ fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
     let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
     siblings().nth(MAX_NESTED_STACKS - 1)?;
     siblings()
-        .find(|one| one.lease.is_none() && one.last_result.is_none() && one.settings.volumes.is_empty())
+        .find(|one| {
+            one.lease.is_none()
+                && one.last_result.is_none()
+                && one.settings.volumes.is_empty()
+                && one.settings.hosts.is_empty()
+        })
         .map(|one| one.name.clone())
 }
 
@@ -123,13 +128,16 @@ fn decide(
         StackChange::Release => record.lease = None,
         StackChange::MarkPulled(services) => record.settings.pulled.extend(services),
         StackChange::KeepImages(images) => record.settings.images = images,
+        StackChange::KeepHosts(hosts) => record.settings.hosts.extend(hosts),
         StackChange::Delete(volumes) => {
             if volumes.is_empty() {
                 record.origin = Origin::default();
             }
-            let StackSettings { images, mut pulled, .. } = record.settings;
+            let StackSettings { images, mut pulled, hosts, mut addresses, .. } = record.settings;
+            addresses.retain(|_, _| !(volumes.is_empty() && hosts.is_empty()));
             pulled.retain(|_| !images.is_empty());
-            record.settings = StackSettings { volumes, pulled, images, ..StackSettings::default() };
+            record.settings =
+                StackSettings { volumes, pulled, images, hosts, addresses, ..StackSettings::default() };
             record.last_result = None;
             record.lease = None;
         }

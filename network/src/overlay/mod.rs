@@ -36,6 +36,8 @@ pub(crate) use switch::OverlayInterface;
 const ASSIGNMENTS: &str = "assignments";
 /// Timeout for addresses from the master.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a replica waits for its usual address, which its predecessor may still have.
+const USUAL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Overlay {
     config: Arc<Config>,
@@ -204,16 +206,26 @@ impl Overlay {
                     Error::Invalid(format!("'{}' is not a valid IPv4 address", address.escape_default()))
                 })
             });
-            lock(&self.addresses).ipam.request(container, &one.network, chosen.transpose()?);
+            lock(&self.addresses).ipam.request(container, &one.network, chosen.transpose()?.or(one.usual));
         }
-        let deadline = tokio::time::Instant::now() + LEASE_TIMEOUT;
+        let patience = tokio::time::Instant::now() + USUAL_ADDRESS_TIMEOUT;
+        let deadline = patience + LEASE_TIMEOUT.saturating_sub(USUAL_ADDRESS_TIMEOUT);
         loop {
+            let is_patient = tokio::time::Instant::now() < patience;
+            if !is_patient {
+                let flexible = wanted.iter().filter(|one| one.address.is_none());
+                flexible.for_each(|one| lock(&self.addresses).ipam.waive(container, &one.network));
+            }
             let leases = lock(&self.addresses).ipam.assign_addresses(container);
             self.report_needs();
             if let Some(leases) = leases {
                 return Ok(leases);
             }
-            if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
+            if tokio::time::timeout_at(if is_patient { patience } else { deadline }, changes.changed())
+                .await
+                .is_err()
+                && !is_patient
+            {
                 return Err(Error::Unavailable(lock(&self.addresses).ipam.explain(container)));
             }
         }

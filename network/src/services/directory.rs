@@ -56,6 +56,40 @@ pub(super) struct Visible<'a> {
     pub address: Ipv4Addr,
     /// Each with its address in a common network.
     pub instances: Vec<(&'a ServiceInstance, Ipv4Addr)>,
+    /// With one instance: its usual address, to which the names resolve instead.
+    pub named: Option<Ipv4Addr>,
+}
+
+impl Visible<'_> {
+    /// The named address while the instance has another one, because a lost agent holds it. Clients may have cached it.
+    pub(super) fn moved(&self) -> Option<Ipv4Addr> {
+        let serving = serving(&self.instances);
+        self.named.filter(|named| serving.iter().all(|(_, address)| address != named))
+    }
+}
+
+/// The interface by which a container reaches an instance.
+fn common_interface<'a>(
+    member: &Member,
+    instance: &'a ServiceInstance,
+) -> Option<&'a link::ServiceInterface> {
+    let is_own = instance.stack == member.stack;
+    instance.interfaces.iter().find(|theirs| {
+        member
+            .networks
+            .get(&theirs.network)
+            .is_some_and(|is_external| is_own || *is_external || theirs.is_external)
+    })
+}
+
+/// The address that all instances of a service name, or all that run if there are any.
+fn named_address(member: &Member, instances: &[(&ServiceInstance, Ipv4Addr)]) -> Option<Ipv4Addr> {
+    let has_running = instances.iter().any(|(one, _)| status(one) != EndpointStatus::Down);
+    let deciding = instances.iter().filter(|(one, _)| !has_running || status(one) != EndpointStatus::Down);
+    let mut all =
+        deciding.map(|(one, _)| common_interface(member, one).map_or(0, |common| common.named_address));
+    let first = all.next()?;
+    (first != 0 && all.all(|other| other == first)).then(|| Ipv4Addr::from_bits(first))
 }
 
 fn status(instance: &ServiceInstance) -> EndpointStatus {
@@ -160,12 +194,7 @@ impl Directory {
         let mut services: BTreeMap<(bool, &str), Vec<_>> = BTreeMap::new();
         for instance in self.instances().filter(|instance| !instance.names.is_empty()) {
             let is_own = instance.stack == member.stack;
-            let common = instance.interfaces.iter().find(|theirs| {
-                member
-                    .networks
-                    .get(&theirs.network)
-                    .is_some_and(|is_external| is_own || *is_external || theirs.is_external)
-            });
+            let common = common_interface(member, instance);
             if let Some(common) =
                 common.filter(|it| it.address != 0 || status(instance) == EndpointStatus::Down)
             {
@@ -173,12 +202,35 @@ impl Directory {
                 services.entry((!is_own, instance.path.as_str())).or_default().push((instance, address));
             }
         }
+        let running = services.values().flatten().filter(|(one, _)| status(one) != EndpointStatus::Down);
+        let holders: BTreeMap<Ipv4Addr, &str> =
+            running.map(|(one, address)| (*address, one.path.as_str())).collect_tree();
         // The own stack comes first, so that no other one can take an address from it.
         let mut taken = BTreeSet::new();
         let visible = services.into_iter().filter_map(|((_, path), instances)| {
-            Some(Visible { address: addresses_for(path).find(|address| taken.insert(*address))?, instances })
+            let named = named_address(member, &instances)
+                .filter(|named| holders.get(named).is_none_or(|holder| *holder == path));
+            Some(Visible {
+                address: addresses_for(path).find(|address| taken.insert(*address))?,
+                instances,
+                named,
+            })
         });
         visible.collect()
+    }
+
+    /// The name of the service that has an address, or whose instance has it.
+    pub(super) fn find_name(&self, member: &Member, address: Ipv4Addr) -> Option<String> {
+        let has = |one: &ServiceInstance| {
+            let mut own = one.interfaces.iter().filter(|it| member.networks.contains_key(&it.network));
+            status(one) != EndpointStatus::Down && own.any(|it| it.address == address.to_bits())
+        };
+        let visible = self.visible_to(member);
+        let service = visible.iter().find(|service| {
+            [Some(service.address), service.named].contains(&Some(address))
+                || service.instances.iter().any(|(one, _)| has(one))
+        })?;
+        service.instances.first()?.0.names.first().cloned()
     }
 
     /// The addresses of a lower-case name without the final dot; none if it isn't that of a service.
@@ -198,7 +250,7 @@ impl Directory {
                 if lists_instances || deciding.iter().any(|(one, _)| one.is_round_robin) {
                     addresses.extend(serving.iter().map(|(_, address)| *address));
                 } else {
-                    addresses.push(service.address);
+                    addresses.push(service.named.unwrap_or(service.address));
                 }
             }
             Some(addresses)
@@ -218,6 +270,7 @@ mod tests {
             network: (*network).to_owned(),
             address: Ipv4Addr::new(10, 0, 0, number).to_bits(),
             is_external: index > 0,
+            named_address: 0,
         });
         ServiceInstance {
             id: number.to_string(),
@@ -281,6 +334,37 @@ mod tests {
         assert_eq!(directory.resolve(&member(), "tasks.web"), Some(Vec::new()));
         directory.expire(now + NAME_RETENTION);
         assert_eq!(directory.resolve(&member(), "web"), None);
+    }
+
+    #[test]
+    fn name_of_a_sole_instance_is_its_address_and_follows_it_to_another_one() {
+        use EndpointStatus::{Down, Ready, Unreachable};
+        let usual = Ipv4Addr::new(10, 0, 0, 1);
+        let sole = |number, status| {
+            let mut one = instance(number, "/shop/web", &["team"], status);
+            one.interfaces[0].named_address = usual.to_bits();
+            one
+        };
+        let seen = |instances| {
+            let directory = Directory::from_snapshot(message(instances));
+            let visible = directory.visible_to(&member());
+            let is_moved = visible.last().unwrap().moved().is_some();
+            (
+                directory.resolve(&member(), "web") == Some(vec![usual]),
+                is_moved,
+                directory.find_name(&member(), usual),
+            )
+        };
+        let web = Some("web".to_owned());
+        assert_eq!(seen(vec![sole(1, Ready)]), (true, false, web.clone()));
+        assert!(seen(vec![sole(0, Down)]).0, "peers that start together resolve each other");
+        assert_eq!(seen(vec![sole(1, Unreachable), sole(2, Ready)]), (true, true, web.clone()));
+        assert_eq!(
+            seen(vec![sole(1, Ready), instance(2, "/shop/web", &["team"], Ready)]),
+            (false, false, web)
+        );
+        let other = instance(1, "/shop/db", &["team"], Ready);
+        assert_eq!(seen(vec![other, sole(2, Ready)]), (false, false, Some("db".to_owned())));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Service addresses are translated there, before a packet leaves. So instances see their client's address, and a
 //! container reaches nothing that it couldn't reach directly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -134,9 +134,12 @@ impl OpenMember {
 
     /// Writes what has changed, or what the container has removed.
     pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
-        let visible = directory.visible_to(&self.member).into_iter();
+        let visible = directory.visible_to(&self.member);
+        let addresses = visible
+            .iter()
+            .flat_map(|one| [one.address].into_iter().chain(one.moved()).map(move |address| (address, one)));
         let mut wanted: Addresses =
-            visible.map(|one| (one.address, directory.backends(&one.instances))).collect_tree();
+            addresses.map(|(address, one)| (address, directory.backends(&one.instances))).collect_tree();
         wanted.retain(|_, backends| !backends.serving.is_empty());
         let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
         if exists && self.written.as_ref() == Some(&wanted) {
@@ -148,6 +151,18 @@ impl OpenMember {
             create(&mut all, self.member.networks.len() > 1);
         }
         all.flush("services");
+        // Only few containers ever need these chains. Adding one again has no effect.
+        let moved = |all: &Addresses| -> BTreeSet<Ipv4Addr> {
+            all.keys().copied().filter(|address| !address_range().contains(*address)).collect_tree()
+        };
+        let changed = &moved(&wanted) | &before.as_ref().map(moved).unwrap_or_default();
+        if !changed.is_empty() || exists && before.is_none() {
+            all.base_chain("moved", "nat", Hook::Output, -104);
+            all.flush("moved");
+            for address in moved(&wanted) {
+                all.rule("moved", |rule| rule.sent_to(address).end(Verdict::Goto("services")));
+            }
+        }
         for (address, Backends { serving, .. }) in &wanted {
             for (index, instance) in serving.iter().enumerate() {
                 all.rule("services", |rule| {
@@ -161,9 +176,12 @@ impl OpenMember {
                 .iter()
                 .all(|(address, old)| old.connected.iter().all(|one| leads_to(&wanted, *address, *one)))
         };
-        let has_lost = exists && !before.is_some_and(keeps_all);
-        let stale =
-            has_lost.then(|| StaleConnections { filter: Arc::downgrade(&self.filter), kept: wanted.clone() });
+        let has_lost = exists && (!changed.is_empty() || !before.is_some_and(keeps_all));
+        let stale = has_lost.then(|| StaleConnections {
+            filter: Arc::downgrade(&self.filter),
+            kept: wanted.clone(),
+            moved: changed,
+        });
         self.written = Some(wanted);
         Ok(stale)
     }
@@ -177,15 +195,25 @@ fn leads_to(addresses: &Addresses, address: Ipv4Addr, instance: Ipv4Addr) -> boo
 pub(super) struct StaleConnections {
     filter: Weak<Netlink>,
     kept: Addresses,
+    /// The usual addresses of instances that have, or just had, another one.
+    moved: BTreeSet<Ipv4Addr>,
 }
 
 impl StaleConnections {
     /// UDP clients get another instance, and TCP clients a reset instead of silence. Takes milliseconds.
     pub(super) fn forget(&self) -> Result<(), Errno> {
         let Some(filter) = self.filter.upgrade() else { return Ok(()) };
-        conntrack::forget_stale(&filter, true, |addressed, reached| {
-            matches!((addressed.address, reached.address), (IpAddr::V4(address), IpAddr::V4(instance))
-                if address_range().contains(address) && !leads_to(&self.kept, address, instance))
+        conntrack::forget_stale(&filter, self.moved.is_empty(), |addressed, reached| {
+            let (IpAddr::V4(address), IpAddr::V4(instance)) = (addressed.address, reached.address) else {
+                return false;
+            };
+            match self.kept.get(&address) {
+                // A connection to a moved address that isn't translated yet leads to the lost instance.
+                Some(backends) => instance == address || !backends.connected.contains(&instance),
+                None => {
+                    address_range().contains(address) || self.moved.contains(&address) && instance != address
+                }
+            }
         })
     }
 }

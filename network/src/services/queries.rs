@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use model::services::stack_domain;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -53,17 +54,36 @@ impl Question {
         Some(Question { bytes: bytes.to_vec(), message, name, is_tcp })
     }
 
-    /// The response for a name that has these addresses, and no other records.
-    fn answer(&self, mut addresses: Vec<Ipv4Addr>) -> Option<Vec<u8>> {
+    fn empty_response(&self) -> Option<(Message, &Query)> {
         let asked = &self.message.metadata;
         let query = self.message.queries.first()?;
         let mut response = Message::response(asked.id, asked.op_code);
         response.metadata.recursion_desired = asked.recursion_desired;
         response.metadata.recursion_available = true;
         response.add_query(query.clone());
+        Some((response, query))
+    }
+
+    /// The address whose name is asked for.
+    fn reversed(&self) -> Option<Ipv4Addr> {
+        self.message.queries.first().filter(|query| query.query_type() == RecordType::PTR)?;
+        let address: Ipv4Addr = self.name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
+        Some(Ipv4Addr::from_bits(address.to_bits().swap_bytes()))
+    }
+
+    fn answer_with_name(&self, name: &str) -> Option<Vec<u8>> {
+        let (mut response, query) = self.empty_response()?;
+        let target = RData::PTR(PTR(Name::from_ascii(format!("{name}.")).ok()?));
+        response.answers.push(Record::from_rdata(query.name().clone(), TTL, target));
+        response.to_vec().ok()
+    }
+
+    /// The response for a name that has these addresses, and no other records.
+    fn answer(&self, mut addresses: Vec<Ipv4Addr>) -> Option<Vec<u8>> {
+        let (mut response, query) = self.empty_response()?;
         if matches!(query.query_type(), RecordType::A | RecordType::ANY) {
             // Most clients take the first one. The id is random.
-            let first = usize::from(asked.id) % addresses.len().max(1);
+            let first = usize::from(self.message.metadata.id) % addresses.len().max(1);
             addresses.rotate_left(first);
             let record =
                 |address: Ipv4Addr| Record::from_rdata(query.name().clone(), TTL, RData::A(address.into()));
@@ -141,6 +161,10 @@ impl Client {
     }
 
     fn answer_locally(&self, question: &Question) -> Option<Vec<u8>> {
+        if let Some(address) = question.reversed() {
+            let name = lock(&self.directory).find_name(&self.member, address)?;
+            return question.answer_with_name(&name);
+        }
         let addresses = lock(&self.directory).resolve(&self.member, &question.name)?;
         question.answer(addresses)
     }

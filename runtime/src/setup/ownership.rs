@@ -52,6 +52,14 @@ pub(super) fn on_disk(spec: &ContainerSpec, user: &ExecUser) -> ExecUser {
 pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUser) -> io::Result<()> {
     let is_root = user.uid == 0;
     let user = on_disk(spec, user);
+    let found = fstat(volume)?;
+    if FileType::from_raw_mode(found.st_mode) != FileType::Directory {
+        return if found.st_uid == spec.root_on_disk() {
+            chown(volume, "", (user.uid, user.gid))
+        } else {
+            Ok(())
+        };
+    }
     let directory = openat(volume, ".", DIR, Mode::empty())?;
     if !is_root && fstat(&directory)?.st_uid == user.uid {
         return Ok(());

@@ -246,7 +246,18 @@ impl VolumeMounter<'_> {
         let file = directory.join("content");
         fs::write(&file, content)?;
         fs::set_permissions(&file, Permissions::from_mode(mode))?;
-        chown(CWD, &file, stdio::on_host(self.spec, self.identity))?;
+        let is_mapped = |id: u32| id < self.spec.user_namespace.map_or(u32::MAX, |ids| ids.length);
+        let owner = match self.spec.secret_owners.get(&volume.target) {
+            Some(owner)
+                if (owner.is_fixed || self.identity.uid == 0)
+                    && is_mapped(owner.uid)
+                    && is_mapped(owner.gid) =>
+            {
+                &ExecUser { uid: owner.uid, gid: owner.gid, ..ExecUser::default() }
+            }
+            _ => self.identity,
+        };
+        chown(CWD, &file, stdio::on_host(self.spec, owner))?;
         self.mounts.clone_mount(&file)
     }
 

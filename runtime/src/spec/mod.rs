@@ -24,7 +24,7 @@ pub use limits::{HugetlbLimit, InvalidLimits, IoMax, Limits};
 pub use names::{HostEntry, NameResolution};
 pub use network::{AttachedNetwork, Network};
 pub use rotation::{RotateBy, Rotation};
-pub use volume::{MemoryDir, Secret, Volume, VolumeSource};
+pub use volume::{MemoryDir, Secret, SecretOwner, Volume, VolumeSource};
 
 /// The name of a container: 1 to 242 characters of `[A-Za-z0-9._-]`, neither `.` nor `..`, so it is
 /// safe as the name of a directory, a cgroup and a file.
@@ -194,6 +194,9 @@ pub struct ContainerSpec {
     /// Permission bits of secret volumes, by their [`Volume::target`]. Others are readable by all users.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_modes: BTreeMap<PathBuf, u32>,
+    /// Owners of secret volumes, likewise. Others belong to the command's user.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_owners: BTreeMap<PathBuf, SecretOwner>,
     /// The bounding set of capabilities. As root the command starts with all of them, as another user with none.
     pub capabilities: BTreeSet<Capability>,
     /// The capabilities that the command starts with instead, whatever its user is. Without `no_new_privileges` the
@@ -291,6 +294,7 @@ impl ContainerSpec {
             remaps_root: false,
             data_volumes: Vec::new(),
             secret_modes: BTreeMap::new(),
+            secret_owners: BTreeMap::new(),
             capabilities: Capability::defaults(),
             effective: None,
             exposes_host: false,

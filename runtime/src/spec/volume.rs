@@ -47,6 +47,15 @@ pub struct MemoryDir {
     pub executable: bool,
 }
 
+/// The owner of a secret file, by the ids in the container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretOwner {
+    pub uid: u32,
+    pub gid: u32,
+    /// Whether it also applies if the command's user is not root. Otherwise that user gets the file.
+    pub is_fixed: bool,
+}
+
 /// Secret bytes, which must never appear in logs or on disk.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

@@ -194,6 +194,7 @@ impl Host {
 
     fn report(&mut self) {
         let held = self.volumes.iter().map(|(path, directory)| link::HeldVolume {
+            workloads: Vec::new(),
             path: path.clone(),
             id: directory.id.clone(),
             replaces: directory.replaces.clone(),

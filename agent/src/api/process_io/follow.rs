@@ -1,21 +1,19 @@
 //! Follows a task's output: reads `stdout` and `stderr` in its sandbox as they grow.
 
 use std::fs::File;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
 use background::spawn_blocking;
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use rustix::fs::inotify::WatchFlags;
 use serving::files::{self, AttachedPath, AttachedPaths, ResolvedPath};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
 use wire::query::Query;
 
 use crate::service::Output;
+use crate::service::file_watcher::FileWatcher;
 
 /// Bytes that are read at once.
 const CHUNK_SIZE: usize = 64 << 10;
@@ -155,36 +153,10 @@ impl FollowedFile {
     }
 }
 
-/// Watches files for changes with inotify.
-struct FileWatcher(Option<AsyncFd<OwnedFd>>);
-
-impl FileWatcher {
-    /// Without a watcher (the kernel limits their number per user) the files are polled more often.
-    // The descriptor is owned and stays open as long as this; the newer function needs `unsafe`.
-    #[allow(deprecated)]
-    fn new() -> FileWatcher {
-        let watcher = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
-        FileWatcher(watcher.and_then(|watcher| AsyncFd::with_interest(watcher, Interest::READABLE).ok()))
-    }
-
-    /// Watches the file that has the name now, from its next change on.
-    fn watch(&self, path: &Path) {
-        let wanted = WatchFlags::MODIFY | WatchFlags::MOVE_SELF | WatchFlags::DONT_FOLLOW;
-        if let Some(watcher) = &self.0 {
-            // The file may not exist yet.
-            let _ = inotify::add_watch(watcher.get_ref(), path, wanted);
-        }
-    }
-
-    async fn next(&self) {
-        let Some(watcher) = &self.0 else { return tokio::time::sleep(POLL_INTERVAL).await };
-        let mut events = [0_u8; 4096];
-        let read_events = |watcher: &OwnedFd| Ok(rustix::io::read(watcher, &mut events)?);
-        // The caller finds out what has changed, and polls after a while in any case.
-        let _ =
-            tokio::time::timeout(MAX_INOTIFY_WAIT, watcher.async_io(Interest::READABLE, read_events)).await;
-        tokio::time::sleep(BATCH_DELAY).await;
-    }
+async fn next_change(watcher: Option<&FileWatcher>) {
+    let Some(watcher) = watcher else { return tokio::time::sleep(POLL_INTERVAL).await };
+    let _ = tokio::time::timeout(MAX_INOTIFY_WAIT, watcher.next()).await;
+    tokio::time::sleep(BATCH_DELAY).await;
 }
 
 /// Sends a task's output until the task has terminated and all is read, or the client has left. If rotation
@@ -200,7 +172,9 @@ pub(super) async fn follow(
     let mut is_over = false;
     loop {
         for followed in &output.0 {
-            changes.watch(&followed.path);
+            if let Some(changes) = &changes {
+                changes.watch(&followed.path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF);
+            }
         }
         let reading = spawn_blocking(move || {
             let pieces = output.read();
@@ -225,7 +199,7 @@ pub(super) async fn follow(
         if is_idle {
             tokio::select! {
                 () = &mut ended => is_over = true,
-                () = changes.next() => {}
+                () = next_change(changes.as_ref()) => {}
                 () = client.closed() => return,
             }
         }

@@ -1,10 +1,14 @@
 //! Resolves host paths that tasks name, within the directories that the operator allows.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
 use images::host_files::{is_below, open_path};
+use model::stacks::HostPath;
+use security::access::{Restrictions, Rule};
+
+use crate::config::Config;
 
 /// Why a path can't be used.
 #[derive(Debug)]
@@ -27,5 +31,46 @@ pub(super) fn find(path: &Path, dirs: &[PathBuf]) -> Result<OwnedFd, HostPathErr
         Ok(true) => Ok(found),
         Ok(false) => Err(HostPathError::Forbidden),
         Err(error) => Err(HostPathError::Failed(error)),
+    }
+}
+
+/// The directories of the host that tasks may mount.
+pub(crate) struct HostDirs {
+    named: Vec<PathBuf>,
+    /// With those of `--host_access`.
+    widened: Vec<PathBuf>,
+}
+
+impl HostDirs {
+    pub(crate) fn of(config: &Config) -> HostDirs {
+        let mut widened = config.clone();
+        if config.user_namespace.is_none() {
+            config.host_access.iter().for_each(|access| access.allow(&mut widened));
+        }
+        HostDirs { named: config.host_volumes.dirs.clone(), widened: widened.host_volumes.dirs }
+    }
+
+    pub(crate) fn allowed(&self, policy: Option<Restrictions<'_>>) -> &[PathBuf] {
+        match policy {
+            None => &self.widened,
+            Some(policy) if policy.allows(Rule::HostPaths) => &self.named,
+            Some(_) => &[],
+        }
+    }
+}
+
+/// What is at a path; `None` if tasks may not mount it.
+pub(crate) fn describe(path: &Path, dirs: &[PathBuf]) -> Option<HostPath> {
+    match find(path, dirs) {
+        Ok(found) => {
+            let entries = std::fs::read_dir(format!("/proc/self/fd/{}", found.as_raw_fd()));
+            Some(if entries.is_ok_and(|mut all| all.next().is_none()) {
+                HostPath::Empty
+            } else {
+                HostPath::Present
+            })
+        }
+        Err(HostPathError::Failed(_)) => Some(HostPath::Missing),
+        Err(HostPathError::Forbidden) => None,
     }
 }

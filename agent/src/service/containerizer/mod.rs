@@ -14,7 +14,7 @@ mod fence;
 mod fetch;
 mod follow;
 mod gpu_records;
-mod host_paths;
+pub(crate) mod host_paths;
 mod image;
 mod inventory;
 mod join;
@@ -61,6 +61,7 @@ use crate::containerizer::{ContainerMetrics, Containerizer, EventSink, KillReque
 use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::{ContainerState, Event, Launch, RunId};
 use crate::service::disk::TeamDisks;
+use crate::service::named_volumes::NamedVolumes;
 use crate::sync::lock;
 
 use container::{Container, call_runtime};
@@ -180,6 +181,7 @@ impl RuntimeContainerizer {
         };
         self.changes.notify_one();
         let last = follow(container, Some(keeper), reports, &self.steps.metrics).await;
+        NamedVolumes::new(&self.steps.paths).report_changes(id.clone()).await;
         // After an exit the logic decides when to clean up: the task's terminal status has to be on disk first.
         if matches!(last, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
             self.steps.undo(Step::Launch, id).await;
@@ -258,7 +260,9 @@ impl Containerizer for RuntimeContainerizer {
             let id = container.id();
             network::report_addresses(id, own.steps.network.network_infos(id).await, &reports);
             let _held = own.steps.network.reattach(id).await;
-            follow(&container, container.connect().await, &reports, &own.steps.metrics).await
+            let last = follow(&container, container.connect().await, &reports, &own.steps.metrics).await;
+            NamedVolumes::new(&own.steps.paths).report_changes(id.clone()).await;
+            last
         });
     }
 

@@ -159,12 +159,14 @@ impl Steps {
         mounts.volumes.extend(image_volumes);
         let named = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
         if !named.is_empty() {
-            let layers = image.as_ref().map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default();
-            let declared =
-                declared::volumes(&self.config, &start.task, image.as_ref().map(|(config, _)| config));
-            let add = move |steps: &Steps, start: &Start| {
-                named.add_to(mounts, &steps.paths, start, &layers, &declared)
+            let config = image.as_ref().map(|(config, _)| config);
+            let user = declared::first_user(&self.config, &start.launch, config).map_err(invalid)?;
+            let facts = volumes::ImageFacts {
+                layers: image.as_ref().map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default(),
+                declared: declared::volumes(&self.config, &start.task, config),
+                is_root: user.is_none_or(|user| matches!(user.split(':').next(), Some("root" | "0"))),
             };
+            let add = move |steps: &Steps, start: &Start| named.add_to(mounts, &steps.paths, start, &facts);
             mounts = self.blocking(start, add).await?;
         }
 

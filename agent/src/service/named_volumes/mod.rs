@@ -7,6 +7,7 @@
 //! <work_dir>/volumes/named/<path>/used   marks that `data` has existed, so that its absence is a loss
 //! <work_dir>/volumes/named/<path>/copied the files that came from a Compose project
 //! <work_dir>/volumes/named/<path>/forced those that may replace what containers have written
+//! <work_dir>/volumes/named/<path>/provisional marks the copy of a single file that no container has changed
 //! <work_dir>/volumes/named/<path>/sealed refuses launches while it moves to another agent
 //! <work_dir>/volumes/named/<path>/replaces the ids of the copies that restores and moves have replaced by this one
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
@@ -16,9 +17,12 @@
 //! The id stays with the data, so a volume outlives the agent's id and checkpoints. The first content is built
 //! elsewhere and renamed into place: no task sees a part of it, even after a crash.
 
-mod large_project;
 mod project;
 mod project_records;
+mod project_source;
+#[cfg(test)]
+mod project_tests;
+mod provisional;
 mod replace;
 mod reports;
 mod tree;
@@ -48,8 +52,9 @@ use super::trash::Trash;
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
 use crate::sync::lock;
 
-pub(crate) use project::ProjectFile;
+pub(crate) use project::ProjectCopy;
 pub(crate) use project_records::{PROJECT_RECORDS, project_records};
+pub(crate) use project_source::{ProjectFile, ProjectSource};
 pub(crate) use reports::VolumeReports;
 
 /// Maximum number of volumes of one top-level path on an agent.
@@ -106,6 +111,14 @@ pub(crate) struct Claim {
     pub(crate) expected: Option<ExpectedVolume>,
     /// Whether it is refused while another container has it.
     pub(crate) is_exclusive: bool,
+    /// The path of the workload, if a missing volume is created as a [provisional] one.
+    pub(crate) provisional_for: Option<String>,
+}
+
+impl Claim {
+    pub(crate) fn new(path: VolumePath, creates: bool) -> Claim {
+        Claim { path, creates, expected: None, is_exclusive: false, provisional_for: None }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -209,9 +222,19 @@ impl NamedVolumes {
             let containers = u32::try_from(containers).unwrap_or(u32::MAX);
             let replaces = self.read_replaced(&path);
             let is_sealed = self.is_sealed(&path);
-            Some(HeldVolume { path: path.to_string(), id, bytes: None, containers, replaces, is_sealed })
+            let workloads = self.read_workloads(&path).into_iter().collect();
+            Some(HeldVolume {
+                path: path.to_string(),
+                id,
+                bytes: None,
+                containers,
+                replaces,
+                is_sealed,
+                workloads,
+            })
         };
-        let all = self.list()?;
+        let mut all = self.list()?;
+        all.retain(|path, containers| self.settle(path, *containers));
         self.report_seals(all.keys());
         let volumes = all.into_iter().filter(|(path, _)| self.verify(path)).filter_map(held).collect();
         let trash = Trash::new(&self.paths).list();
@@ -274,7 +297,7 @@ impl NamedVolumes {
     fn create_locked(&self, path: &VolumePath, id: Option<&str>) -> Result<(), NamedVolumeError> {
         let directory = self.directory(path);
         if self.verify(path) {
-            return Ok(());
+            return self.confirm(path);
         }
         self.check_count(path)?;
         let mut directories = Directories::default();
@@ -295,6 +318,10 @@ impl NamedVolumes {
             }
         }
         for claim in claims {
+            if let (Some(workload), None) = (&claim.provisional_for, &claim.expected) {
+                self.provide(&claim.path, workload)?;
+                continue;
+            }
             self.create_locked(
                 &claim.path,
                 claim.expected.as_ref().and_then(|expected| expected.id.as_deref()),
@@ -342,6 +369,15 @@ impl NamedVolumes {
             removed?;
         }
         Ok(fs::canonicalize(&data).map_err(|error| failed("find", &data, error))?)
+    }
+
+    /// Removes the directory of a volume that has no data.
+    fn discard(&self, directory: &Path) -> Result<(), CheckpointError> {
+        let destroyed = self.paths.work_dir().join(DESTROYED);
+        let staging = destroyed.join(hex::encode(random::<8>()));
+        Directories::default().make(&destroyed)?;
+        fs::rename(directory, &staging).map_err(|error| failed("remove", directory, error))?;
+        remove_tree(&staging)
     }
 
     /// Creates a directory in an [opened](Self::open) volume unless something is there. Returns whether it is new.
@@ -472,15 +508,12 @@ mod tests {
         let volumes = NamedVolumes::new(&paths);
         let path: VolumePath = "/data".parse().unwrap();
         let claim = |container: &str, creates| {
-            volumes.claim(
-                &ContainerId::new(container),
-                &[Claim { path: path.clone(), creates, expected: None, is_exclusive: false }],
-            )
+            volumes.claim(&ContainerId::new(container), &[Claim::new(path.clone(), creates)])
         };
         assert!(matches!(claim("a", false), Err(NamedVolumeError::Missing(_))));
         claim("a", true).unwrap();
         claim("b", false).unwrap();
-        let exclusive = Claim { path: path.clone(), creates: false, expected: None, is_exclusive: true };
+        let exclusive = Claim { is_exclusive: true, ..Claim::new(path.clone(), false) };
         assert!(matches!(
             volumes.claim(&ContainerId::new("c"), &[exclusive]),
             Err(NamedVolumeError::InUse(_))
@@ -509,10 +542,7 @@ mod tests {
         let claim = |is_new| {
             let expected =
                 Some(ExpectedVolume { id: Some("0123456789ab".to_owned()), is_new, replaces: Vec::new() });
-            volumes.claim(
-                &container,
-                &[Claim { path: path.clone(), creates: true, expected, is_exclusive: false }],
-            )
+            volumes.claim(&container, &[Claim { expected, ..Claim::new(path.clone(), true) }])
         };
         assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
         claim(true).unwrap();

@@ -1,181 +1,304 @@
 //! Copies the files of a Compose project into a volume, by comparing three versions of each: the project's, the
-//! volume's, and the one that was copied last. What a container has written is replaced only on request.
+//! volume's, and the one that was copied last. [`model::project_files`] has the rules. What a container has written is
+//! replaced only on request, and whatever is replaced or removed goes to the trash first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::{fs, io};
 
-use images::{Algorithm, Digest};
 use model::CollectTree as _;
 use model::named_volumes::VolumePath;
-use model::project_files::{CopiedDirectory, Listing};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use model::project_files::{
+    CopiedDirectory, CopiedFiles, Dropped, LINK, Listing, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, Owners,
+    Verdict, judge,
+};
 
-use super::tree::{Found, Tree, is_obstructed};
-use super::{NamedVolumeError, NamedVolumes, large_project};
-use crate::service::checkpoint::{Directories, failed, replace_bytes};
+use super::project_records::{Copied, OwnAccess, Record, load, store};
+use super::project_source::{Content, Entries, ProjectSource, hash};
+use super::tree::{Access, Found, Tree, inside, is_obstructed};
+use super::{NamedVolumeError, NamedVolumes};
+use crate::service::checkpoint::{Directories, failed};
 use crate::service::random::random;
 use crate::service::trash::Trash;
 use crate::service::volume_dirs::DESTROYED;
-use crate::sync::lock;
 
-pub(super) const RECORD_FILE: &str = "copied";
-pub(super) const FORCED_FILE: &str = "forced";
-/// Maximum number of files and empty directories in one request or launch.
-const MAX_ENTRIES: usize = 1024;
+/// Has the hashes of the files that win their next conflict, by their paths.
+const FORCED_FILE: &str = "forced";
+/// In that file, the key of [`Listing::removal`].
+const FORCED_REMOVAL: &str = "";
 
-/// Containers that share a volume start at the same time.
-static LOCK: Mutex<()> = Mutex::new(());
+type Forced = BTreeMap<String, String>;
 
-pub(crate) struct ProjectFile {
-    pub content: Vec<u8>,
-    pub is_executable: bool,
+/// What a launch wants in a volume.
+pub(crate) struct ProjectCopy {
+    pub source: ProjectSource,
+    pub about: CopiedDirectory,
+    /// Whether numeric owners apply. Otherwise the runtime gives them to the container's user.
+    pub keeps_owners: bool,
 }
 
-/// A file as it was copied last. It is stored, so later versions may only add fields.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Copied {
-    pub hash: String,
-    pub is_executable: bool,
+/// A volume whose files no other launch or request changes meanwhile. Those of other volumes don't wait.
+struct Locked {
+    _lock: File,
+    directory: PathBuf,
+    tree: Tree,
+    record: Record,
 }
-
-pub(super) type Record = BTreeMap<String, Copied>;
-/// The hashes of the files that win their next conflict, by their paths.
-pub(super) type Forced = BTreeMap<String, String>;
 
 #[derive(Default)]
 struct Changes {
-    written: BTreeSet<String>,
+    /// The files to write, each with whether it replaces one.
+    written: BTreeMap<String, bool>,
+    /// Those of them whose way a directory or a parent blocks, which is renamed.
+    obstructed: BTreeSet<String>,
     removed: BTreeSet<String>,
-    /// The content that those files have now.
-    replaced: BTreeMap<String, Vec<u8>>,
+    kept: BTreeSet<String>,
     conflicts: BTreeSet<String>,
 }
 
-fn hash(content: &[u8]) -> String {
-    Digest::of(Algorithm::Sha256, content).hex().to_owned()
+/// The hash of a file, or the target of a symlink.
+pub(super) fn current(tree: &Tree, path: &str) -> io::Result<Found<String>> {
+    match tree.read_link(path) {
+        Some(target) => Ok(Found::File(format!("{LINK}{target}"))),
+        None => tree.read_with(path, MAX_LARGE_BYTES, hash),
+    }
 }
 
-fn compare(tree: &Tree, record: &Record, wanted: &Listing) -> io::Result<Changes> {
-    if wanted.files.len() + wanted.directory.empty.len() > MAX_ENTRIES {
-        return Err(io::Error::other(format!("there are more than {MAX_ENTRIES} files")));
+impl Locked {
+    fn open(directory: PathBuf) -> io::Result<Locked> {
+        let lock = File::open(&directory)?;
+        lock.lock()?;
+        let tree = Tree::open(&directory.join("data"))?;
+        Ok(Locked { _lock: lock, tree, record: Record::load(&directory)?, directory })
     }
-    let mut changes = Changes::default();
-    for (path, copied) in record {
-        if !wanted.files.contains_key(path)
-            && !wanted.directory.is_covered(path)
-            && let Found::File(content) = tree.read(path)?
-            && hash(&content) == copied.hash
-        {
-            changes.removed.insert(path.clone());
-            changes.replaced.insert(path.clone(), content);
-        }
+
+    fn is_as_copied(&self, path: &str) -> io::Result<bool> {
+        let last = self.record.files.get(path).map(|copied| &copied.hash);
+        Ok(matches!(current(&self.tree, path)?, Found::File(own) if Some(&own) == last))
     }
-    for (path, new) in &wanted.files {
-        let last = record.get(path).map(|copied| &copied.hash);
+
+    /// Whether a container has added, changed or deleted a file. If that can't be told, it has.
+    fn is_written(&self, about: &CopiedDirectory) -> bool {
+        let is_foreign = |path: &str| !about.is_covered(path) && !self.record.files.contains_key(path);
+        let mut own = self.record.files.keys().filter(|path| !about.is_covered(path));
+        self.tree.has_file(2 * MAX_LARGE_ENTRIES, is_foreign).unwrap_or(true)
+            || own.any(|path| !self.is_as_copied(path).unwrap_or(false))
+    }
+
+    fn list(&self) -> CopiedFiles {
+        let files = self.record.files.iter().map(|(path, copied)| (path.clone(), copied.is_kept));
+        CopiedFiles { files: files.collect_tree(), is_written: false }
+    }
+
+    /// `None` if a directory is at the path, or a file in place of its parent.
+    fn judge(&self, path: &str, new: &str) -> io::Result<Option<Verdict>> {
+        let last = self.record.files.get(path).map(|copied| copied.hash.as_str());
         if last == Some(new) {
-            continue;
+            return Ok(Some(Verdict::Keep));
         }
-        let is_free = match tree.read(path)? {
-            Found::Nothing => true,
-            Found::File(content) if hash(&content) == *new => continue,
-            Found::File(content) if Some(&hash(&content)) == last => {
-                changes.replaced.insert(path.clone(), content);
-                true
+        Ok(match current(&self.tree, path)? {
+            Found::Nothing => Some(judge(last, None, new)),
+            Found::File(own) => Some(judge(last, Some(&own), new)),
+            Found::Other => None,
+        })
+    }
+
+    fn only_as_copied(&self, paths: impl IntoIterator<Item = String>) -> io::Result<BTreeSet<String>> {
+        let mut unchanged = BTreeSet::new();
+        for path in paths {
+            if self.is_as_copied(&path)? {
+                unchanged.insert(path);
             }
-            // An empty file is the mount point that a secret file has left.
-            Found::File(content) => content.is_empty() && last.is_none(),
-            Found::Other => tree.is_cleared_by(path, &changes.removed)?,
-        };
-        let list = if is_free { &mut changes.written } else { &mut changes.conflicts };
-        list.insert(path.clone());
-    }
-    Ok(changes)
-}
-
-/// Decides a conflict for the project. What [`Tree::read`] can't copy to the trash stays under another name.
-fn resolve(tree: &Tree, changes: &mut Changes, path: &str) -> io::Result<()> {
-    if !changes.conflicts.remove(path) {
-        return Ok(());
-    }
-    match tree.read(path)? {
-        Found::Nothing => {}
-        Found::File(content) => drop(changes.replaced.insert(path.to_owned(), content)),
-        Found::Other => {
-            tree.move_aside(Path::new(path), &format!(".replaced-{}", hex::encode(random::<4>())))?;
-            changes.removed.retain(|old| !Path::new(old).starts_with(path));
         }
+        Ok(unchanged)
     }
-    changes.written.insert(path.to_owned());
-    Ok(())
-}
 
-pub(super) fn store(volume: &Path, file: &str, value: &impl Serialize) -> Result<(), NamedVolumeError> {
-    let file = volume.join(file);
-    let json = serde_json::to_vec(value).map_err(|error| failed("write", &file, io::Error::from(error)))?;
-    Ok(Directories::write_in(volume, || replace_bytes(&file, &json))?)
-}
-
-pub(super) fn load<T: DeserializeOwned + Default>(volume: &Path, file: &str) -> io::Result<T> {
-    match fs::read(volume.join(file)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
-        // Without the record, all files count as written by containers.
-        read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
-    }
-}
-
-/// Carries the changes out, and notes them in the record.
-fn write(
-    tree: &Tree,
-    changes: &mut Changes,
-    files: &BTreeMap<String, ProjectFile>,
-    record: &mut Record,
-) -> io::Result<()> {
-    changes.removed.iter().try_for_each(|path| tree.remove(path))?;
-    for (path, file) in files {
-        let copied = Copied { hash: hash(&file.content), is_executable: file.is_executable };
-        if changes.conflicts.contains(path) || record.get(path) == Some(&copied) {
-            continue;
-        }
-        let had_mode = record.get(path).is_some_and(|last| last.is_executable) == file.is_executable;
-        let is_due = match tree.read(path)? {
-            // A container has added files to a directory that the project has replaced.
-            Found::Other if changes.written.contains(path) => {
-                changes.conflicts.insert(path.clone());
-                continue;
+    /// `wanted` may be any part of the project.
+    fn find_conflicts(&self, wanted: &Listing) -> io::Result<BTreeSet<String>> {
+        let mut conflicts = BTreeSet::new();
+        let mut obstructed = Vec::new();
+        for (path, new) in &wanted.files {
+            match self.judge(path, new)? {
+                Some(Verdict::Conflict) => conflicts.extend([path.clone()]),
+                None => obstructed.push(path),
+                Some(_) => {}
             }
-            Found::File(content) if content == file.content => !had_mode,
-            _ => changes.written.contains(path),
-        };
-        if is_due {
-            tree.write(path, file.content.as_slice(), file.is_executable)?;
         }
-        record.insert(path.clone(), copied);
+        // A project can't have files above or below another file, so it has dropped these.
+        let mut dropped = Vec::new();
+        for path in &obstructed {
+            let above =
+                Path::new(path).ancestors().filter_map(|one| self.record.files.get_key_value(one.to_str()?));
+            let all = above.chain(self.record.files.range(inside(path)));
+            dropped.extend(all.filter(|(_, copied)| !copied.is_kept).map(|(path, _)| path.clone()));
+        }
+        if !dropped.is_empty() && self.is_written(&wanted.directory) {
+            dropped.clear();
+        }
+        let removed = self.only_as_copied(dropped)?;
+        for path in obstructed {
+            if !self.tree.is_cleared_by(path, &removed)? {
+                conflicts.insert(path.clone());
+            }
+        }
+        Ok(conflicts)
     }
-    Ok(())
+
+    /// Decides what happens to each file, and uses up the forced ones.
+    fn plan(&self, entries: &Entries, about: &CopiedDirectory, forced: &mut Forced) -> io::Result<Changes> {
+        let project = entries.files.keys().map(String::as_str).collect_tree();
+        let mut copied = self.list();
+        let mut dropped = copied.compare(&project, about);
+        if !dropped.is_empty() && forced.get(FORCED_REMOVAL) == Some(&hash(dropped.text().as_bytes())?) {
+            forced.remove(FORCED_REMOVAL);
+            dropped.removed.append(&mut dropped.kept);
+        } else if !dropped.removed.is_empty() {
+            copied.is_written = self.is_written(about);
+            dropped = copied.compare(&project, about);
+        }
+        let Dropped { removed, kept } = dropped;
+        let mut changes = Changes { removed: self.only_as_copied(removed)?, kept, ..Changes::default() };
+        for (path, (_, new)) in &entries.files {
+            let is_forced = forced.get(path) == Some(&new.hash) && forced.remove(path).is_some();
+            let replaces = match self.judge(path, &new.hash)? {
+                Some(Verdict::Keep) => continue,
+                Some(Verdict::Create) => false,
+                Some(Verdict::Replace) => true,
+                Some(Verdict::Conflict) if is_forced => true,
+                None if self.tree.is_cleared_by(path, &changes.removed)? => false,
+                None if is_forced => {
+                    changes.obstructed.insert(path.clone());
+                    false
+                }
+                Some(Verdict::Conflict) | None => {
+                    changes.conflicts.insert(path.clone());
+                    continue;
+                }
+            };
+            changes.written.insert(path.clone(), replaces);
+        }
+        Ok(changes)
+    }
+
+    /// Carries the changes out, and notes them in the record.
+    fn write(&mut self, entries: &Entries, changes: &Changes, copy: &Target<'_>) -> io::Result<()> {
+        let tree = &self.tree;
+        let is_there = |path: &str| {
+            tree.read_with(path, u64::MAX, |_| Ok(())).is_ok_and(|found| !matches!(found, Found::Nothing))
+        };
+        if self.record.files.is_empty() && !copy.keeps_owners {
+            // A new volume is filled from the image, with its owners. The runtime gives only root's to the user.
+            let own = entries.directories.iter().filter(|(_, owner)| owner.is_some());
+            for directory in own.filter_map(|(path, _)| tree.directory(path, false).ok()) {
+                fchown(directory, Some(0), Some(0))?;
+            }
+        }
+        changes.removed.iter().try_for_each(|path| tree.remove(path))?;
+        self.record.files.retain(|path, copied| {
+            copied.is_kept = changes.kept.contains(path);
+            if copied.is_kept {
+                is_there(path)
+            } else {
+                entries.files.contains_key(path) || copy.about.is_covered(path)
+            }
+        });
+        for (path, (content, new)) in
+            entries.files.iter().filter(|(path, _)| !changes.conflicts.contains(*path))
+        {
+            let last = self.record.files.get(path);
+            let access = access(last, new, copy.keeps_owners);
+            match changes.written.get(path) {
+                // A running container may have added files to a directory that the project replaces.
+                Some(false) if is_there(path) && !changes.obstructed.contains(path) => continue,
+                Some(false) if is_there(path) => {
+                    tree.move_aside(Path::new(path), &format!(".replaced-{}", hex::encode(random::<4>())))?;
+                }
+                Some(_) => {}
+                None => {
+                    let had = last.map_or((false, None), |last| (last.is_executable, last.own_access));
+                    if had != (new.is_executable, new.own_access) {
+                        tree.set_access(path, access)?;
+                    }
+                    self.record.files.insert(path.clone(), new.clone());
+                    continue;
+                }
+            }
+            match content {
+                Content::Bytes(bytes) => tree.write(path, &bytes[..], access)?,
+                Content::File(file) => tree.write(path, File::open(file)?, access)?,
+                Content::Link(target) => tree.write_link(path, target)?,
+            }
+            self.record.files.insert(path.clone(), new.clone());
+        }
+        for directory in
+            entries.directories.keys().map(PathBuf::as_path).chain(copy.about.empty.iter().map(Path::new))
+        {
+            match tree.directory(directory, true) {
+                Err(error) if !is_obstructed(&error) => return Err(error),
+                _ => {}
+            }
+        }
+        let mut own = entries.directories.iter().filter_map(|(path, owner)| Some((path, (*owner)?)));
+        own.try_for_each(|(path, owner)| tree.initialize_access(path, owner, copy.keeps_owners))
+    }
+}
+
+/// A [`ProjectCopy`] whose source has been read.
+struct Target<'a> {
+    about: &'a CopiedDirectory,
+    keeps_owners: bool,
+}
+
+/// A file keeps the mode and owner that a container has given it, until the project changes its own.
+fn access(last: Option<&Copied>, new: &Copied, keeps_owners: bool) -> Access {
+    let is_executable = new.is_executable;
+    match (last.and_then(|last| last.own_access), new.own_access) {
+        (before, now) if before == now => {
+            Access::Inherited { is_executable, default: now.map_or(0o644, |now| now.mode) }
+        }
+        (_, Some(OwnAccess { mode, uid, gid })) => {
+            Access::Exact { mode, owner: keeps_owners.then_some((uid, gid)) }
+        }
+        (_, None) => Access::Exact { mode: if is_executable { 0o755 } else { 0o644 }, owner: None },
+    }
 }
 
 impl NamedVolumes {
+    /// Runs a request on a volume. One that was never used has no files.
+    fn with_project<T: Default>(
+        &self,
+        path: &VolumePath,
+        request: impl FnOnce(&Locked) -> io::Result<T>,
+    ) -> Result<T, NamedVolumeError> {
+        let directory = self.directory(path);
+        if !directory.join("data").exists() {
+            return Ok(T::default());
+        }
+        let result = Locked::open(directory.clone()).and_then(|volume| request(&volume));
+        Ok(result.map_err(|error| failed("compare the project's files with", &directory, error))?)
+    }
+
     /// The files that have changed both in a project and in its volume.
     pub(crate) fn find_conflicts(
         &self,
         path: &VolumePath,
         wanted: &Listing,
     ) -> Result<BTreeSet<String>, NamedVolumeError> {
-        let volume = self.directory(path);
-        let data = volume.join("data");
-        if !data.exists() {
-            return Ok(BTreeSet::new());
-        }
-        if wanted.is_large || large_project::is_large(&volume) {
-            let conflicts = large_project::find_conflicts(&volume, &wanted.files);
-            return Ok(conflicts.map_err(|error| failed("compare the project's files with", &data, error))?);
-        }
-        let changes =
-            Tree::open(&data).and_then(|tree| compare(&tree, &load::<Record>(&volume, RECORD_FILE)?, wanted));
-        Ok(changes.map_err(|error| failed("compare the project's files with", &data, error))?.conflicts)
+        self.with_project(path, |volume| volume.find_conflicts(wanted))
+    }
+
+    /// The files that came from a project. With `inspects`, all are read to tell whether a container has written any.
+    pub(crate) fn list_copied(
+        &self,
+        path: &VolumePath,
+        about: &CopiedDirectory,
+        inspects: bool,
+    ) -> Result<CopiedFiles, NamedVolumeError> {
+        self.with_project(path, |volume| {
+            Ok(CopiedFiles { is_written: inspects && volume.is_written(about), ..volume.list() })
+        })
     }
 
     /// Lets the next launch with these files win the current conflicts, and returns those. Until then, the container
@@ -185,69 +308,87 @@ impl NamedVolumes {
         path: &VolumePath,
         wanted: &Listing,
     ) -> Result<BTreeSet<String>, NamedVolumeError> {
-        let _guard = lock(&LOCK);
-        let conflicts = self.find_conflicts(path, wanted)?;
-        if !conflicts.is_empty() {
+        self.with_project(path, |volume| {
+            let conflicts = volume.find_conflicts(wanted)?;
             let mut forced: Forced = wanted.files.clone();
             forced.retain(|file, _| conflicts.contains(file));
-            store(&self.directory(path), FORCED_FILE, &forced)?;
-        }
-        Ok(conflicts)
+            forced.extend(wanted.removal.clone().map(|digest| (FORCED_REMOVAL.to_owned(), digest)));
+            if !forced.is_empty() {
+                store(&volume.directory, FORCED_FILE, &forced).map_err(io::Error::other)?;
+            }
+            Ok(conflicts)
+        })
     }
 
-    /// Updates an [opened](Self::open) volume. Returns the relative paths of the project's files and directories.
-    pub(crate) fn copy_project(
-        &self,
-        path: &VolumePath,
-        about: &CopiedDirectory,
-        files: &BTreeMap<String, ProjectFile>,
-    ) -> Result<BTreeSet<PathBuf>, NamedVolumeError> {
-        let _guard = lock(&LOCK);
-        let volume = self.directory(path);
-        let failure = |error: io::Error| failed("copy the project's files to", &volume, error);
-        let tree = Tree::open(&volume.join("data")).map_err(failure)?;
-        let hashes = files.iter().map(|(path, file)| (path.clone(), hash(&file.content)));
-        let wanted = Listing { directory: about.clone(), files: hashes.collect_tree(), is_large: false };
-        if !files.is_empty() && large_project::is_large(&volume) {
-            large_project::shrink(&volume, &tree, &wanted)?;
-        }
-        let before: Record = load(&volume, RECORD_FILE).map_err(failure)?;
-        let mut record = before.clone();
-        // An empty source removes nothing.
-        let known = if files.is_empty() { &Record::new() } else { &before };
-        let mut changes = compare(&tree, known, &wanted).map_err(failure)?;
-        let forced: Forced = load(&volume, FORCED_FILE).map_err(failure)?;
-        let (due, later): (Forced, Forced) =
-            forced.into_iter().partition(|(file, hash)| wanted.files.get(file) == Some(hash));
-        due.keys().try_for_each(|file| resolve(&tree, &mut changes, file)).map_err(failure)?;
-        self.keep_replaced(path, &changes.replaced)?;
-        record.retain(|path, _| files.is_empty() || files.contains_key(path) || about.is_covered(path));
-        write(&tree, &mut changes, files, &mut record).map_err(failure)?;
-        for empty in &about.empty {
-            match tree.directory(Path::new(empty), true) {
-                Err(error) if !is_obstructed(&error) => return Err(failure(error).into()),
-                _ => {}
+    /// Updates an [opened](Self::open) volume. After a crash it can be repeated.
+    pub(crate) fn copy_project(&self, path: &VolumePath, copy: ProjectCopy) -> Result<(), NamedVolumeError> {
+        let ProjectCopy { source, about, keeps_owners } = copy;
+        let directory = self.directory(path);
+        let failure = |error: io::Error| failed("copy the project's files to", &directory, error);
+        let mut volume = Locked::open(directory.clone()).map_err(failure)?;
+        let before = volume.record.clone();
+        let stored: Forced = load(&directory, FORCED_FILE).map_err(failure)?;
+        volume.record.layers = match &source {
+            ProjectSource::Image(layers) => {
+                layers.iter().map(fs::canonicalize).collect::<io::Result<_>>().map_err(failure)?
             }
+            ProjectSource::Files(_) => Vec::new(),
+        };
+        if !before.layers.is_empty() && before.layers == volume.record.layers && stored.is_empty() {
+            return Ok(());
         }
+        let entries = source.read().map_err(failure)?;
+        let mut forced = stored.clone();
+        let changes = volume.plan(&entries, &about, &mut forced).map_err(failure)?;
+        // The old copy of a file that was never changed is still in the previous definition.
+        if !self.is_provisional(path) {
+            let replaced = changes.written.iter().filter(|(_, replaces)| **replaces).map(|(file, _)| file);
+            self.keep_in_trash(path, &volume.tree, &Vec::from_iter(replaced.chain(&changes.removed)))?;
+        }
+        volume.write(&entries, &changes, &Target { about: &about, keeps_owners }).map_err(failure)?;
         if !changes.conflicts.is_empty() {
             // `tepui apply` refuses these, but a restart or a rollback must not fail.
-            tracing::warn!(volume = %path, files = ?changes.conflicts, "keeping files that a container has changed");
+            tracing::warn!(volume = %path, files = changes.conflicts.len(), "keeping files that a container has changed");
         }
-        if record != before {
-            store(&volume, RECORD_FILE, &record)?;
+        if volume.record != before {
+            volume.record.store(&directory)?;
         }
-        if !due.is_empty() {
-            store(&volume, FORCED_FILE, &later)?;
+        if forced != stored {
+            store(&directory, FORCED_FILE, &forced)?;
         }
-        let all = files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
-        Ok(all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect_tree())
+        drop(volume);
+        if self.is_provisional(path) {
+            // The scan begins to watch the new file.
+            NamedVolumes::request_scan();
+        }
+        Ok(())
     }
 
-    /// Puts the old copies of files into the trash, as a volume `NAME.replaced`.
-    fn keep_replaced(
+    /// Gives the directories of a volume that is mounted at `target` their modes and owners.
+    pub(crate) fn set_directories(
         &self,
         path: &VolumePath,
-        files: &BTreeMap<String, Vec<u8>>,
+        target: &Path,
+        owners: &Owners,
+        keeps_owners: bool,
+    ) -> Result<(), NamedVolumeError> {
+        let data = self.directory(path).join("data");
+        for (directory, owner) in owners.iter().filter(|(_, owner)| owner.directory_mode.is_some()) {
+            if let Ok(inside) = Path::new(directory).strip_prefix(target) {
+                let done =
+                    Tree::open(&data).and_then(|tree| tree.initialize_access(inside, *owner, keeps_owners));
+                done.map_err(|error| failed("set the mode of", &data.join(inside), error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Links files into the trash, as a volume `NAME.replaced`.
+    fn keep_in_trash(
+        &self,
+        path: &VolumePath,
+        tree: &Tree,
+        files: &[&String],
     ) -> Result<(), NamedVolumeError> {
         if files.is_empty() {
             return Ok(());
@@ -255,123 +396,11 @@ impl NamedVolumes {
         // After a crash, the agent's next start deletes what is in this directory.
         let staging = self.paths.work_dir().join(DESTROYED).join(hex::encode(random::<8>()));
         Directories::default().make(&staging)?;
-        let written = Tree::open(&staging).and_then(|tree| {
-            files.iter().try_for_each(|(file, content)| {
-                tree.write(&format!("data/{file}"), content.as_slice(), false)
-            })
-        });
-        written.map_err(|error| failed("write", &staging, error))?;
+        let linked = Tree::open(&staging).and_then(|into| tree.link_all(files, &into, "data"));
+        linked.map_err(|error| failed("write", &staging, error))?;
         let name = format!("{path}.replaced").parse().unwrap_or_else(|_| path.clone());
         Trash::new(&self.paths).add_named(&name, &staging, None, false)?;
         NamedVolumes::request_scan();
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::service::paths::Paths;
-
-    struct Fixture {
-        work: tempfile::TempDir,
-        volumes: NamedVolumes,
-        path: VolumePath,
-        data: PathBuf,
-    }
-
-    impl Fixture {
-        fn new() -> Fixture {
-            let work = tempfile::tempdir().unwrap();
-            let volumes = NamedVolumes::new(&Paths::new(work.path()));
-            let path: VolumePath = "/shop/bind.src".parse().unwrap();
-            volumes.create(&path).unwrap();
-            let data = volumes.open(&path, |_| Ok(false)).unwrap();
-            Fixture { work, volumes, path, data }
-        }
-
-        /// Copies files given as `path=content`. Returns the conflicts.
-        fn copy(&self, files: &str) -> Vec<String> {
-            let pairs = || files.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-            let hashes = pairs().map(|(path, text)| (path.to_owned(), hash(text.as_bytes())));
-            let listing = Listing { files: hashes.collect(), ..Listing::default() };
-            let conflicts = self.volumes.find_conflicts(&self.path, &listing).unwrap();
-            let files = pairs().map(|(path, text)| {
-                (path.to_owned(), ProjectFile { content: text.into(), is_executable: false })
-            });
-            self.volumes.copy_project(&self.path, &listing.directory, &files.collect()).unwrap();
-            conflicts.into_iter().collect()
-        }
-
-        fn read(&self, path: &str) -> String {
-            fs::read_to_string(self.data.join(path)).unwrap_or_else(|_| "-".to_owned())
-        }
-    }
-
-    #[test]
-    fn only_unmodified_copies_are_updated_or_removed() {
-        let volume = Fixture::new();
-        fs::write(volume.data.join("updated"), "").unwrap();
-        assert!(volume.copy("updated=1 dir/removed=1 db=1 both=1 dropped=1").is_empty());
-        for path in ["db", "both", "dropped", "own"] {
-            fs::write(volume.data.join(path), "mine").unwrap();
-        }
-        volume.copy("");
-        assert_eq!(volume.read("dir/removed"), "1");
-        assert_eq!(volume.copy("updated=2 dir=2 db=1 both=2 own=2"), ["both", "own"]);
-        assert_eq!(["updated", "dir"].map(|path| volume.read(path)), ["2"; 2]);
-        assert_eq!(["db", "both", "dropped", "own"].map(|path| volume.read(path)), ["mine"; 4]);
-        let [old] = Trash::new(&volume.volumes.paths).list().try_into().unwrap();
-        assert_eq!(old.volume, "/shop/bind.src.replaced");
-        for path in ["data/updated", "data/dir/removed"] {
-            assert_eq!(fs::read_to_string(old.path.join(path)).unwrap(), "1");
-        }
-    }
-
-    #[test]
-    fn an_overwrite_waits_for_its_files_and_keeps_what_it_replaces() {
-        let volume = Fixture::new();
-        volume.copy("a=1");
-        for path in ["a", "dir"] {
-            fs::write(volume.data.join(path), "mine").unwrap();
-        }
-        let files = ["a", "dir/b"].map(|path| (path.to_owned(), hash(b"2"))).into();
-        volume.volumes.allow_overwrite(&volume.path, &Listing { files, ..Listing::default() }).unwrap();
-        volume.copy("a=1");
-        assert_eq!(volume.read("a"), "mine");
-        volume.copy("a=2 dir/b=2");
-        assert_eq!(["a", "dir/b"].map(|path| volume.read(path)), ["2"; 2]);
-        let [old] = Trash::new(&volume.volumes.paths).list().try_into().unwrap();
-        assert_eq!(fs::read_to_string(old.path.join("data/a")).unwrap(), "mine");
-        assert_eq!(fs::read_dir(&volume.data).unwrap().count(), 3);
-
-        volume.copy("a=1");
-        fs::write(volume.data.join("a"), "later").unwrap();
-        volume.copy("a=2");
-        assert_eq!(volume.read("a"), "later");
-    }
-
-    #[test]
-    fn file_conflicts_with_a_directory_that_a_container_has_added_to() {
-        let volume = Fixture::new();
-        volume.copy("dir/inner/a=1");
-        fs::write(volume.data.join("dir/inner/own"), "mine").unwrap();
-        let listing = Listing { files: [("dir".to_owned(), hash(b"2"))].into(), ..Listing::default() };
-        volume.volumes.allow_overwrite(&volume.path, &listing).unwrap();
-        assert_eq!(volume.copy("dir=2"), ["dir"]);
-        assert_eq!(volume.read("dir"), "2");
-        assert_eq!(fs::read_dir(&volume.data).unwrap().count(), 2);
-    }
-
-    #[test]
-    fn symlinks_in_the_volume_are_not_followed() {
-        let volume = Fixture::new();
-        let outside = volume.work.path().join("outside");
-        fs::create_dir(&outside).unwrap();
-        std::os::unix::fs::symlink(&outside, volume.data.join("dir")).unwrap();
-        std::os::unix::fs::symlink(outside.join("file"), volume.data.join("file")).unwrap();
-        assert_eq!(volume.copy("dir/a=1 file=1"), ["dir/a", "file"]);
-        assert!(Tree::open(&volume.data).unwrap().write("../a", &b"1"[..], false).is_err());
-        assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
     }
 }

@@ -1,15 +1,83 @@
 //! The records of which files came from a Compose project. They describe one state of a volume's data, so they follow
 //! it through backups, archives and moves.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::NamedVolumeError;
-use super::large_project::STATE_FILE;
-use super::project::RECORD_FILE;
+use crate::service::checkpoint::{Directories, failed, remove_tree, replace_bytes};
 use crate::service::volume_dirs::rename;
 
+/// The record of files that travelled as secrets.
+const RECORD_FILE: &str = "copied";
+/// The record of files from an image. It takes precedence.
+const STATE_FILE: &str = "copied-image";
 /// Their names, beside `data`.
 pub(crate) const PROJECT_RECORDS: [&str; 2] = [RECORD_FILE, STATE_FILE];
+
+/// A file as it was copied last. It is stored, so later versions may only add fields.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Copied {
+    pub hash: String,
+    pub is_executable: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_access: Option<OwnAccess>,
+    /// The project no longer has it, and it stays as data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kept: bool,
+}
+
+/// The mode and owner of a file that [keeps them](model::project_files::keeps_access).
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OwnAccess {
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// The last copy. It is stored, so later versions may only add fields.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// The directories of the image's layers, which are named by their content; empty for secrets.
+    pub layers: Vec<PathBuf>,
+    pub files: BTreeMap<String, Copied>,
+}
+
+impl Record {
+    pub fn load(volume: &Path) -> io::Result<Record> {
+        match volume.join(STATE_FILE).exists() {
+            true => load(volume, STATE_FILE),
+            false => Ok(Record { layers: Vec::new(), files: load(volume, RECORD_FILE)? }),
+        }
+    }
+
+    pub fn store(&self, volume: &Path) -> Result<(), NamedVolumeError> {
+        if !self.layers.is_empty() {
+            return store(volume, STATE_FILE, self);
+        }
+        store(volume, RECORD_FILE, &self.files)?;
+        Ok(remove_tree(&volume.join(STATE_FILE))?)
+    }
+}
+
+pub(super) fn store(volume: &Path, file: &str, value: &impl Serialize) -> Result<(), NamedVolumeError> {
+    let file = volume.join(file);
+    let json = serde_json::to_vec(value).map_err(|error| failed("write", &file, io::Error::from(error)))?;
+    Ok(Directories::write_in(volume, || replace_bytes(&file, &json))?)
+}
+
+pub(super) fn load<T: DeserializeOwned + Default>(volume: &Path, file: &str) -> io::Result<T> {
+    match fs::read(volume.join(file)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        // Without the record, all files count as written by containers.
+        read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
+    }
+}
 
 /// Those that a directory has.
 pub(crate) fn project_records(directory: &Path) -> Vec<&'static str> {

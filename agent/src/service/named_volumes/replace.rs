@@ -123,6 +123,7 @@ impl NamedVolumes {
             return Err(NamedVolumeError::Exists(path.clone()));
         }
         self.unseal(path)?;
+        self.confirm(path)?;
         if data.exists() {
             // The new data passes through the trash, so the old data is never in a directory that a restart empties.
             let kept = trash.keep(&VolumeRef::named(path), staged, team)?.path;
@@ -208,7 +209,7 @@ mod tests {
         assert!(matches!(install("second", false), Err(NamedVolumeError::Exists(_))));
 
         let container = ContainerId::new("c");
-        let claims = [Claim { path: path.clone(), creates: true, expected: None, is_exclusive: false }];
+        let claims = [Claim::new(path.clone(), true)];
         volumes.claim(&container, &claims).unwrap();
         assert!(install("second", true).is_err() && volumes.seal(&path).is_err());
         volumes.release(&container).unwrap();

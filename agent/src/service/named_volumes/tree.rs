@@ -7,26 +7,52 @@ use std::io::{self, Read};
 use std::ops::Range;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{MetadataExt as _, fchown};
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use model::CollectTree as _;
+use model::project_files::{DIRECTORY_BITS, Owner};
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, fchmod, fstat, fsync, mkdirat, openat, readlinkat, renameat, statat,
-    symlinkat, unlinkat,
+    AtFlags, FileType, Mode, OFlags, Stat, fchmod, fstat, fsync, linkat, mkdirat, openat, readlinkat,
+    renameat, statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
 const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
-/// No file of a project is larger: a task's secrets have this size in total.
-const MAX_FILE_BYTES: u64 = 512 << 10;
+/// An entry counts once more against a limit for each such number of directories above it.
+const MAX_FREE_DEPTH: usize = 16;
 const TEMPORARY: &str = ".tepui-copy";
 
 /// What a volume has at a path.
-pub(super) enum Found<T = Vec<u8>> {
+pub(super) enum Found<T> {
     Nothing,
     File(T),
     /// A directory, a link or a large file, or something else in place of a parent directory.
     Other,
+}
+
+/// The mode and owner of a file that is written.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    /// Those of the file that it replaces. A new one gets this mode, and the owner of its directory.
+    Inherited { is_executable: bool, default: u32 },
+    /// Without an owner, it gets that of its directory.
+    Exact { mode: u32, owner: Option<(u32, u32)> },
+}
+
+impl Access {
+    fn apply(self, file: &File, before: Option<Stat>, parent: &OwnedFd) -> io::Result<()> {
+        let of_parent = fstat(parent).map(|stat| (stat.st_uid, stat.st_gid))?;
+        let (mode, (uid, gid)) = match self {
+            Access::Exact { mode, owner } => (mode, owner.unwrap_or(of_parent)),
+            Access::Inherited { is_executable, default } => {
+                let mode = before.map_or(default, |old| old.st_mode) & 0o666;
+                let mode = if is_executable { mode | ((mode & 0o444) >> 2) } else { mode };
+                (mode, before.map_or(of_parent, |old| (old.st_uid, old.st_gid)))
+            }
+        };
+        fchown(file, Some(uid), Some(gid))?;
+        Ok(fchmod(file, Mode::from_raw_mode(mode))?)
+    }
 }
 
 pub(super) struct Tree(OwnedFd);
@@ -61,13 +87,6 @@ impl Tree {
     fn parent<'a>(&self, path: &'a Path, creates: bool) -> io::Result<(OwnedFd, &'a OsStr)> {
         let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::INVAL)?;
         Ok((self.directory(parent, creates)?, name))
-    }
-
-    pub fn read(&self, path: &str) -> io::Result<Found> {
-        self.read_with(path, MAX_FILE_BYTES, |mut file| {
-            let mut content = Vec::new();
-            file.read_to_end(&mut content).map(|_| content)
-        })
     }
 
     /// Passes a regular file of at most `limit` bytes to `read`.
@@ -112,23 +131,87 @@ impl Tree {
         Ok(fsync(&parent)?)
     }
 
-    /// Replaces a file atomically. It keeps its owner and permissions; a new one gets the owner of its directory.
-    pub fn write(&self, path: &str, mut content: impl Read, is_executable: bool) -> io::Result<()> {
+    /// Replaces a file atomically.
+    pub fn write(&self, path: &str, mut content: impl Read, access: Access) -> io::Result<()> {
         let (parent, name) = self.parent(Path::new(path), true)?;
         let before = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
         let before = before.filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
-        let mode = before.map_or(0o644, |old| old.st_mode & 0o666);
-        let owner = before.map_or_else(|| fstat(&parent), Ok)?;
         // A crash may have left it.
         let _ = unlinkat(&parent, TEMPORARY, AtFlags::empty());
         let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
         let mut file = File::from(openat(&parent, TEMPORARY, flags, Mode::RUSR)?);
         io::copy(&mut content, &mut file)?;
-        fchown(&file, Some(owner.st_uid), Some(owner.st_gid))?;
-        fchmod(&file, Mode::from_raw_mode(if is_executable { mode | ((mode & 0o444) >> 2) } else { mode }))?;
+        access.apply(&file, before, &parent)?;
         file.sync_all()?;
         renameat(&parent, TEMPORARY, &parent, name)?;
         Ok(fsync(&parent)?)
+    }
+
+    /// Changes the mode and owner of a regular file, if there is one.
+    pub fn set_access(&self, path: &str, access: Access) -> io::Result<()> {
+        let apply = |file: io::Take<File>| {
+            access.apply(
+                file.get_ref(),
+                Some(fstat(file.get_ref())?),
+                &self.parent(Path::new(path), false)?.0,
+            )
+        };
+        self.read_with(path, u64::MAX, apply).map(drop)
+    }
+
+    /// Gives a directory the project's mode and owner, each only in place of the default. So those of a container stay.
+    pub fn initialize_access(&self, path: &Path, owner: Owner, keeps_owner: bool) -> io::Result<()> {
+        let directory = match self.directory(path, false) {
+            Err(error) if is_obstructed(&error) || error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        let found = fstat(&directory)?;
+        if keeps_owner && found.st_uid == 0 {
+            fchown(&directory, Some(owner.uid), Some(owner.gid))?;
+        }
+        if let Some(mode) = owner.directory_mode.filter(|_| found.st_mode & DIRECTORY_BITS == 0o755) {
+            fchmod(&directory, Mode::from_raw_mode(mode & DIRECTORY_BITS))?;
+        }
+        Ok(())
+    }
+
+    /// Gives files and symlinks a second name, below a directory of another tree. Those that are gone are skipped.
+    pub fn link_all(&self, paths: &[&String], into: &Tree, below: &str) -> io::Result<()> {
+        let mut parents = BTreeSet::new();
+        for path in paths {
+            let new = Path::new(below).join(path);
+            let (to, _) = into.parent(&new, true)?;
+            let linked = self
+                .parent(Path::new(path), false)
+                .and_then(|(from, name)| Ok(linkat(from, name, to, name, AtFlags::empty())?));
+            match linked {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => parents.extend(new.parent().map(Path::to_owned)),
+            }
+        }
+        parents.iter().try_for_each(|parent| Ok(fsync(into.directory(parent, false)?)?))
+    }
+
+    /// Whether anything but a directory has a path that is wanted. Fails after `limit` entries.
+    pub fn has_file(&self, limit: usize, is_wanted: impl Fn(&str) -> bool) -> io::Result<bool> {
+        let mut open = vec![PathBuf::new()];
+        let mut left = limit;
+        while let Some(parent) = open.pop() {
+            let directory = self.directory(&parent, false)?;
+            for entry in std::fs::read_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()))? {
+                let entry = entry?;
+                let path = parent.join(entry.file_name());
+                left = left
+                    .checked_sub(parent.components().count().div_ceil(MAX_FREE_DEPTH).max(1))
+                    .ok_or(Errno::TOOBIG)?;
+                if entry.file_type()?.is_dir() {
+                    open.push(path);
+                } else if entry.file_name() != TEMPORARY && path.to_str().is_none_or(&is_wanted) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Appends a suffix to the name of what is at a path, or in place of one of its parent directories.

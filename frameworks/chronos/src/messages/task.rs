@@ -1,6 +1,7 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
 use model::CollectTree as _;
+use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::secrets::{SecretTarget, SecretUse};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use scheduling::milli::decimal;
@@ -60,7 +61,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 /// The labels by which the job of a stack finds its services.
 fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
     let copy = |key: &str| Some((key.to_owned(), launch.spec.about.labels.get(key)?.clone()));
-    [STACK_LABEL, model::project_files::COPIED_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
+    [STACK_LABEL, COPIED_LABEL, OWNERS_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
 }
 
 fn secret_use(secret: &JobSecret) -> SecretUse {

@@ -39,8 +39,16 @@ impl State {
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
         self.plan_pulls(now, id, count, &ids, &mut views);
-        let old_stops_first =
-            in_place || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume();
+        // A restart leaves each replica its number, and so its address. An update may start beside the old instances.
+        let is_restarted = |(id, view): (&InstanceId, &InstanceView)| {
+            !view.up_to_date && self.instances.get(id).is_some_and(|instance| *instance.spec == *spec)
+        };
+        let keeps_addresses = spec.has_replica_addresses() && ids.iter().zip(&views).any(is_restarted);
+        let old_stops_first = in_place
+            || keeps_addresses
+            || spec.has_chosen_addresses()
+            || spec.is_resident()
+            || spec.has_exclusive_volume();
         let own = self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
         let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.

@@ -1,6 +1,7 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
 use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
+use model::networks::USUAL_ADDRESS;
 use model::replicas::for_replica;
 use model::services::{INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, STACK_LABEL};
 use scheduling::container::{DockerSettings, container_info};
@@ -144,10 +145,15 @@ pub(super) fn networks(
         });
         // The label has the address of the app's first instance.
         let others = network.labels.iter().filter(|(key, _)| is_bridge || *key != IP_ADDRESS);
+        let usual = network
+            .replica_addresses()
+            .zip(launch.instance.replica)
+            .and_then(|(all, number)| all.of_replica(number));
+        let usual = usual.map(|address| (USUAL_ADDRESS.to_owned(), address.to_string()));
         v1::NetworkInfo {
             name: if is_bridge { Some(BRIDGE_NAME.to_owned()) } else { network.name.clone() },
             ip_addresses: address.into_iter().collect(),
-            labels: labels(others),
+            labels: labels(others.map(|(key, value)| (key.clone(), value.clone())).chain(usual)),
             port_mappings: mapped.flat_map(mappings).collect(),
             ..v1::NetworkInfo::default()
         }

@@ -1,6 +1,7 @@
 //! Converts launches of apps to Mesos' `TaskInfo`.
 
 use model::endpoints::READINESS_GATE;
+use model::services::{ONE_HOST_LABEL, SOLE_INSTANCE_LABEL};
 use routing::claims::CREATED_LABEL;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
@@ -65,6 +66,9 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
     labels.extend(launch.volume_label.clone());
     labels.extend(port_labels(launch));
+    if !launch.has_peers && launch.spec.labels.contains_key(ONE_HOST_LABEL) {
+        labels.push((SOLE_INSTANCE_LABEL.to_owned(), "true".to_owned()));
+    }
     // Nothing would ever open a gate that the definition sets.
     labels.retain(|(key, _)| key != READINESS_GATE);
     if launch.instance.has_readiness_gate(&launch.spec) {

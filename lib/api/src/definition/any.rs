@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use model::named_volumes::NamedVolume;
-use model::project_files::{COPIED_LABEL, CopiedDirectories};
+use model::project_files::{COPIED_LABEL, CopiedDirectories, OWNERS_LABEL, Owners};
 use serde_json::{Number, Value};
 
 use super::field::objects;
 use super::{
-    AppDefinition, Container, Field, JobDefinition, JobSecret, Network, Parameter, PodDefinition, Port,
-    Scalars, SecretSource, Volume,
+    AppDefinition, Container, External, Field, JobDefinition, JobSecret, Network, Parameter, PodDefinition,
+    Port, Scalars, SecretSource, Volume,
 };
 use crate::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 use crate::{Count, PathId};
@@ -143,7 +143,7 @@ impl Definition {
         };
         match self {
             Definition::App(app) => select([&app.cpus, &app.mem, &app.disk, &app.gpus]),
-            Definition::Job(job) => select([&job.cpus, &job.mem, &job.disk, &job.gpus]),
+            Definition::Job(job) => select([&job.cpus, &job.mem, &job.disk, &Field::Absent]),
             Definition::Pod(pod) => {
                 let all = pod.containers.items().iter().filter_map(|container| container.resources.get());
                 all.filter_map(|one| select([&one.cpus, &one.mem, &one.disk, &one.gpus])).reduce(|a, b| a + b)
@@ -233,11 +233,22 @@ impl Definition {
 
     /// The paths of the named volumes that a workload mounts.
     pub fn named_volumes(&self) -> Vec<String> {
+        self.volume_paths(|_| true)
+    }
+
+    /// Those of them that exist only once a container has changed their file.
+    pub fn provisional_volumes(&self) -> Vec<String> {
+        self.volume_paths(External::is_provisional)
+    }
+
+    fn volume_paths(&self, is_wanted: fn(&External) -> bool) -> Vec<String> {
         let path = self.path();
         let home = path.top().unwrap_or_else(PathId::root);
         let of_pod = self.pod().into_iter().flat_map(|pod| pod.volumes.items()).map(|one| &one.external);
         let all = self.volumes().iter().map(|one| &one.external).chain(of_pod).filter_map(Field::get);
-        let named = all.filter_map(|external| NamedVolume::at(external.name.as_str(), "/").ok());
+        let named = all
+            .filter(|external| is_wanted(external))
+            .filter_map(|external| NamedVolume::at(external.name.as_str(), "/").ok());
         named.filter_map(|volume| Some(volume.path(path.as_str(), home.as_str()).ok()?.to_string())).collect()
     }
 
@@ -248,8 +259,12 @@ impl Definition {
         own.chain(of_pod.map(|one| (one.host.as_str(), true))).filter(|(path, _)| path.starts_with('/'))
     }
 
+    pub fn written_host_paths(&self) -> impl Iterator<Item = &str> {
+        self.host_paths().filter(|(_, is_writable)| *is_writable).map(|(path, _)| path)
+    }
+
     pub fn writes_to_host(&self) -> bool {
-        self.host_paths().any(|(_, is_writable)| is_writable)
+        self.written_host_paths().next().is_some()
     }
 
     /// The secret files of an app or a job, by their paths in the container.
@@ -297,6 +312,11 @@ impl Definition {
             }
             Definition::Pod(_) | Definition::Network(_) => {}
         }
+    }
+
+    /// The owners of its private files.
+    pub fn file_owners(&self) -> Owners {
+        self.label(OWNERS_LABEL).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
     /// The project directories whose files an app or a job has copied into volumes.

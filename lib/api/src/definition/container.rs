@@ -127,6 +127,25 @@ impl Volume {
 }
 
 impl External {
+    /// Sets an option of the driver, such as `create`.
+    pub fn set_option(&mut self, name: &str, value: bool) {
+        self.options.edit().insert(format!("dvdi/{name}"), value.to_string().into());
+    }
+
+    fn option(&self, name: &str) -> Option<bool> {
+        self.options.get()?.get(&format!("dvdi/{name}"))?.as_str()?.parse().ok()
+    }
+
+    /// See [`model::named_volumes::NamedVolume::is_file`].
+    pub fn is_file(&self) -> bool {
+        self.option("file") == Some(true)
+    }
+
+    /// See [`model::named_volumes::NamedVolume::is_provisional`].
+    pub fn is_provisional(&self) -> bool {
+        self.is_file() && self.option("create") != Some(false)
+    }
+
     pub fn new(name: &str) -> External {
         let options = Scalars::from([("dvdi/driver".to_owned(), DRIVER.into())]);
         External {

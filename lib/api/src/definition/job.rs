@@ -28,7 +28,6 @@ objects! {
         cpus: Number,
         mem: Number,
         disk: Number,
-        gpus: Number,
         resource_limits as "resourceLimits": ResourceLimits,
         container: Container,
         constraints: Vec<Vec<String>>,

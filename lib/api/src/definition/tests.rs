@@ -36,7 +36,9 @@ fn any_value_in_any_field_survives_a_round_trip() {
 #[test]
 fn every_declared_field_is_in_a_table() {
     let leaf = json!(7);
-    let [app, pod, job] = [&APP, &POD, &JOB].map(|table| sample(&Shape::Object(table), 1, &leaf));
+    let [mut app, pod, job] = [&APP, &POD, &JOB].map(|table| sample(&Shape::Object(table), 1, &leaf));
+    // Only the overview of apps has this field.
+    app["pod"] = leaf;
     let read =
         (AppDefinition::from_json(&app), PodDefinition::from_json(&pod), JobDefinition::from_json(&job));
     assert!(!format!("{read:?}").contains("Absent"), "{read:?}");

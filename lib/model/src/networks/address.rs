@@ -202,3 +202,37 @@ mod tests {
         }
     }
 }
+
+/// The addresses of a service's replicas: the first of a range, and then one in each step. Written as
+/// `10.0.0.5-10.0.3.254/63`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaAddresses {
+    /// No replica has an address outside of it.
+    pub range: AddressRange,
+    /// The distance between two of them.
+    pub step: u32,
+}
+
+impl ReplicaAddresses {
+    /// `None` for any other text.
+    pub fn parse(text: &str) -> Option<ReplicaAddresses> {
+        let (range, step) = text.split_once('/')?;
+        Some(ReplicaAddresses {
+            range: range.parse().ok()?,
+            step: step.parse().ok().filter(|step| *step > 0)?,
+        })
+    }
+
+    /// The address of a replica, counted from 1.
+    pub fn of_replica(self, number: u32) -> Option<Ipv4Addr> {
+        let offset = number.checked_sub(1)?.checked_mul(self.step)?;
+        Some(Ipv4Addr::from_bits(self.range.first.to_bits().checked_add(offset)?))
+            .filter(|one| self.range.contains(*one))
+    }
+}
+
+impl fmt::Display for ReplicaAddresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.range, self.step)
+    }
+}

@@ -10,12 +10,18 @@ use wire::InvalidInput;
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
-pub use address::{AddressRange, Subnet};
+pub use address::{AddressRange, ReplicaAddresses, Subnet};
 
 use crate::overview::{Networks, OverlayNetwork};
 
 /// Label of a NetworkInfo with the name of the interface in the container.
 pub const INTERFACE_NAME: &str = "interfaceName";
+/// Label of an app's network with the address of its first instance. Further instances get the next addresses.
+pub const IP_ADDRESS: &str = "ipAddress";
+/// Label of an app's network with its [`ReplicaAddresses`].
+pub const REPLICA_ADDRESSES: &str = "tepui.addresses";
+/// Label of a NetworkInfo with [`WantedInterface::usual`].
+pub const USUAL_ADDRESS: &str = "tepui.usual_address";
 /// Name of the bridge network, which every agent has by default. Mesos: that of its example for CNI.
 pub const BUILT_IN_NETWORK: &str = "mesos-bridge";
 /// Maximum number of interfaces of one container.
@@ -57,6 +63,8 @@ pub struct WantedInterface {
     pub interface: Option<String>,
     /// The address that the task chose, not checked yet.
     pub address: Option<String>,
+    /// The address that the container gets unless another one still has it.
+    pub usual: Option<Ipv4Addr>,
 }
 
 impl WantedInterface {
@@ -67,6 +75,8 @@ impl WantedInterface {
             network: network.to_owned(),
             interface: interface.map(|label| label.value.clone().unwrap_or_default()),
             address: info.ip_addresses.first().and_then(|address| address.ip_address.clone()),
+            usual: crate::services::label(info.labels.as_ref(), USUAL_ADDRESS)
+                .and_then(|text| text.parse().ok()),
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::CowMap;
 use crate::docker::Parameters;
 use crate::named_volumes::{NamedVolume, home, named_source};
 
-pub use placement::{Demand, Obstacle, Placement, Terms};
+pub use placement::{Demand, MAX_WORKLOADS, Obstacle, Placement, Terms};
 
 /// Label of a framework that wants [`VolumeUpdate`]s: `*`, or volume paths on separate lines.
 pub const WATCH_LABEL: &str = "TEPUI_VOLUMES";
@@ -246,13 +246,19 @@ impl VolumeMap {
     }
 
     /// Resolves the names of a workload's volumes. Those that it may not use are left to the agent, which refuses them.
+    ///
+    /// A provisional volume counts once it has a record, unless it could lead a workload that has never used it away from
+    /// its own data.
     pub fn demand(&self, workload: &str, role: &str, volumes: &[NamedVolume], terms: Terms) -> Demand {
         let is_restricted = ["/", workload].into_iter().any(|path| self.context.restricted.contains(path));
         let home = home(workload, role, is_restricted);
+        let has_data = !volumes.iter().all(NamedVolume::is_provisional);
         let mut mounts = BTreeMap::new();
         for volume in volumes {
-            if let Ok(path) = volume.path(workload, home) {
-                *mounts.entry(path.to_string()).or_insert(true) &= volume.creates;
+            let Ok(path) = volume.path(workload, home).map(|path| path.to_string()) else { continue };
+            let counts = |copy: &VolumeRecord| !has_data || copy.workloads.contains(workload);
+            if !volume.is_provisional() || self.copies(&path).iter().any(counts) {
+                *mounts.entry(path).or_insert(true) &= volume.creates;
             }
         }
         Demand { workload: workload.to_owned(), mounts, terms }

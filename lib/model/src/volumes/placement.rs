@@ -13,7 +13,7 @@ use super::operations::Arrival;
 use super::{Origin, TERMS_LABEL, VolumeMap, VolumeRecord};
 
 /// Maximum number of workloads that a record remembers. Further ones follow these.
-const MAX_WORKLOADS: usize = 64;
+pub const MAX_WORKLOADS: usize = 64;
 /// Maximum number of hosts that a message names.
 const MAX_NAMED_HOSTS: usize = 10;
 

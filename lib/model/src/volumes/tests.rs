@@ -80,3 +80,24 @@ fn a_directory_has_only_the_volumes_below_it() {
     let map = map("/shop@h /shop/a@h /shop/eu/a@h /shopping/a@h");
     assert_eq!([map.below("/shop").count(), map.below("/").count()], [2, 4]);
 }
+
+#[test]
+fn copy_of_a_project_file_binds_workloads_only_once_it_has_a_record() {
+    let mut file = crate::named_volumes::NamedVolume::new("bind.conf").unwrap();
+    file.is_file = true;
+    let data = crate::named_volumes::NamedVolume::new("data").unwrap();
+    let path = "/shop/bind.conf".to_owned();
+    let changed = VolumeRecord {
+        path: path.clone(),
+        workloads: ["/shop/a".to_owned()].into(),
+        ..VolumeRecord::default()
+    };
+    let changed = VolumeMap::of([changed], MapContext::default());
+    let counts = |map: &VolumeMap, workload: &str, volumes: &[_]| {
+        map.demand(workload, "shop", volumes, Terms::single()).mounts.contains_key(&path)
+    };
+    let both = [file, data];
+    assert!(!counts(&VolumeMap::default(), "/shop/a", &both[..1]));
+    assert!(counts(&changed, "/shop/a", &both) && counts(&changed, "/shop/b", &both[..1]));
+    assert!(!counts(&changed, "/shop/b", &both));
+}

@@ -4,8 +4,10 @@ use core::net::{IpAddr, Ipv4Addr};
 
 use model::Resources;
 use model::endpoints::{Endpoint, EndpointStatus};
-use model::networks::wanted;
-use model::services::{ENDPOINT_MODE_LABEL, Publication, STACK_LABEL, is_external_network, label, stack_of};
+use model::networks::{WantedInterface, wanted};
+use model::services::{
+    ENDPOINT_MODE_LABEL, Publication, SOLE_INSTANCE_LABEL, STACK_LABEL, is_external_network, label, stack_of,
+};
 use routing::claims::Claim;
 use routing::dns_labels::{ALIASES_LABEL, parse_aliases};
 use wire::{link, v1};
@@ -73,9 +75,12 @@ fn interfaces(task: &Task) -> Vec<link::ServiceInterface> {
         let infos = statuses.flat_map(|status| &status.network_infos).filter(|info| info.name() == network);
         infos.flat_map(|info| &info.ip_addresses).find_map(|one| one.ip_address().parse::<Ipv4Addr>().ok())
     };
+    let is_sole = label(task.info.labels.as_ref(), SOLE_INSTANCE_LABEL).is_some();
+    let own = |one: &WantedInterface| one.usual.or_else(|| one.address.as_ref()?.parse().ok());
     let networks = wanted(task.info.container.as_deref()).into_iter().enumerate();
     let interfaces = networks.map(|(index, one)| link::ServiceInterface {
         address: address_in(&one.network).map_or(0, Ipv4Addr::to_bits),
+        named_address: if is_sole { own(&one).map_or(0, Ipv4Addr::to_bits) } else { 0 },
         network: one.network,
         is_external: is_external_network(task.info.labels.as_ref(), index),
     });

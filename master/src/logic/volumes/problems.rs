@@ -1,6 +1,7 @@
 //! Lists missing and conflicting volumes, and the agents that keep new ones from being created.
 
 use model::problems::{Problem, Subject};
+use model::project_files::is_project_volume;
 use model::volumes::{Origin, Presence, VolumeRecord};
 
 use crate::logic::state::State;
@@ -19,7 +20,11 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     }
     for copies in state.volumes.map.paths.values() {
         for copy in copies.iter() {
-            let problem = if copy.is_lost() { Some(missing(state, copy)) } else { conflict(copy, copies) };
+            let problem = if copy.is_lost() {
+                Some(missing(state, copy))
+            } else {
+                conflict(copy, copies).or_else(|| split_file(copy, copies))
+            };
             let directory = copy.path.rsplit_once('/').unwrap_or_default().0;
             problems.extend(problem.map(|problem| match copy.is_only_backed_up() {
                 true => problem.owned_by(directory),
@@ -83,6 +88,20 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
         format!("the copy on {} is not used, and may have other data than that on {}", copy.host, other.host);
     let remedy = format!(
         "remove one with `tepui volume delete {}@HOST`, or with `tepui volume forget` if its agent is gone",
+        copy.path
+    );
+    Some(Problem::warning("volume_conflict", Subject::new("volume", &copy.path), cause, remedy))
+}
+
+/// A project's file that containers on two agents have changed. On one host they would have shared it.
+fn split_file(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
+    let first = copies.iter().find(|one| !one.is_lost())?;
+    if first.agent_id == copy.agent_id || !is_project_volume(&copy.path) {
+        return None;
+    }
+    let cause = format!("containers on {} and {} have changed separate copies of it", first.host, copy.host);
+    let remedy = format!(
+        "to share one, mount its directory instead; `tepui volume delete {}@HOST` removes a copy",
         copy.path
     );
     Some(Problem::warning("volume_conflict", Subject::new("volume", &copy.path), cause, remedy))

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::volumes::MAX_WORKLOADS;
 use model::volumes::{Origin, Presence, VolumeRecord};
 use model::{AgentId, CollectTree as _};
 use wire::link::{HeldVolume, HeldVolumes};
@@ -120,6 +121,7 @@ impl Reporter<'_> {
                 copies.push(VolumeRecord {
                     path: held.path.clone(),
                     origin: self.origin,
+                    workloads: held.workloads.iter().take(MAX_WORKLOADS).cloned().collect(),
                     may_be_replaced: self.follows_restore,
                     ..Default::default()
                 });

@@ -135,6 +135,16 @@ impl Ipam {
         network.containers.insert(container.clone(), Claim::Waits(chosen));
     }
 
+    /// Lets a container take any address if another container or agent has the one that it waits for.
+    pub(super) fn waive(&mut self, container: &ContainerId, network: &str) {
+        let Some(network) = self.networks.get_mut(network) else { return };
+        let Some(&Claim::Waits(Some(address))) = network.containers.get(container) else { return };
+        if network.is_in_use(address) || network.refusals.iter().any(|one| one.address == address.to_string())
+        {
+            network.containers.insert(container.clone(), Claim::Waits(None));
+        }
+    }
+
     /// Assigns the addresses that a container has requested, as far as the agent has them. Returns those of all
     /// networks, by name, if none is missing.
     pub(super) fn assign_addresses(&mut self, container: &ContainerId) -> Option<BTreeMap<String, Lease>> {

@@ -260,3 +260,25 @@ fn recalled_addresses_are_given_back_only_without_containers() {
     agent.request("b", "web", None);
     assert_eq!(agent.addresses("b"), None);
 }
+
+#[test]
+fn usual_address_is_waived_only_if_another_has_it() {
+    let mut agent = Agent::new();
+    let waived = |agent: &mut Agent, container: &str| {
+        agent.networks.waive(&container.into(), "web");
+        agent.needs()
+    };
+    agent.request("a", "web", Some("10.0.0.77"));
+    assert_eq!(waived(&mut agent, "a").as_deref(), Some("web:0 10.0.0.77"), "the master is only slow");
+    agent.answer(&[refused("web", "10.0.0.77", "another agent has it")]);
+    assert_eq!(waived(&mut agent, "a").as_deref(), Some("web:1"));
+    agent.answer(&[assigned("web", &["4-5"], &["10.0.0.78"])]);
+    assert_eq!(agent.addresses("a").as_deref(), Some("web:10.0.0.4"));
+
+    agent.request("b", "web", Some("10.0.0.78"));
+    assert_eq!(agent.addresses("b").as_deref(), Some("web:10.0.0.78"));
+    agent.request("c", "web", Some("10.0.0.78"));
+    assert_eq!(agent.addresses("c"), None);
+    waived(&mut agent, "c");
+    assert_eq!(agent.addresses("c").as_deref(), Some("web:10.0.0.5"));
+}

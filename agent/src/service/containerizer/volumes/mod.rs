@@ -27,7 +27,7 @@ use crate::config::{Config, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
-pub(super) use named::{WantedNamedVolumes, layers_of};
+pub(super) use named::{ImageFacts, WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
 pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;

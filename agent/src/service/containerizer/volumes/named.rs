@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use model::named_volumes::{NamedVolume, home, named_source};
-use model::project_files::{COPIED_LABEL, CopiedDirectories, CopiedDirectory, SOURCE_PREFIX};
+use model::project_files::{
+    COPIED_LABEL, CopiedDirectories, CopiedDirectory, OWNERS_LABEL, Owners, SINGLE_FILE, SOURCE_PREFIX,
+};
 use model::replicas::replica_of;
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
@@ -17,7 +19,9 @@ use super::super::outcome::failed;
 use super::super::start::Start;
 use super::{Mounts, parse};
 use crate::logic::LaunchFailure;
-use crate::service::named_volumes::{Claim, NamedVolumeError, NamedVolumes, ProjectFile};
+use crate::service::named_volumes::{
+    Claim, NamedVolumeError, NamedVolumes, ProjectCopy, ProjectFile, ProjectSource,
+};
 use crate::service::paths::Paths;
 
 /// The named volumes that a container may mount. Both lists have the same order.
@@ -32,6 +36,16 @@ struct NamedMount {
     read_only: bool,
     /// Whether the first use copies the image's files.
     copies: bool,
+    is_file: bool,
+}
+
+/// What the volumes need to know about a container's image.
+pub(in super::super) struct ImageFacts {
+    pub layers: Vec<PathBuf>,
+    /// Its VOLUMEs.
+    pub declared: Vec<PathBuf>,
+    /// Whether the container's first process runs as root.
+    pub is_root: bool,
 }
 
 /// The layers of a root filesystem that no container has written to, topmost first.
@@ -62,11 +76,18 @@ impl WantedNamedVolumes {
             let path = volume.path(workload.as_str(), home).map_err(refuse)?;
             let expected = ids.get(&path.to_string()).cloned();
             let is_exclusive = is_unnumbered && replica_of(path.relative()).is_some();
-            wanted.claims.push(Claim { path, creates: volume.creates, expected, is_exclusive });
+            let provisional_for = volume.is_provisional().then(|| workload.to_string());
+            wanted.claims.push(Claim {
+                expected,
+                is_exclusive,
+                provisional_for,
+                ..Claim::new(path, volume.creates)
+            });
             wanted.mounts.push(NamedMount {
                 target: message.container_path.as_str().into(),
                 read_only: message.mode() == Mode::Ro,
                 copies: volume.copies,
+                is_file: volume.is_file,
             });
         }
         Ok(wanted)
@@ -81,19 +102,21 @@ impl WantedNamedVolumes {
         self.claims.is_empty()
     }
 
-    /// Adds the volumes to a container's mounts. `layers` and the `declared` VOLUMEs are those of its image. Blocks.
+    /// Adds the volumes to a container's mounts. Blocks.
     pub(in super::super) fn add_to(
         self,
         mut mounts: Mounts,
         paths: &Paths,
         start: &Start,
-        layers: &[PathBuf],
-        declared: &[PathBuf],
+        image: &ImageFacts,
     ) -> Result<Mounts, LaunchFailure> {
+        let ImageFacts { layers, declared, is_root } = image;
         let store = NamedVolumes::new(paths);
         store.claim(start.container(), &self.claims).map_err(|error| failure(&error))?;
         let copied: CopiedDirectories = read_label(start.task.labels.as_ref(), COPIED_LABEL);
-        for (claim, NamedMount { target, read_only, copies }) in self.claims.iter().zip(self.mounts) {
+        let owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
+        for (claim, NamedMount { target, read_only, copies, is_file }) in self.claims.iter().zip(self.mounts)
+        {
             let project = take_project_image(&mut mounts, &target);
             let seed = |into: &Path| {
                 if let Some(project) = &project {
@@ -109,21 +132,31 @@ impl WantedNamedVolumes {
                 Ok(copies && target.is_absolute() && images::extract_directory(layers, &target, into)?)
             };
             let directory = store.open(&claim.path, seed).map_err(|error| failure(&error))?;
-            if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target)) {
-                let files = take_files(&mut mounts, start, at, about);
-                let own = store.copy_project(&claim.path, about, &files).map_err(|error| failure(&error))?;
-                mounts.copied.entry(directory.clone()).or_default().extend(own);
-            }
-            if let Some(project) = &project {
+            let copy = |source, about| {
+                store
+                    .copy_project(&claim.path, ProjectCopy { source, about, keeps_owners: *is_root })
+                    .map_err(|error| failure(&error))
+            };
+            if let Some(layers) = project {
                 let others = start.task.container.iter().flat_map(|container| &container.volumes);
                 let inside = others.filter_map(|other| {
                     Path::new(&other.container_path).strip_prefix(&target).ok()?.to_str()
                 });
                 let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect_tree();
-                let about = CopiedDirectory { except, ..CopiedDirectory::default() };
-                store.copy_large_project(&claim.path, &about, project).map_err(|error| failure(&error))?;
+                copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
                 mounts.owned_trees.push(directory.clone());
+            } else if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target))
+            {
+                let files = take_files(&mut mounts, start, at, about, &owners);
+                let all = files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
+                let own = all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
+                mounts.copied.entry(directory.clone()).or_default().extend(own);
+                copy(ProjectSource::Files(files), about.clone())?;
             }
+            store
+                .set_directories(&claim.path, &target, &owners, *is_root)
+                .map_err(|error| failure(&error))?;
+            let directory = if is_file { directory.join(SINGLE_FILE) } else { directory };
             for inner in
                 declared.iter().filter(|_| !read_only).filter_map(|path| path.strip_prefix(&target).ok())
             {
@@ -143,7 +176,10 @@ impl WantedNamedVolumes {
 fn take_project_image(mounts: &mut Mounts, target: &Path) -> Option<Vec<PathBuf>> {
     let at = Path::new(SOURCE_PREFIX).join(target.strip_prefix("/").ok()?);
     let index = mounts.volumes.iter().position(|volume| volume.target == at)?;
-    let VolumeSource::Image(files) = &mounts.volumes[index].source else { return None };
+    let (VolumeSource::Image(files) | VolumeSource::ImageFile(files, _)) = &mounts.volumes[index].source
+    else {
+        return None;
+    };
     let layers = layers_of(files);
     mounts.volumes.remove(index);
     Some(layers)
@@ -155,6 +191,7 @@ fn take_files(
     start: &Start,
     target: &str,
     about: &CopiedDirectory,
+    owners: &Owners,
 ) -> BTreeMap<String, ProjectFile> {
     let modes: BTreeMap<PathBuf, u32> =
         FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect_tree();
@@ -162,8 +199,9 @@ fn take_files(
     mounts.volumes.retain(|volume| {
         let VolumeSource::Secret(secret) = &volume.source else { return true };
         let Some(path) = about.path_of(target, &volume.target) else { return true };
-        let is_executable = modes.get(&volume.target).is_some_and(|mode| mode & 0o100 != 0);
-        files.insert(path.to_owned(), ProjectFile { content: secret.content().to_vec(), is_executable });
+        let mode = modes.get(&volume.target).copied().unwrap_or_default();
+        let owner = volume.target.to_str().and_then(|target| owners.get(target)).copied();
+        files.insert(path.to_owned(), ProjectFile { content: secret.content().to_vec(), mode, owner });
         false
     });
     files

@@ -2,15 +2,14 @@
 
 use core::net::Ipv4Addr;
 
-use model::networks::{INTERFACE_NAME, WantedInterface};
+pub(crate) use model::networks::IP_ADDRESS;
+use model::networks::{INTERFACE_NAME, REPLICA_ADDRESSES, ReplicaAddresses, WantedInterface};
 
 use super::{HealthCheck, Network, NetworkMode, Spec};
 use crate::logic::ports::PortRequest;
 
 /// Marathon's name for the network of `container/bridge` (`--mesos_bridge_name`).
 pub(crate) const BRIDGE_NAME: &str = "mesos-bridge";
-/// Label of an overlay network with the address of the app's first instance. Further instances get the next addresses.
-pub(crate) const IP_ADDRESS: &str = "ipAddress";
 
 impl Network {
     /// The address that the app chooses for its first instance, as it was written.
@@ -22,7 +21,17 @@ impl Network {
     pub(crate) fn wanted(&self) -> Option<WantedInterface> {
         let network = self.name.clone().filter(|_| self.mode == NetworkMode::Container)?;
         let interface = self.labels.get(INTERFACE_NAME).cloned();
-        Some(WantedInterface { network, interface, address: self.address_text().map(str::to_owned) })
+        Some(WantedInterface {
+            network,
+            interface,
+            address: self.address_text().map(str::to_owned),
+            usual: None,
+        })
+    }
+
+    /// The addresses to which the replicas of a Compose service return.
+    pub(crate) fn replica_addresses(&self) -> Option<ReplicaAddresses> {
+        ReplicaAddresses::parse(self.labels.get(REPLICA_ADDRESSES)?)
     }
 }
 
@@ -44,6 +53,11 @@ impl Spec {
     /// Whether its instances have chosen addresses. If so, an old instance must stop before a new one starts.
     pub fn has_chosen_addresses(&self) -> bool {
         self.chosen_addresses().next().is_some()
+    }
+
+    /// Whether its replicas return to their addresses after a restart.
+    pub fn has_replica_addresses(&self) -> bool {
+        self.networks.iter().any(|network| network.replica_addresses().is_some())
     }
 
     /// Whether the port with this index has a port on the host.
@@ -77,6 +91,7 @@ mod tests {
             network: "blue".to_owned(),
             interface: Some("eth1".to_owned()),
             address: Some("10.0.0.5".to_owned()),
+            usual: None,
         };
         assert_eq!(blue.wanted(), Some(wanted));
         assert_eq!(Network { mode: NetworkMode::Bridge, ..blue.clone() }.wanted(), None);

@@ -248,8 +248,12 @@ impl View {
                 "No agent has offered anything yet: `tepui agents list` shows whether there are agents, and what is in use.",
             );
         }
-        if unfit.len() < offers.len() {
-            return explained.with_remedy("An agent's last offer fits. If nothing starts, `tepui agents list` shows whether that agent still takes tasks.");
+        if let Some((last, _)) = offers.iter().find(|(_, why)| why.is_none()) {
+            return explained.with_remedy(format!(
+                "The last offer of {} fits. If nothing starts, that agent may be down or deactivated; `tepui agents list` \
+                 shows its state.",
+                last.offer.agent.host
+            ));
         }
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
