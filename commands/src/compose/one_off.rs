@@ -1,8 +1,9 @@
 //! Converts the definition of a service, as an app or a job, into a task of `tepui run`. Pure.
 
-use api::definition::{Container, Definition, JobDefinition, JobSecret, Parameter};
+use api::definition::{Container, Definition, External, JobDefinition, JobSecret, Parameter};
 use compose::stack::Object;
 use model::named_volumes::NamedVolume;
+use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::secrets::{FileMode, SecretUse};
 use model::{Milli, Resource};
 use sdk::launch::{Command, CommandTask, TaskDescription, image_volume, volume};
@@ -13,7 +14,7 @@ use wire::v1::volume::Mode;
 use wire::v1::{ContainerInfo, NetworkInfo};
 
 /// The labels that affect a container. Others would give it the service's names and traffic.
-const KEPT_LABELS: [&str; 2] = [compose::stack::LABEL, model::project_files::COPIED_LABEL];
+const KEPT_LABELS: [&str; 3] = [compose::stack::LABEL, COPIED_LABEL, OWNERS_LABEL];
 
 /// The service as a job, which has all fields that a single run needs.
 pub(super) fn as_job(service: &Object) -> JobDefinition {
@@ -136,7 +137,9 @@ fn container_info(
         let is_writable = one.mode.as_str() != "RO";
         volumes.push(match (one.external_name(), one.image.get()) {
             (Some(name), _) => {
-                NamedVolume::new(name)?.to_wire(path, if is_writable { Mode::Rw } else { Mode::Ro })
+                let mut named = NamedVolume::new(name)?;
+                named.is_file = one.external.get().is_some_and(External::is_file);
+                named.to_wire(path, if is_writable { Mode::Rw } else { Mode::Ro })
             }
             (None, Some(image)) => image_volume(path, image, false, is_writable),
             (None, None) => volume(path, one.host_path.get().cloned(), is_writable),

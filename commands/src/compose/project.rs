@@ -90,6 +90,11 @@ impl Scope {
         Ok(Scope { selected, ..scope })
     }
 
+    /// Whether the project was read, instead of only named.
+    pub(super) fn has_files(&self) -> bool {
+        self.origin.is_some()
+    }
+
     /// Fails if the stack was applied from another project of the same name.
     pub async fn check_origin(&self, master: &Master) -> anyhow::Result<()> {
         let Some(own) = &self.origin else { return Ok(()) };

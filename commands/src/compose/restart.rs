@@ -13,12 +13,12 @@ pub(super) use super::services::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Restart services, without applying changes of the files")
+        .about("Restart services; in the directory of the last `up`, with their edited mounted files")
         .arg(super::stop_timeout_argument())
         .args(super::redundant(["no_deps"]))
         .arg(services_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    services::run(flags, &Scope::read(matches, options)?, Change::Restart)
+    services::run(flags, &Scope::read(matches, options)?, Change::Restart(options))
 }

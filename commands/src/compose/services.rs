@@ -1,9 +1,10 @@
 //! The deployed services of a stack, and stopping and starting them in the order of their dependencies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use api::definition::AppDefinition;
 use api::{JobName, PathId};
 use client::stack_apps::{StackApps, change_pod, scale_change, start_change, stop_change};
 use client::{Accepted, App, Marathon, Permissions, WithJson, app_path, escape, pod_path};
@@ -20,7 +21,7 @@ use super::project::Scope;
 use crate::job::run::run_once;
 use crate::stack::record::Lease;
 use crate::stack::watch::{self, Target, Wait};
-use crate::stack::{Clients, ServerFlags};
+use crate::stack::{Clients, ServerFlags, edited_files};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -32,13 +33,14 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+#[derive(Clone, Copy)]
+pub(super) enum Change<'a> {
     Stop,
     /// With this signal.
     Kill(u32),
     Start,
-    Restart,
+    /// With the project whose edited files are sent.
+    Restart(&'a compose::Options),
 }
 
 /// The selected services.
@@ -102,7 +104,7 @@ pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyho
     Ok(marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
 }
 
-pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change) -> CommandResult {
+pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change<'_>) -> CommandResult {
     let seizes = flags.typed::<ChangeFlags>().force_unlock.get()?;
     super::with_clients(flags, async |clients| change(clients, scope, kind, seizes).await)
 }
@@ -111,7 +113,7 @@ pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change) -> CommandResult {
 pub(super) async fn change(
     clients: &Clients,
     scope: &Scope,
-    kind: Change,
+    kind: Change<'_>,
     seizes: bool,
 ) -> anyhow::Result<ExitCode> {
     scope.check_origin(&clients.master).await?;
@@ -120,6 +122,12 @@ pub(super) async fn change(
         lease.acquire(seizes).await?;
         // The command that held the lease may have created the stack.
         scope.check_origin(&clients.master).await?;
+        let edited = match kind {
+            Change::Restart(files) if scope.has_files() => {
+                Box::pin(send_files(clients, scope, files)).await?
+            }
+            _ => BTreeMap::new(),
+        };
         let services = Services::fetch(clients, scope).await?;
         if services.names(scope).is_empty() {
             check_access(clients, &scope.stack).await?;
@@ -127,13 +135,34 @@ pub(super) async fn change(
         match kind {
             Change::Stop => stop(clients, scope, &services).await?,
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
-            Change::Start | Change::Restart => {
-                start(clients, scope, &services, kind == Change::Restart).await?;
-            }
+            Change::Start => start(clients, scope, &services, None).await?,
+            Change::Restart(_) => start(clients, scope, &services, Some(&edited)).await?,
         }
         Ok(StackChange::Release)
     };
     lease.guard(Box::pin(work)).await
+}
+
+/// Gives the services that don't run their edited files. Returns the changes for the others, by their ids.
+async fn send_files(
+    clients: &Clients,
+    scope: &Scope,
+    files: &compose::Options,
+) -> anyhow::Result<BTreeMap<String, Value>> {
+    let mut changes = BTreeMap::new();
+    for (id, definition) in edited_files::store(clients, files, &scope.selected).await? {
+        let Some(AppDefinition { container, secrets, labels, .. }) = definition.app().cloned() else {
+            clients.chronos.send(Method::POST, "/iso8601", Some(&definition.to_json())).await?;
+            continue;
+        };
+        let change = AppDefinition { container, secrets, labels, ..AppDefinition::default() }.to_json();
+        if definition.count() == 0.into() {
+            put(&clients.marathon, &App { id, ..App::default() }, &change).await?;
+        } else {
+            changes.insert(id, change);
+        }
+    }
+    Ok(changes)
 }
 
 /// Fails if the user has no role for a stack, which then looks empty.
@@ -175,9 +204,15 @@ fn scale_up(scope: &Scope, app: &App) -> Option<Value> {
     Some(scale_change(app, count, None))
 }
 
-/// Starts the services that are stopped or have finished, and with `restarts` replaces the instances of the others. A job
-/// runs again only if it is named.
-async fn start(clients: &Clients, scope: &Scope, services: &Services, restarts: bool) -> anyhow::Result<()> {
+/// Starts the services that are stopped or have finished, and with `edited` replaces the instances of the others, with
+/// the changes in it. A job runs again only if it is named.
+async fn start(
+    clients: &Clients,
+    scope: &Scope,
+    services: &Services,
+    edited: Option<&BTreeMap<String, Value>>,
+) -> anyhow::Result<()> {
+    let restarts = edited.is_some();
     let marathon = &clients.marathon;
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
@@ -192,7 +227,9 @@ async fn start(clients: &Clients, scope: &Scope, services: &Services, restarts: 
     for tier in tiers(&services.apps) {
         let mut sent = Vec::new();
         for app in tier {
-            if let Some(change) = start_change(app) {
+            if let Some(change) =
+                edited.and_then(|all| all.get(&app.id).cloned()).or_else(|| start_change(app))
+            {
                 sent.push((put(marathon, app, &change).await?, app));
             } else if stop_change(app).is_none() {
                 match scale_up(scope, app).filter(|_| !restarts || !scope.selected.is_empty()) {

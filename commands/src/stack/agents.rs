@@ -30,6 +30,8 @@ pub(super) struct AgentState {
     pub is_old: bool,
     /// See [`PortReport::platform`]; `None` if it is unreachable.
     pub platform: Option<String>,
+    /// See [`PortReport::keeps_files`]; `None` if it is unreachable.
+    pub keeps_files: Option<bool>,
 }
 
 impl AgentState {
@@ -91,6 +93,7 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     state.platform = ports.as_ref().ok().map(|report| report.platform.clone());
     state.is_old =
         matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
+    state.keeps_files = ports.map(|report| report.keeps_files).ok().or(state.is_old.then_some(false));
     state
 }
 

@@ -126,8 +126,10 @@ pub(super) async fn check(
 
 /// Refuses the restart of a service if its quota has no room for the instance that starts first.
 pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Result<()> {
-    if app.tasks.len() as u64 != app.instances
-        || !is_start_first(|key| app.labels.get(key)?.as_str(), app.instances as f64)
+    // Replicas that keep their addresses restart like a single instance.
+    let count =
+        if app.labels.contains_key(model::services::ONE_HOST_LABEL) { 1.0 } else { app.instances as f64 };
+    if app.tasks.len() as u64 != app.instances || !is_start_first(|key| app.labels.get(key)?.as_str(), count)
     {
         return Ok(());
     }

@@ -78,10 +78,11 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(seizes)).await?;
-            let (removal, last_change) = Box::pin(plan(&clients, &source, request)).await?;
+            let (removal, last_change, hosts) = Box::pin(plan(&clients, &source, request)).await?;
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, request.yes).await?;
             let changes = async {
+                keep_hosts(&lease, name, hosts).await?;
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
                     lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
                 } else if let Err(error) =
@@ -110,14 +111,34 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
     })
 }
 
-/// Selects the objects of the files, or all of the stack if it was only named. Also returns what happens to its record.
+/// Records where the services have written to host paths, before their definitions go.
+async fn keep_hosts(lease: &Lease<'_>, name: &str, hosts: BTreeMap<String, String>) -> anyhow::Result<()> {
+    let listed = Vec::from_iter(hosts.iter().map(|(path, host)| format!("{path} on {host}"))).join(", ");
+    if hosts.is_empty() {
+        return Ok(());
+    }
+    match lease.update(StackChange::KeepHosts(hosts)).await {
+        Err(client::Error::Refused { status: http::StatusCode::BAD_REQUEST, .. }) => {
+            warn(format_args!(
+                "the master is too old to remember the hosts of {name} ({listed}); pin these services in the file"
+            ));
+            Ok(())
+        }
+        kept => Ok(kept?),
+    }
+}
+
+/// Selects the objects of the files, or all of the stack if it was only named. Also returns what happens to its record,
+/// and the hosts for it to keep.
 async fn plan(
     clients: &Clients,
     source: &Source,
     request: Request<'_>,
-) -> anyhow::Result<(Removal, StackChange)> {
+) -> anyhow::Result<(Removal, StackChange, BTreeMap<String, String>)> {
     let destroys = request.volumes;
-    let snapshot = &Snapshot::fetch(clients).await?;
+    let records = crate::volume::named::Records::fetch(&clients.master).await?;
+    let volumes = records.all().map(|record| record.path.clone()).collect_tree();
+    let snapshot = &Snapshot { volumes, ..Snapshot::fetch(clients).await? };
     let record =
         clients.master.find_stacks(&source.name()).await?.unwrap_or_default().pop().unwrap_or_default();
     let options = Options::default().with_stored(record.settings);
@@ -165,7 +186,6 @@ async fn plan(
     {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
-    let records = crate::volume::named::Records::fetch(&clients.master).await?;
     let has_replica_volumes = records.all().any(|record| model::replicas::replica_of(&record.path).is_some());
     let agents = if destroys || has_replica_volumes {
         agents::fetch(&clients.master, &records).await?
@@ -196,5 +216,6 @@ async fn plan(
     volumes.retain(|path| {
         records.all().any(|one| one.path == *path) && removal.volumes.iter().all(|one| one.path != *path)
     });
-    Ok((removal, if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release }))
+    let last = if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
+    Ok((removal, last, super::hosts::of_deployed(&stack.name, snapshot)))
 }

@@ -1,16 +1,17 @@
-//! Keeps services in the first format of the translation until they change, so that an upgrade restarts nothing.
+//! Keeps a service under the rules of the release that deployed it until it changes, so that an upgrade restarts nothing.
 //!
-//! A deployed service without [`STACK_FORMAT_LABEL`] is first translated as it was then. If the scheduler finds a
-//! difference, the service is replaced anyway, and the stack is planned again with it in the current format.
+//! Such a service is first translated as it was then. If the scheduler finds a difference, the service is replaced anyway,
+//! and the stack is planned again with it under the current rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use api::labels::STACK_FORMAT_LABEL;
 use compose::stack::Kind;
-use compose::translate::{self, ids, stack_name, translate};
+use compose::translate::{self, Earlier, EarlierServices, ids, stack_name, translate};
 use compose::{Node, Project};
 use model::CollectTree as _;
+use model::services::ONE_HOST_LABEL;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
@@ -19,7 +20,7 @@ use super::prepare::Options;
 use super::snapshot::{Key, Snapshot};
 
 /// Keys whose edits the first format may not show.
-const IGNORED_KEYS: [&[&str]; 8] = [
+const IGNORED_IN_FIRST_FORMAT: [&[&str]; 8] = [
     &["restart"],
     &["init"],
     &["ports"],
@@ -29,6 +30,8 @@ const IGNORED_KEYS: [&[&str]; 8] = [
     &["deploy", "update_config"],
     &["deploy", "endpoint_mode"],
 ];
+/// The same for [`Earlier::SecondFormat`].
+const IGNORED_IN_SECOND_FORMAT: [&[&str]; 3] = [&["networks"], &["secrets"], &["configs"]];
 
 /// The app or job of each service that the stack has in the cluster.
 pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<String, Definition> {
@@ -50,54 +53,81 @@ pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
     project.services.keys().filter_map(find).collect_tree()
 }
 
-fn hash(service: &Node) -> String {
-    let values = IGNORED_KEYS.map(|path| service.find(path).map(Node::to_json));
+fn hash(service: &Node, rules: Earlier) -> String {
+    let keys = match rules {
+        Earlier::FirstFormat => &IGNORED_IN_FIRST_FORMAT[..],
+        Earlier::SecondFormat => &IGNORED_IN_SECOND_FORMAT,
+    };
+    let values: Vec<_> = keys.iter().map(|path| service.find(path).map(Node::to_json)).collect();
     let hash = digest(&SHA256, json!(values).to_string().as_bytes());
     hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The services that may be unchanged. Adds the hashes of those that the record doesn't know yet.
-pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> BTreeSet<String> {
-    let mut candidates = BTreeSet::new();
-    for (name, definition) in deployed(project, snapshot) {
-        if definition.label(STACK_FORMAT_LABEL).is_some() {
-            options.settings.legacy.remove(&name);
-            continue;
-        }
-        let own = hash(&project.services[&name]);
-        let is_edited = *options.settings.legacy.entry(name.clone()).or_insert_with(|| own.clone()) != own;
-        if !(is_edited || options.selection.recreates(&name)) {
-            candidates.insert(name);
-        }
+fn rules_of(deployed: &Definition) -> Option<Earlier> {
+    match [STACK_FORMAT_LABEL, ONE_HOST_LABEL].map(|key| deployed.label(key).is_some()) {
+        [false, _] => Some(Earlier::FirstFormat),
+        [true, false] => Some(Earlier::SecondFormat),
+        [true, true] => None,
     }
+}
+
+/// The services that earlier releases have deployed.
+pub(super) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServices {
+    deployed(project, snapshot)
+        .into_iter()
+        .filter_map(|(name, one)| Some((name, rules_of(&one)?)))
+        .collect_tree()
+}
+
+/// Those of them that may be unchanged. Adds the hashes of those that the record doesn't know yet.
+pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> EarlierServices {
+    let mut candidates = as_deployed(project, snapshot);
+    let hashes = &mut options.settings.legacy;
+    let is_deployed = deployed(project, snapshot);
+    hashes.retain(|key, _| {
+        let name = key.trim_end_matches("/2");
+        candidates.contains_key(name) || !is_deployed.contains_key(name)
+    });
+    candidates.retain(|name, rules| {
+        let own = hash(&project.services[name], *rules);
+        // The released key is the service's name, and stands for the first format.
+        let key = if *rules == Earlier::FirstFormat { name.clone() } else { format!("{name}/2") };
+        *hashes.entry(key).or_insert_with(|| own.clone()) == own && !options.selection.recreates(name)
+    });
     candidates
 }
 
-/// All services, except those that a newer server has deployed in the middle of an upgrade.
-pub(super) fn for_old_cluster(project: &Project, snapshot: &Snapshot) -> BTreeSet<String> {
+/// Gives services the newest rules that the cluster has in the middle of an upgrade, unless they run under newer ones.
+pub(super) fn limit(services: &mut EarlierServices, newest: Earlier, project: &Project, snapshot: &Snapshot) {
     let deployed = deployed(project, snapshot);
-    let is_old =
-        |name: &&String| deployed.get(*name).is_none_or(|one| one.label(STACK_FORMAT_LABEL).is_none());
-    project.services.keys().filter(is_old).cloned().collect_tree()
+    for name in project.services.keys() {
+        if let Some(rules) = deployed.get(name).map_or(Some(newest), rules_of) {
+            services.entry(name.clone()).or_insert(rules.max(newest));
+        }
+    }
 }
 
-/// Leaves out the services with settings that the first format refuses: they must have changed.
+/// Leaves out the services with settings that their rules refuse: they must have changed.
 pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) {
-    if options.legacy.is_empty() || translate(project, options).is_ok() {
+    let is_first = |rules: &Earlier| *rules == Earlier::FirstFormat;
+    if !options.earlier.values().any(is_first) || translate(project, options).is_ok() {
         return;
     }
-    let mut kept = std::mem::take(&mut options.legacy);
-    kept.retain(|name| {
-        translate(project, &translate::Options { legacy: [name.clone()].into(), ..options.clone() }).is_ok()
+    let all = std::mem::take(&mut options.earlier);
+    let mut kept = all.clone();
+    kept.retain(|name, rules| {
+        let mut earlier = all.clone();
+        earlier.retain(|other, rules| other == name || !is_first(rules));
+        !is_first(rules) || translate(project, &translate::Options { earlier, ..options.clone() }).is_ok()
     });
-    options.legacy = kept;
+    options.earlier = kept;
 }
 
 /// Leaves out the services that a plan replaces. Returns whether there were any.
-pub(super) fn drop_changed(legacy: &mut BTreeSet<String>, plan: &Plan) -> bool {
+pub(super) fn drop_changed(services: &mut EarlierServices, plan: &Plan) -> bool {
     let replaced = plan.steps().filter(|(_, action)| action.replaces());
     let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect_tree();
-    let before = legacy.len();
-    legacy.retain(|name| !ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)));
-    legacy.len() < before
+    let before = services.len();
+    services.retain(|name, _| !ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)));
+    services.len() < before
 }

@@ -204,7 +204,7 @@ impl Images {
             let is_selected = selected.contains(name.as_str());
             let image = object.definition.image();
             let is_pulled = is_selected && (options.pull || options.settings.pulled.contains(image));
-            let is_legacy = translation.legacy.contains(name);
+            let is_legacy = translation.earlier.get(name) == Some(&translate::Earlier::FirstFormat);
             let is_pending = super::build::is_pending(draft, options, name);
             services.push(Service {
                 agents: app.map(LiveApp::agents).unwrap_or_default(),

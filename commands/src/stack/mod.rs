@@ -4,6 +4,7 @@
 //! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
 //! object names its stack, and the master keeps the stack's [`record`].
 
+mod addresses;
 mod agents;
 pub mod apply;
 pub(crate) mod arguments;
@@ -15,10 +16,12 @@ pub mod delete;
 pub mod diff;
 mod dry_run;
 mod earlier_rules;
+pub(crate) mod edited_files;
 mod files;
 mod firewall;
 #[cfg(test)]
 mod fixtures;
+mod hosts;
 pub(crate) mod image_lookup;
 mod images;
 pub(crate) mod kept_images;
@@ -38,6 +41,7 @@ mod pull_secret;
 pub(crate) mod record;
 pub(crate) mod removal;
 mod replica_volumes;
+mod requirements;
 mod rollout;
 mod schedules;
 mod secrets;
@@ -85,7 +89,8 @@ model::flags! {
         /// Start over with empty volumes in place of missing ones. Services that aren't deployed also give up those on
         /// unreachable agents.
         force: bool,
-        /// Compose: if a file of a writable directory has changed both in the project and in its volume, use the project's.
+        /// Compose: let the project win over data in its writable files and directories: replace the files that containers
+        /// have changed too, and remove those that it no longer has.
         overwrite_files: bool,
         /// Treat warnings as errors.
         strict: bool,

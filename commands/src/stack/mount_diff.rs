@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::definition::{Definition, SecretFile};
+use api::definition::{Definition, External, SecretFile};
 use compose::build::packed_repository;
 use model::CollectTree as _;
 use model::overview::FieldChange;
-use model::project_files::SOURCE_PREFIX;
+use model::project_files::{OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX};
 use serde_json::json;
 
 use super::secrets::without_digest;
@@ -21,7 +21,12 @@ struct Entry {
 
 /// Replaces the changes of the lists in a definition, whose positions mean nothing to the author of a Compose file.
 pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Definition, new: &Definition) {
-    replace(changes, &["container.volumes", "secrets.file", "secrets["], &mounts(old), &mounts(new));
+    replace(
+        changes,
+        &["container.volumes", "secrets.file", "secrets[", &format!("labels.{OWNERS_LABEL}")],
+        &mounts(old),
+        &mounts(new),
+    );
     replace(
         changes,
         &["container.docker.parameters", "container.parameters"],
@@ -63,7 +68,11 @@ fn file(SecretFile { source, mode }: SecretFile) -> Entry {
 
 fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
     let mut mounts = BTreeMap::new();
-    for volume in definition.volumes().iter().filter(|volume| !volume.secret.is_set()) {
+    for volume in definition
+        .volumes()
+        .iter()
+        .filter(|one| !one.secret.is_set() && !one.external.get().is_some_and(External::is_file))
+    {
         let access = if volume.mode.as_str() == "RO" { " (read-only)" } else { "" };
         let plain = |text| Entry { text, source: String::new() };
         let entry = match (volume.external_name(), volume.image.get()) {
@@ -78,8 +87,15 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
         let copied = path.strip_prefix(SOURCE_PREFIX).map(|target| format!("files of {target}"));
         mounts.insert(copied.unwrap_or_else(|| format!("mount {path}")), entry);
     }
+    let owners = definition.file_owners();
     for (path, secret) in definition.secret_files() {
-        mounts.insert(format!("mount {path}"), file(secret));
+        let mut entry = file(secret);
+        if let Some(owner) = owners.get(&path) {
+            entry.text += &format!(" of {}:{}", owner.uid, owner.gid);
+        }
+        let target = path.strip_suffix(SINGLE_FILE).map(|target| target.trim_end_matches('/'));
+        entry.text += if target.is_some() { ", writable" } else { "" };
+        mounts.insert(format!("mount {}", target.unwrap_or(&path)), entry);
     }
     mounts
 }

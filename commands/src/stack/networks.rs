@@ -8,7 +8,8 @@ use model::networks::Subnet;
 use model::overview::OverlayNetwork;
 
 use super::Findings;
-use super::snapshot::{Deployed, Snapshot};
+use super::addresses::Remembered;
+use super::snapshot::{Deployed, Key, Snapshot};
 
 /// Prefix length of a chosen subnet: 1,022 addresses.
 const PREFIX: u8 = 22;
@@ -18,11 +19,22 @@ pub(super) fn needs_subnet(object: &Object, snapshot: &Snapshot) -> bool {
         && snapshot.find(object).is_none()
 }
 
-/// Checks the networks, and gives new ones without a subnet one that overlaps none of `taken`.
+/// What a new network's subnet is chosen by.
+#[derive(Default)]
+pub(super) struct Subnets {
+    pub taken: Vec<Subnet>,
+    /// Those to which stacks return after a `down`.
+    pub reserved: Vec<Subnet>,
+    /// What this stack had.
+    pub remembered: Remembered,
+}
+
+/// Checks the networks, and gives a subnet to new ones without one.
 pub(super) fn complete(
     stack: &mut Stack,
     snapshot: &Snapshot,
-    mut taken: Vec<Subnet>,
+    Subnets { mut taken, reserved, remembered }: Subnets,
+    is_compose: bool,
     findings: &mut Findings,
 ) {
     let given = stack
@@ -31,6 +43,13 @@ pub(super) fn complete(
         .filter_map(|object| object.definition.network()?.subnet.as_str().parse::<Subnet>().ok());
     taken.extend(given);
     for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
+        // The translation derives the range from the static addresses, which may change while the network exists.
+        if let Definition::Network(own) = &mut network.definition
+            && is_compose
+            && snapshot.objects.contains_key(&Key::new(Kind::Network, &network.id))
+        {
+            own.range.clear();
+        }
         let problem = |why: &str| network.location.problem(format!("network {}: {why}", network.id));
         if let Some(deployed) = snapshot.find(network) {
             findings.errors.extend(difference(network, deployed).as_deref().map(problem));
@@ -42,12 +61,19 @@ pub(super) fn complete(
             continue;
         }
         if needs_subnet(network, snapshot) {
-            let Some(subnet) = first_free(&taken, PREFIX) else {
+            let last = remembered.get(&network.id).and_then(|text| text.parse::<Subnet>().ok());
+            let free = last.filter(|last| !taken.iter().any(|other| other.overlaps(*last)));
+            let Some(subnet) = free.or_else(|| first_free(&[&taken[..], &reserved].concat(), PREFIX)) else {
                 findings
                     .errors
                     .push(problem("no subnet is free; create the network with `tepui network create`"));
                 continue;
             };
+            if let Some(last) = last.filter(|last| *last != subnet) {
+                findings.warnings.push(problem(&format!(
+                    "its earlier subnet {last} is taken, so the services get new addresses"
+                )));
+            }
             taken.push(subnet);
             if let Definition::Network(new) = &mut network.definition {
                 new.subnet = subnet.to_string().into();
@@ -85,7 +111,7 @@ fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
     let (field, _, current, _) =
         settings.into_iter().find(|(_, is_given, current, wanted)| *is_given && current != wanted)?;
     Some(format!(
-        "its {field} is {current} and can't be changed; use another name, or remove the network first"
+        "its {field} is {current} and can't be changed; use another name, or remove the network first, for example with its stack"
     ))
 }
 
@@ -107,12 +133,17 @@ mod tests {
             json!([{"name": "same", "subnet": "10.0.0.0/24"}, {"name": "changed", "subnet": "10.1.0.0/24"}]),
         );
         let mut findings = Findings::default();
-        complete(&mut stack, &snapshot, vec!["10.216.0.1/32".parse().unwrap()], &mut findings);
+        let subnets = Subnets {
+            taken: vec!["10.216.0.1/32".parse().unwrap()],
+            reserved: vec!["10.216.8.0/22".parse().unwrap()],
+            remembered: [("b".to_owned(), "10.216.8.0/22".to_owned())].into(),
+        };
+        complete(&mut stack, &snapshot, subnets, false, &mut findings);
         let subnets: Vec<_> = stack.objects[..2]
             .iter()
             .map(|network| network.definition.network().unwrap().subnet.as_str())
             .collect();
-        assert_eq!(subnets, ["10.216.8.0/22", "10.216.12.0/22"]);
+        assert_eq!(subnets, ["10.216.12.0/22", "10.216.8.0/22"]);
         let [changed, bad] = &findings.errors[..] else { panic!("{findings:?}") };
         assert!(changed.message.starts_with("network changed: its subnet is 10.1.0.0/24"), "{changed}");
         assert!(bad.message.contains("from /8 to /29"), "{bad}");

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use compose::build::LargeDirectory;
-use model::project_files::{MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, SINGLE_FILE};
+use model::project_files::{
+    DIRECTORY_BITS, LINK, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, SINGLE_FILE, keeps_access,
+};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 use tar::{EntryType, Header};
@@ -88,24 +90,43 @@ fn split(entries: Entries) -> Vec<Entries> {
     layers.into_values().collect()
 }
 
-/// Writes the archive and returns its digest. The files belong to root, and all users may read them.
+/// What an archive tells about its files besides their content.
+#[derive(Clone, Copy)]
+struct Details {
+    has_times: bool,
+    /// Whether entries may keep their modes and owners. All others belong to root, and all users may read them.
+    has_access: bool,
+}
+
+/// A mounted image can't give a closed directory to the service's user.
+fn has_own_access(directory: &LargeDirectory, metadata: &Metadata) -> bool {
+    (metadata.is_file() || metadata.is_dir() && directory.is_copied)
+        && keeps_access(metadata.mode(), metadata.uid(), directory.project_uid)
+}
+
+fn source_of(directory: &LargeDirectory, path: &Path) -> PathBuf {
+    if path == Path::new(SINGLE_FILE) { directory.source.clone() } else { directory.source.join(path) }
+}
+
+/// Writes the archive and returns its digest.
 fn write(
     directory: &LargeDirectory,
     entries: Entries,
-    has_times: bool,
+    Details { has_times, has_access }: Details,
     output: impl Write,
 ) -> anyhow::Result<String> {
     let mut archive = tar::Builder::new(Hashing::new(output));
     for (path, metadata) in entries {
-        let source = if path == Path::new(SINGLE_FILE) {
-            directory.source.clone()
-        } else {
-            directory.source.join(&path)
-        };
+        let source = source_of(directory, &path);
         let mut header = Header::new_gnu();
         header.set_mode(if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 });
         header.set_uid(0);
         header.set_gid(0);
+        if has_access && has_own_access(directory, &metadata) {
+            header.set_mode(metadata.mode() & if metadata.is_dir() { DIRECTORY_BITS } else { 0o777 });
+            header.set_uid(metadata.uid().into());
+            header.set_gid(metadata.gid().into());
+        }
         header.set_size(0);
         // A directory's time changes with each new file, and would change all layers that have it.
         let has_time = has_times && !metadata.is_dir();
@@ -133,16 +154,37 @@ fn write(
 /// Identifies the content, and is the same in each checkout. The image's digest isn't: it covers the files' times,
 /// which web servers need for caching. Blocks.
 pub(super) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
-    Ok(write(directory, list(directory)?, false, io::sink())?.trim_start_matches("sha256:")[..24].to_owned())
+    let entries = list(directory)?;
+    let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
+    let of = |has_access| -> anyhow::Result<String> {
+        let digest = write(directory, entries.clone(), Details { has_times: false, has_access }, io::sink())?;
+        Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
+    };
+    // An unchanged directory keeps the image that an earlier release has made.
+    if let Some(deployed) =
+        directory.deployed.as_ref().filter(|_| has_access && directory.is_of_earlier_release)
+    {
+        let earlier = of(false)?;
+        if deployed.contains(&format!(":{earlier}@")) {
+            return Ok(earlier);
+        }
+    }
+    of(true)
 }
 
-/// The relative path and the SHA-256 of each file. Blocks.
+/// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.
 pub(super) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, String)>> {
     let mut all = Vec::new();
-    for (path, _) in list(directory)?.into_iter().filter(|(_, metadata)| metadata.is_file()) {
-        let mut hashing = Hashing::new(io::sink());
-        io::copy(&mut File::open(directory.source.join(&path))?, &mut hashing)?;
-        all.push((path.to_string_lossy().into_owned(), hashing.finish().replace("sha256:", "")));
+    for (path, metadata) in list(directory)?.into_iter().filter(|(_, metadata)| !metadata.is_dir()) {
+        let source = source_of(directory, &path);
+        let hash = if metadata.is_symlink() {
+            format!("{LINK}{}", fs::read_link(source)?.display())
+        } else {
+            let mut hashing = Hashing::new(io::sink());
+            io::copy(&mut File::open(source)?, &mut hashing)?;
+            hashing.finish().replace("sha256:", "")
+        };
+        all.push((path.to_string_lossy().into_owned(), hash));
     }
     Ok(all)
 }
@@ -156,8 +198,12 @@ pub(super) fn image(
     let mut layers = Vec::new();
     for (number, entries) in split(list(directory)?).into_iter().enumerate() {
         let file = scratch.join(number.to_string());
-        let digest =
-            write(directory, entries, true, BufWriter::with_capacity(1 << 20, File::create(&file)?))?;
+        let digest = write(
+            directory,
+            entries,
+            Details { has_times: true, has_access: true },
+            BufWriter::with_capacity(1 << 20, File::create(&file)?),
+        )?;
         layers.push(Layer { digest, media_type: LAYER.to_owned(), blob: Blob::of_file(file)? });
     }
     let digests: Vec<&String> = layers.iter().map(|layer| &layer.digest).collect();

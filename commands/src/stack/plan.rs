@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::Findings;
 use super::placement::PlacedVolume;
-use super::project_files::Overwrite;
+use super::project_files::FileChanges;
 use super::removal::{Removal, Stop};
 use super::schedules::ScheduleChange;
 use super::secrets::{self, NewSecret};
@@ -58,7 +58,7 @@ pub(super) struct Plan {
     pub volumes: Vec<PlacedVolume>,
     /// The volumes of replicas that start over.
     pub given_up: Vec<VolumeRecord>,
-    pub overwrites: Vec<Overwrite>,
+    pub files: Vec<FileChanges>,
     pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,
     /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
@@ -108,7 +108,8 @@ impl Plan {
             format!("~ volume {}: starts empty, in place of that on {}", old.path, old.host)
         };
         lines.extend(self.given_up.iter().map(replace));
-        lines.extend(self.overwrites.iter().flat_map(Overwrite::describe));
+        // Services that share a volume have the same changes.
+        lines.extend(self.files.iter().flat_map(FileChanges::describe).collect_tree::<BTreeSet<String>>());
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
         lines.extend(self.former_kinds.iter().map(|key| format!("- {key}")));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use super::addresses;
 use anyhow::bail;
 use client::{Permissions, escape};
 use command_line::flags::Flags;
@@ -10,7 +11,7 @@ use command_line::invocation::CommandError;
 use command_line::print::visible;
 use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
-use compose::translate::{self, stack_name, translate};
+use compose::translate::{self, Earlier, EarlierServices, stack_name, translate};
 use compose::{Location, Node, Project};
 use model::CollectTree as _;
 use model::overview::FieldChange;
@@ -22,6 +23,7 @@ use super::agents::{self, AgentState};
 use super::build::{Building, Work};
 use super::dry_run::{self, Located};
 use super::files::{self, Source};
+use super::hosts::Hosts;
 use super::images::{self, Images};
 use super::plan::{self, Plan};
 use super::removal::{self, Removal, Selection, Stop};
@@ -58,8 +60,8 @@ pub(super) struct Options {
     /// Those of the flags; while a plan is made, completed from the stack's record.
     pub settings: StackSettings,
     pub given: GivenSettings,
-    /// See [`translate::Options::legacy`].
-    pub legacy: BTreeSet<String>,
+    /// See [`translate::Options::earlier`].
+    pub earlier: EarlierServices,
     /// The cluster is too old for the current format of the translation.
     pub is_old_cluster: bool,
 }
@@ -174,7 +176,7 @@ pub(super) async fn define(
     let networks = &snapshot.networks;
     let mut translation = translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
-        legacy: options.legacy.clone(),
+        earlier: options.earlier.clone(),
         deployed: earlier_rules::deployed(project, snapshot),
         dynamic_ports: options.settings.dynamic_ports,
         has_old_agents: agents.iter().any(|state| state.is_old),
@@ -223,7 +225,7 @@ pub(super) async fn define(
         }
     };
     images.pin(&mut stack);
-    options.selection.complete(&mut stack, project, snapshot);
+    options.selection.complete(&mut stack, project, snapshot)?;
     removal::label_external_volumes(&mut stack);
     findings.warnings.append(&mut stack.warnings);
     findings.notes.append(&mut stack.notes);
@@ -321,18 +323,10 @@ async fn validate(
         command_line::print::note(visible(&text));
     }
     let mut options = Options { is_old_cluster, ..options.with_stored(record.settings) };
-    if let Some(project) = source.project() {
-        options.legacy = match is_old_cluster {
-            true => earlier_rules::for_old_cluster(project, &snapshot),
-            false => earlier_rules::candidates(project, &snapshot, &mut options),
-        };
-    }
-    let (mut plan, mut findings) = loop {
-        let draft = Box::pin(draft(clients, source, &options, &mut snapshot, &agents, &records)).await?;
-        if is_old_cluster || !earlier_rules::drop_changed(&mut options.legacy, &draft.0) {
-            break draft;
-        }
-    };
+    snapshot.volumes = records.all().map(|record| record.path.clone()).collect_tree();
+    let (mut plan, mut findings) =
+        Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
+    note_unlimited(&plan, &options, &mut findings);
     plan::check_deployments(&plan, &snapshot, &mut findings);
     Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
     Box::pin(capacity::check(clients, &plan, &agents, &mut findings)).await?;
@@ -351,7 +345,51 @@ async fn validate(
     Ok((plan, findings, work.transpose()?.unwrap_or_default()))
 }
 
-/// The plan for one choice of [`Options::legacy`].
+/// The plan in which only the services that are replaced anyway get the current rules.
+async fn choose_rules(
+    clients: &Clients,
+    source: &Source,
+    options: &mut Options,
+    snapshot: &mut Snapshot,
+    agents: &[AgentState],
+    records: &Records,
+) -> anyhow::Result<(Plan, Findings)> {
+    let Some(project) = source.project() else {
+        return Box::pin(draft(clients, source, options, snapshot, agents, records)).await;
+    };
+    let has_old_agent = agents.iter().any(|state| state.keeps_files == Some(false));
+    let newest = options
+        .is_old_cluster
+        .then_some(Earlier::FirstFormat)
+        .or(has_old_agent.then_some(Earlier::SecondFormat));
+    let mut unchanged = if options.is_old_cluster {
+        EarlierServices::new()
+    } else {
+        earlier_rules::candidates(project, snapshot, options)
+    };
+    loop {
+        options.earlier.clone_from(&unchanged);
+        if let Some(newest) = newest {
+            earlier_rules::limit(&mut options.earlier, newest, project, snapshot);
+        }
+        let draft = Box::pin(draft(clients, source, options, snapshot, agents, records)).await?;
+        if !earlier_rules::drop_changed(&mut unchanged, &draft.0) {
+            return Ok(draft);
+        }
+    }
+}
+
+/// Warns about missing memory limits when one of those services is created or changed.
+fn note_unlimited(plan: &Plan, options: &Options, findings: &mut Findings) {
+    if let Some((problem, objects)) = &plan.stack.unlimited
+        && !options.is_one_off
+        && objects.iter().any(|index| plan.actions[*index].replaces())
+    {
+        findings.notes.push(problem.clone());
+    }
+}
+
+/// The plan for one choice of [`Options::earlier`].
 async fn draft(
     clients: &Clients,
     source: &Source,
@@ -373,18 +411,18 @@ async fn draft(
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
     plan::keep_counts(&mut stack, snapshot);
-    let taken = match stack.objects.iter().any(|object| networks::needs_subnet(object, snapshot)) {
-        true => subnet::taken(&clients.master, &snapshot.networks).await?,
-        false => Vec::new(),
-    };
-    networks::complete(&mut stack, snapshot, taken, &mut findings);
+    let addresses =
+        Box::pin(choose_addresses(clients, &mut stack, snapshot, source, options, &mut findings)).await?;
     if let Some(project) = source.project() {
         super::ports::assign(&clients.master, &mut stack, snapshot, agents, project, options, &mut findings)
             .await?;
         super::firewall::check(&clients.master, &stack, agents, &mut findings).await;
-        placement::check_agents(&stack, agents, !clients.is_joined, &mut findings);
+        super::requirements::check_agents(&stack, agents, !clients.is_joined, &mut findings);
     }
-    let placed = placement::place(&mut stack, snapshot, agents, records, options.force, &mut findings);
+    let hosts =
+        Box::pin(Hosts::fetch(clients, &stack, snapshot, agents, options.settings.hosts.clone())).await?;
+    let cluster = placement::Cluster { snapshot, agents, records, hosts: &hosts };
+    let placed = placement::place(&mut stack, cluster, options.force, &mut findings);
     let directories = super::project_files::list(&stack, source.project());
     let secrets = secrets::resolve(&clients.master, &mut stack, &mut findings).await?;
     let located = Located { stack: &stack, nodes: &nodes };
@@ -402,48 +440,69 @@ async fn draft(
         ..Plan::default()
     };
     plan.settings.clone_from(&options.settings);
+    plan.settings.hosts.extend(placed.hosts);
+    plan.settings.addresses = addresses;
     plan.settings.pulled.extend(images.moved_for_jobs());
     add_actions(&mut plan, changes, snapshot, source.project().is_some());
     if let Some(project) = source.project() {
         options.selection.adapt(&mut plan, project, snapshot)?;
     }
 
+    add_removals(&mut plan, &files, &disabled, snapshot, agents, options, &mut findings);
+    super::project_files::note_early_copies(&plan, &directories, snapshot, options, &mut findings);
+    let is_due = |one: &&super::project_files::Directory| {
+        let is_selected = !plan.skipped.contains(&plan.stack.objects[one.object].id);
+        plan.actions[one.object].is_change()
+            || one.is_run(options)
+            || is_selected && options.overwrite_files && !options.is_one_off
+    };
+    let directories = directories.iter().filter(is_due).collect();
+    let comparison =
+        super::project_files::Comparison { stack: &plan.stack, snapshot, agents, options, directories };
+    plan.files = Box::pin(super::project_files::check(&clients.master, comparison, &mut findings)).await;
+    for object in Vec::from_iter(
+        plan.files.iter().filter(|one| one.is_forced() && !options.is_one_off).map(|one| one.object),
+    ) {
+        super::services::restart(&mut plan, object, "to overwrite files");
+    }
+    Ok((plan, findings))
+}
+
+/// Decides about the objects that are no longer in the files.
+fn add_removals(
+    plan: &mut Plan,
+    files: &[PathBuf],
+    disabled: &BTreeSet<Key>,
+    snapshot: &Snapshot,
+    agents: &[AgentState],
+    options: &Options,
+    findings: &mut Findings,
+) {
     let stack = &plan.stack;
-    let mut leftovers = plan::leftovers(stack, snapshot, &disabled);
+    let mut leftovers = plan::leftovers(stack, snapshot, disabled);
     leftovers.retain(|key| !plan.former_kinds.contains(key));
     if !leftovers.is_empty() {
-        let beside = files::defined_beside(&files, stack);
+        let beside = files::defined_beside(files, stack);
         for key in leftovers.extract_if(.., |key| beside.contains_key(key)).filter(|_| options.prune) {
             let why = format!("{key} stays, because {} defines it", beside[&key].display());
             findings.notes.push(Location::default().problem(why));
         }
     }
-    plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, &mut findings);
-    succession::note_unmounted(stack, snapshot, &mut findings);
+    plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
+    succession::note_unmounted(stack, snapshot, findings);
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
         let note =
             |key| Location::default().problem(format!("{key} is no longer in the files; --prune removes it"));
         findings.notes.extend(reported.map(note));
     }
-    plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, &mut findings);
+    plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, findings);
     let running = plan::running(stack, snapshot);
     let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));
     plan.blockers = leftovers.iter().filter(is_blocker).map(|key| Stop::of(key, snapshot)).collect();
     let selection = Selection { keys: leftovers, stack, is_stack_kept: true, destroys: options.volumes };
     plan.removal = Removal::plan(&selection, snapshot, agents);
     plan.is_resumed = !running.is_empty();
-    super::project_files::note_early_copies(&plan, &directories, snapshot, options, &mut findings);
-    plan.overwrites = Box::pin(super::project_files::check(
-        &clients.master,
-        &plan,
-        &directories,
-        agents,
-        options,
-        &mut findings,
-    ))
-    .await;
-    Ok((plan, findings))
 }
 
 /// Turns the results of the dry runs into actions.
@@ -460,4 +519,26 @@ fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snaps
         }
         plan.actions.push(plan::action(object, snapshot, changes));
     }
+}
+
+/// Gives new networks their subnets, and services their addresses.
+async fn choose_addresses(
+    clients: &Clients,
+    stack: &mut Stack,
+    snapshot: &Snapshot,
+    source: &Source,
+    options: &Options,
+    findings: &mut Findings,
+) -> anyhow::Result<addresses::Remembered> {
+    let remembered = &options.settings.addresses;
+    let mut subnets = networks::Subnets { remembered: remembered.clone(), ..networks::Subnets::default() };
+    if stack.objects.iter().any(|object| networks::needs_subnet(object, snapshot)) {
+        subnets.taken = subnet::taken(&clients.master, &snapshot.networks).await?;
+        let records = clients.master.find_stacks("").await?.unwrap_or_default();
+        subnets.reserved =
+            records.iter().flat_map(|one| addresses::subnets(&one.settings.addresses)).collect();
+    }
+    networks::complete(stack, snapshot, subnets, source.project().is_some(), findings);
+    addresses::assign(stack, snapshot, remembered, findings);
+    Ok(addresses::remember(stack, snapshot))
 }

@@ -1,6 +1,7 @@
-//! Refuses a change of a writable project directory if a container has changed the same file in its volume.
+//! Compares the writable directories and files of a project with their volumes: refuses a change that a container has
+//! made too, and tells which files are removed and which stay as data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -12,7 +13,7 @@ use compose::stack::{Object, Stack};
 use compose::translate::ids;
 use http::StatusCode;
 use model::CollectTree as _;
-use model::project_files::Listing;
+use model::project_files::{CopiedDirectory, CopiedFiles, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
 
 use super::agents::AgentState;
 use super::plan::Plan;
@@ -28,9 +29,9 @@ const BATCH: usize = 2000;
 /// A directory of the project as one service mounts it.
 pub(super) struct Directory {
     /// Index of the service's object.
-    object: usize,
+    pub object: usize,
     service: String,
-    target: String,
+    pub target: String,
     volume: String,
     listing: Listing,
     /// If it travels as an image. Its files are hashed only when there is a volume to compare.
@@ -39,9 +40,19 @@ pub(super) struct Directory {
 
 impl Directory {
     /// Whether the plan is for a one-off container that mounts it.
-    fn is_run(&self, options: &Options) -> bool {
+    pub fn is_run(&self, options: &Options) -> bool {
         options.is_one_off && options.selection.named.contains(&self.service)
     }
+
+    /// The path of one of its files in the container.
+    fn path_of(&self, file: &str) -> String {
+        if file == SINGLE_FILE { self.target.clone() } else { format!("{}/{file}", self.target) }
+    }
+}
+
+fn volume_at(definition: &Definition, target: &str) -> Option<String> {
+    let mount = definition.volumes().iter().find(|one| one.container_path.as_str() == target)?;
+    Some(format!("/{}", mount.external_name()?))
 }
 
 /// The directories that have files here. Must be called before the stack's secrets are named.
@@ -53,8 +64,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
     let mut all = Vec::new();
     for (object, Object { id, definition, .. }) in stack.objects.iter().enumerate() {
         for (target, directory) in definition.copied_directories() {
-            let mount = definition.volumes().iter().find(|one| one.container_path.get() == Some(&target));
-            let Some(name) = mount.and_then(|one| one.external_name()) else { continue };
+            let Some(volume) = volume_at(definition, &target) else { continue };
             let files = definition.secret_files().into_iter().filter_map(|(path, file)| {
                 Some((
                     directory.path_of(&target, Path::new(&path))?.to_owned(),
@@ -64,7 +74,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
             let listing = Listing { files: files.collect_tree(), directory, ..Listing::default() };
             let mut services = project.into_iter().flat_map(|project| project.services.keys());
             let service = services.find(|name| ids(&stack.name, name).contains(id)).unwrap_or(id).clone();
-            all.push(Directory { object, service, target, volume: format!("/{name}"), listing, large: None });
+            all.push(Directory { object, service, target, volume, listing, large: None });
         }
     }
     all.retain(|directory| !directory.listing.files.is_empty());
@@ -72,43 +82,77 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
     all
 }
 
-/// None if it is read-only or unchanged.
+/// None if it is read-only.
 fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
-    let object = large.object;
-    let volumes = stack.objects[object].definition.volumes();
-    if large.deployed.as_ref() == Some(&large.image) {
-        return None;
-    }
-    let name = volumes.iter().find(|one| one.container_path.get() == Some(&large.target))?.external_name()?;
+    let definition = &stack.objects[large.object].definition;
+    let mounts = definition.volumes().iter().map(|one| one.container_path.text());
+    let inside = mounts
+        .chain(definition.secret_files().into_keys())
+        .filter_map(|path| Some(Path::new(&path).strip_prefix(&large.target).ok()?.to_str()?.to_owned()));
+    let except = inside.filter(|path| !path.is_empty()).collect_tree();
+    let directory = CopiedDirectory { except, ..CopiedDirectory::default() };
     Some(Directory {
-        object,
+        object: large.object,
         service: large.service.clone(),
         target: large.target.clone(),
-        volume: format!("/{name}"),
-        listing: Listing::default(),
+        volume: volume_at(definition, &large.target)?,
+        listing: Listing { directory, is_large: true, ..Listing::default() },
         large: Some(large.clone()),
     })
 }
 
-/// Returns the files that both sides have changed, and a listing that includes them.
+/// What the next launch does to a volume.
+#[derive(Debug)]
+pub(super) struct FileChanges {
+    /// Index of the service's object.
+    pub object: usize,
+    agent: Agent,
+    volume: String,
+    /// The files that both sides have changed, with the project's hashes.
+    conflicts: Listing,
+    dropped: Dropped,
+    /// `--overwrite_files`.
+    overwrites: bool,
+}
+
 async fn compare(
     master: &Master,
-    agent: &Agent,
+    state: &AgentState,
     directory: &Directory,
-) -> anyhow::Result<(Vec<String>, Listing)> {
+    overwrites: bool,
+) -> anyhow::Result<FileChanges> {
     let Directory { volume, listing, large, .. } = directory;
-    let Some(large) = large.clone() else {
-        return Ok((request(master, agent, "compare", volume, listing).await?, listing.clone()));
+    let agent = &state.agent;
+    let files = match large.clone() {
+        Some(large) => background::spawn_blocking(move || pack::hashes(&large)).await??,
+        None => listing.files.clone().into_iter().collect(),
     };
-    let hashes = background::spawn_blocking(move || pack::hashes(&large)).await??;
-    let mut conflicts = Listing { is_large: true, ..Listing::default() };
-    for batch in hashes.chunks(BATCH) {
-        let mut part =
-            Listing { files: batch.iter().cloned().collect_tree(), is_large: true, ..Listing::default() };
-        let files = request(master, agent, "compare", volume, &part).await?;
-        conflicts.files.extend(files.iter().filter_map(|file| part.files.remove_entry(file)));
+    let empty = Listing { files: BTreeMap::new(), ..listing.clone() };
+    let mut conflicts = empty.clone();
+    // An older agent takes a small directory only as a whole, and a batch is larger than that.
+    for batch in files.chunks(BATCH) {
+        let mut part = Listing { files: batch.iter().cloned().collect_tree(), ..empty.clone() };
+        let found: Vec<String> = request(master, agent, "compare", volume, &part).await?;
+        conflicts.files.extend(found.iter().filter_map(|file| part.files.remove_entry(file)));
     }
-    Ok((conflicts.files.keys().cloned().collect(), conflicts))
+    let mut dropped = Dropped::default();
+    if state.keeps_files == Some(true) {
+        let project = files.iter().map(|(path, _)| path.as_str()).collect_tree();
+        let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
+        dropped = copied.compare(&project, &empty.directory);
+        if !dropped.removed.is_empty() {
+            let copied: CopiedFiles = request(master, agent, "inspect", volume, &empty).await?;
+            dropped = copied.compare(&project, &empty.directory);
+        }
+    }
+    Ok(FileChanges {
+        object: directory.object,
+        agent: agent.clone(),
+        volume: volume.clone(),
+        conflicts,
+        dropped,
+        overwrites,
+    })
 }
 
 /// Warns if a one-off container brings new files into the directory of its deployed service.
@@ -119,7 +163,7 @@ pub(super) fn note_early_copies(
     options: &Options,
     findings: &mut Findings,
 ) {
-    for Directory { object, service, target, listing, .. } in
+    for Directory { object, service, target, listing, volume, .. } in
         directories.iter().filter(|one| one.is_run(options))
     {
         let object = &plan.stack.objects[*object];
@@ -128,10 +172,10 @@ pub(super) fn note_early_copies(
             all.retain(|path, _| listing.directory.path_of(target, Path::new(path)).is_some());
             all
         };
-        if snapshot
+        let differs = snapshot
             .find(object)
-            .is_some_and(|deployed| files(&deployed.definition) != files(&object.definition))
-        {
+            .is_some_and(|deployed| files(&deployed.definition) != files(&object.definition));
+        if differs && snapshot.volumes.contains(volume) {
             findings.notes.push(object.location.problem(format!(
                 "this run updates the files in {target}, which it shares with {service}. A restart of {service} brings \
                  the old ones back; `tepui compose up -d {service}` deploys the new ones"
@@ -140,83 +184,138 @@ pub(super) fn note_early_copies(
     }
 }
 
-/// Asks the agents about the directories of the services that change or run once.
+/// What [`check`] compares.
+pub(super) struct Comparison<'a> {
+    pub stack: &'a Stack,
+    pub snapshot: &'a Snapshot,
+    pub agents: &'a [AgentState],
+    pub options: &'a Options,
+    /// Those of the services that get a new container.
+    pub directories: Vec<&'a Directory>,
+}
+
+/// Whether the deployed service has files in a directory that the new one may lack.
+fn may_drop_files(deployed: &Definition, directory: &Directory) -> bool {
+    let Directory { target, listing, large, .. } = directory;
+    let source = format!("{SOURCE_PREFIX}{target}");
+    let was_large = deployed.volumes().iter().any(|one| one.container_path.as_str() == source);
+    let is_dropped = |path: &String| {
+        listing.directory.path_of(target, Path::new(path)).is_some_and(|own| !listing.files.contains_key(own))
+    };
+    was_large || large.is_none() && deployed.secret_files().keys().any(is_dropped)
+}
+
+/// Asks the agents that have the volumes.
 pub(super) async fn check(
     master: &Master,
-    plan: &Plan,
-    directories: &[Directory],
-    agents: &[AgentState],
-    options: &Options,
+    comparison: Comparison<'_>,
     findings: &mut Findings,
-) -> Vec<Overwrite> {
-    let mut overwrites = Vec::new();
-    for directory in
-        directories.iter().filter(|one| plan.actions[one.object].is_change() || one.is_run(options))
-    {
-        let location = &plan.stack.objects[directory.object].location;
-        let Directory { service, target, volume, .. } = directory;
-        for AgentState { agent, .. } in agents.iter().filter(|state| state.has_volume(volume)) {
-            let (files, listing) = compare(master, agent, directory).await.unwrap_or_else(|error| {
-                // The agent never overwrites such a file, so nothing is at risk.
-                findings.notes.push(location.problem(format!(
-                    "the volume {volume} was not compared with the project, and keeps the files that containers have \
-                     changed: {error:#}"
+) -> Vec<FileChanges> {
+    let Comparison { stack, snapshot, agents, options, directories } = comparison;
+    let overwrites = options.overwrite_files;
+    let is_unchanged =
+        |one: &Directory| one.large.as_ref().is_some_and(|it| it.deployed.as_ref() == Some(&it.image));
+    let mut all = Vec::new();
+    for directory in directories.into_iter().filter(|one| overwrites || !is_unchanged(one)) {
+        let object = &stack.objects[directory.object];
+        let location = &object.location;
+        let Directory { service, volume, .. } = directory;
+        for state in agents.iter().filter(|state| state.has_volume(volume)) {
+            let may_drop =
+                snapshot.find(object).is_some_and(|deployed| may_drop_files(&deployed.definition, directory));
+            if state.keeps_files == Some(false) && may_drop && !overwrites {
+                findings.errors.push(location.problem(format!(
+                    "{} would delete the files that the project no longer has from the volume {volume}, even if they are \
+                     data; upgrade that agent, or give --overwrite_files",
+                    state.agent.hostname
                 )));
-                Default::default()
-            });
-            if options.overwrite_files && !files.is_empty() {
-                overwrites.push(Overwrite { agent: agent.clone(), volume: volume.clone(), listing, files });
-                continue;
             }
-            for file in files.iter().take(MAX_NAMED) {
-                let conflict = format!("{file} has changed both in the project and in the volume {volume}");
+            let changes = match compare(master, state, directory, overwrites).await {
+                Ok(changes) => changes,
+                // The agent never overwrites such a file, so nothing is at risk.
+                Err(error) => {
+                    findings.notes.push(location.problem(format!(
+                        "the volume {volume} was not compared with the project, and keeps the files that containers have \
+                         changed: {error:#}"
+                    )));
+                    continue;
+                }
+            };
+            for file in changes.conflicts.files.keys().take(MAX_NAMED).filter(|_| !overwrites) {
+                let path = directory.path_of(file);
+                let name = if file == SINGLE_FILE { &path } else { file };
+                let conflict = format!("{name} has changed both in the project and in the volume {volume}");
                 if directory.is_run(options) {
                     findings.notes.push(location.problem(format!("{conflict}; this run gets the volume's")));
                 } else {
                     findings.errors.push(location.problem(format!(
-                        "{conflict}. To use the project's, give --overwrite_files. To keep the volume's, remove the \
-                         project's or replace it with the output of `tepui compose run -T --no-deps --entrypoint cat \
-                         {service} {target}/{file}`"
+                        "{conflict}. To use the project's, give --overwrite_files to `up` or `apply`. To keep the volume's, \
+                         replace the project's with the output of `tepui compose run -T --no-deps --entrypoint cat \
+                         {service} {path}`"
                     )));
                 }
             }
+            all.push(changes);
         }
     }
-    overwrites
+    all
 }
 
-/// The conflicts in a volume that `--overwrite_files` resolves.
-#[derive(Debug)]
-pub(super) struct Overwrite {
-    agent: Agent,
-    volume: String,
-    listing: Listing,
-    files: Vec<String>,
+fn count(files: &BTreeSet<String>) -> String {
+    let mut names = Vec::from_iter(files.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
+    if files.len() > MAX_NAMED {
+        names += ", ...";
+    }
+    format!("{} {} ({names})", files.len(), if files.len() == 1 { "file" } else { "files" })
 }
 
-impl Overwrite {
-    pub fn describe(&self) -> Vec<String> {
-        let line = |file: &String| {
-            format!("~ volume {}: the project's {file} replaces the changed one", self.volume)
-        };
-        self.files.iter().map(line).collect()
+impl FileChanges {
+    /// Whether `--overwrite_files` has an effect, for which the service needs a new container.
+    pub fn is_forced(&self) -> bool {
+        self.overwrites && !(self.conflicts.files.is_empty() && self.dropped.is_empty())
     }
 
-    /// Lets the agent replace the files when a container with the new ones starts.
+    pub fn describe(&self) -> Vec<String> {
+        let volume = &self.volume;
+        let replace = |file: &String| {
+            let name = if file == SINGLE_FILE { "file" } else { file };
+            format!("~ volume {volume}: the project's {name} replaces the changed one")
+        };
+        let mut lines: Vec<String> =
+            self.conflicts.files.keys().filter(|_| self.overwrites).map(replace).collect();
+        let Dropped { mut removed, mut kept } = self.dropped.clone();
+        if self.overwrites {
+            removed.append(&mut kept);
+        }
+        if !removed.is_empty() {
+            lines.push(format!("~ volume {volume}: removes {}, to the trash", count(&removed)));
+        }
+        if !kept.is_empty() {
+            let rest = "as data, although the project no longer has them; --overwrite_files removes them";
+            lines.push(format!("= volume {volume}: keeps {} {rest}", count(&kept)));
+        }
+        lines
+    }
+
+    /// Lets the agent replace and remove data when a container with the new files starts.
     pub async fn send(&self, master: &Master) -> anyhow::Result<()> {
-        let sent = request(master, &self.agent, "overwrite", &self.volume, &self.listing).await;
+        if !self.is_forced() {
+            return Ok(());
+        }
+        let removal = (!self.dropped.is_empty()).then(|| secrets::hash(self.dropped.text().as_bytes()));
+        let listing = Listing { removal, ..self.conflicts.clone() };
+        let sent = request::<Vec<String>>(master, &self.agent, "overwrite", &self.volume, &listing).await;
         sent.map(drop).with_context(|| format!("failed to overwrite files in the volume {}", self.volume))
     }
 }
 
-/// Returns the files that both sides have changed.
-async fn request(
+async fn request<T: client::Response>(
     master: &Master,
     agent: &Agent,
     action: &str,
     volume: &str,
     listing: &Listing,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<T> {
     let path = format!("/api/volumes?action={action}&volume={volume}");
     let request = json_request(&path, &serde_json::to_value(listing)?);
     let reply = master.client_for(agent)?.send(&request).await?;

@@ -22,7 +22,11 @@ pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
             Definition::Pod(pod) => {
                 let images =
                     pod.containers.get_mut().into_iter().flatten().filter_map(|one| one.image.get_mut());
-                if images.fold(false, |is_used, image| refer(&mut image.pull_config) || is_used) {
+                let mut is_used = false;
+                for image in images {
+                    is_used |= refer(&mut image.pull_config);
+                }
+                if is_used {
                     declare(&mut pod.secrets, secret);
                 }
             }

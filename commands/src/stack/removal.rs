@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::Count;
 use api::definition::Definition;
 use command_line::print::visible;
-use compose::stack::{Kind, Stack, is_project_directory};
+use compose::stack::{Kind, Stack};
 use model::CollectTree as _;
+use model::project_files::is_project_volume;
 use model::replicas::{is_of_app, replica_of};
 use model::volumes::VolumeRecord;
 
@@ -142,7 +143,7 @@ impl Removal {
         // The files still name the volumes of a stack that was deleted before.
         workloads.extend(selection.stack.objects.iter().map(|object| &object.definition));
         let mut paths: BTreeSet<String> =
-            workloads.iter().flat_map(|workload| workload.named_volumes()).collect_tree();
+            workloads.iter().flat_map(|workload| snapshot.data_of(workload)).collect_tree();
         for workload in &workloads {
             for path in workload.label(EXTERNAL_LABEL).unwrap_or_default().split(',') {
                 paths.remove(path);
@@ -183,9 +184,9 @@ impl Removal {
 
     /// Docker never removes a project's directories, and here their volumes have the only copy of what was written.
     pub fn keep_project_directories(&mut self) {
-        for PlacedVolume { path, .. } in self.volumes.extract_if(.., |one| is_project_directory(&one.path)) {
+        for PlacedVolume { path, .. } in self.volumes.extract_if(.., |one| is_project_volume(&one.path)) {
             self.remarks.push(format!(
-                "volume {path} stays, because it is a directory of the project; `tepui volume delete {path}` removes it"
+                "volume {path} stays, because it has files of the project; `tepui volume delete {path}` removes it"
             ));
         }
     }

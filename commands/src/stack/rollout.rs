@@ -37,8 +37,8 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
     for lost in &plan.given_up {
         volume::named::forget(master, lost).await?;
     }
-    for overwrite in &plan.overwrites {
-        overwrite.send(master).await?;
+    for changes in &plan.files {
+        changes.send(master).await?;
     }
     for new in &plan.volumes {
         for lost in &new.replaces {

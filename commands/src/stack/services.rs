@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
+use api::definition::Network;
 use api::labels::GENERATION_LABEL;
 use command_line::print::visible;
 use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
 use model::CollectTree as _;
+use model::networks::IP_ADDRESS;
 use model::overview::FieldChange;
 use serde_json::Value;
 
@@ -56,7 +58,7 @@ impl ServiceSelection {
     }
 
     /// Sets the counts of `--scale`, and keeps the generations.
-    pub fn complete(&self, stack: &mut Stack, project: &Project, snapshot: &Snapshot) {
+    pub fn complete(&self, stack: &mut Stack, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
         for (name, index) in indexes(project, stack) {
             let object = &mut stack.objects[index];
             if let Some((count, app)) = self.scale.get(name).zip(object.definition.app_mut()) {
@@ -67,7 +69,14 @@ impl ServiceSelection {
             {
                 object.definition.set_label(GENERATION_LABEL, generation);
             }
+            let has_address =
+                |one: &Network| one.labels.get().is_some_and(|labels| labels.contains_key(IP_ADDRESS));
+            let is_single = [0, 1].map(api::Count::from).contains(&object.definition.count());
+            if !is_single && object.definition.networks().iter().any(has_address) {
+                anyhow::bail!("service {name} has an ipv4_address, so it can have only one replica");
+            }
         }
+        Ok(())
     }
 
     /// Skips the other services, and adds the restarts of `--force-recreate` and `depends_on.restart`.
@@ -123,7 +132,7 @@ fn other_kind(stack: &Stack, name: &str, index: usize) -> Key {
     if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
 }
 
-fn restart(plan: &mut Plan, index: usize, reason: &str) {
+pub(super) fn restart(plan: &mut Plan, index: usize, reason: &str) {
     if plan.actions[index].replaces() {
         return;
     }

@@ -1,6 +1,6 @@
 //! The apps, pods, jobs, networks and deployments of the cluster, as far as the user may see them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::bail;
@@ -70,6 +70,8 @@ pub(super) struct Snapshot {
     pub objects: BTreeMap<Key, Deployed>,
     pub deployments: Vec<Deployment>,
     pub networks: Networks,
+    /// The paths of the named volumes, if the command has asked for them.
+    pub volumes: BTreeSet<String>,
     /// Why the jobs are unknown, in a cluster that may have no Chronos.
     pub chronos_error: Option<String>,
 }
@@ -140,6 +142,14 @@ impl Snapshot {
 
     pub fn find(&self, object: &Object) -> Option<&Deployed> {
         self.objects.get(&Key::of(object))
+    }
+
+    /// The named volumes of a workload, without the copies of project files that no container has changed.
+    pub fn data_of(&self, workload: &Definition) -> Vec<String> {
+        let provisional = workload.provisional_volumes();
+        let mut paths = workload.named_volumes();
+        paths.retain(|path| !provisional.contains(path) || self.volumes.contains(path));
+        paths
     }
 
     /// The app or pod with this path.

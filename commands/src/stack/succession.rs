@@ -34,7 +34,7 @@ pub(super) fn predecessors(
     let mut stops = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].definition;
-        let shared = old.named_volumes().into_iter().find_map(|path| volumes.get_key_value(&path));
+        let shared = snapshot.data_of(old).into_iter().find_map(|path| volumes.get_key_value(&path));
         let has_port = of_mappings(old.port_mappings()).iter().any(|one| ports.contains(&one.port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
@@ -54,7 +54,7 @@ pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut 
     let mut seen: BTreeSet<String> =
         stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect_tree();
     for object in &stack.objects {
-        let before = snapshot.find(object).map(|deployed| deployed.definition.named_volumes());
+        let before = snapshot.find(object).map(|deployed| snapshot.data_of(&deployed.definition));
         for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
             let until = if replica_of(&path).is_some() { " until the service is deleted" } else { "" };
             let new =

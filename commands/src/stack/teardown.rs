@@ -85,6 +85,9 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
         if master.remove_network(&key.id).await.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
+            for client::Agent { hostname, problem, .. } in super::silent_agents(master).await.values() {
+                print::note(visible(&format!("{key}: may wait for {hostname} ({problem})")));
+            }
             retry(async || Ok(master.remove_network(&key.id).await?))
                 .await
                 .with_context(|| format!("failed to delete {key}"))?;

@@ -356,6 +356,8 @@ pub(crate) async fn apps(
     let mut notes = Notes::default();
     let mut stuck = StuckApps::new();
     let pulls = Pulls::default();
+    // The dependencies for which a target waits, and which this command hasn't changed.
+    let mut others: BTreeMap<String, Target> = BTreeMap::new();
     let began = Instant::now();
     let mut explained = began;
     while !targets.is_empty() {
@@ -366,7 +368,8 @@ pub(crate) async fn apps(
         }
         let by_id: BTreeMap<&String, &App> = all.iter().map(|app| (&app.id, app)).collect_tree();
         // The failure of a dependency would hold its dependents back for ever.
-        let held = all.iter().filter(|app| app.progress.is_held && targets.contains_key(&app.id));
+        let is_awaited = |id: &String| targets.contains_key(id) || others.contains_key(id);
+        let held = all.iter().filter(|app| app.progress.is_held && is_awaited(&app.id));
         let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect_tree();
         let is_rolling_back = all.iter().any(|app| {
             let config = &app.version_info.last_config_change_at;
@@ -374,6 +377,18 @@ pub(crate) async fn apps(
         });
         let mut pending = Vec::new();
         let mut errors = Vec::new();
+        let unchanged = needed.iter().filter(|id| unfinished.contains(id) && !targets.contains_key(**id));
+        for &app in unchanged.filter_map(|id| by_id.get(id)) {
+            let other = others.entry(app.id.clone()).or_default();
+            match other.judge(app, Wait::Works) {
+                Verdict::Done => {}
+                Verdict::Failed(why) => errors.push(describe_failure(marathon, app, &why).await),
+                Verdict::Pending => {
+                    notes.print(&app.id, "needed", "its dependents wait until it works".to_owned());
+                    notes.print_progress(app, other, false);
+                }
+            }
+        }
         for (id, target) in &mut targets {
             let Some(&app) = by_id.get(id) else {
                 // The rollback of a deployment deletes its new apps. Its cause is reported when it has finished.

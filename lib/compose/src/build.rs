@@ -104,6 +104,12 @@ pub struct LargeDirectory {
     pub source: PathBuf,
     /// Its mount point.
     pub target: String,
+    /// Whether its deployed image may be one in which all users can read all files.
+    pub is_of_earlier_release: bool,
+    /// Whether it is copied into a volume, instead of being mounted.
+    pub is_copied: bool,
+    /// The owner of the project's directory.
+    pub project_uid: u32,
     /// The relative paths that are left out.
     pub except: BTreeSet<PathBuf>,
     /// Where it is mounted.

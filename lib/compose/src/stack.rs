@@ -22,6 +22,10 @@ pub struct Stack {
     pub objects: Vec<Object>,
     /// The workloads that must be [pinned](Stack::pin) to an agent.
     pub placement_sets: Vec<PlacementSet>,
+    /// Indexes of the single instances that rely on their host, and so belong on the stack's home agent.
+    pub host_users: Vec<usize>,
+    /// A remark for whoever changes one of these objects, which have no memory limit.
+    pub unlimited: Option<(Problem, Vec<usize>)>,
     /// All named volumes by path, including those with a copy on each agent, which are in no set.
     pub volumes: BTreeMap<String, Volume>,
     /// The files that travel through the secret store. Each must be [named](Stack::name_secret).
@@ -83,17 +87,20 @@ pub struct Object {
     pub location: Location,
 }
 
-/// Workloads that run on one agent, because they are connected by the volumes or host paths that they use.
+/// Workloads that run on one agent, because they are connected by the volumes or host paths that they use, or one that
+/// relies on its host.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct PlacementSet {
     /// Indexes into [`Stack::objects`].
     pub members: Vec<usize>,
-    /// Their named volumes; empty if they only write to host paths.
+    /// Their named volumes; empty if they only use their host.
     pub volumes: Vec<Volume>,
     /// The CPUs that they request together.
     pub cpus: f64,
     /// The memory that they request together, in MB.
     pub mem: f64,
+    /// The GPUs that they request together.
+    pub gpus: f64,
     /// Their fixed host ports.
     pub ports: Vec<u16>,
     /// Their own `IS` and `UNLIKE` constraints, in Marathon's form.
@@ -125,11 +132,6 @@ pub struct Volume {
     pub backup: Option<model::volumes::backups::Schedule>,
     /// Where it is first mounted.
     pub location: Location,
-}
-
-/// Whether the volume with this path stands for a writable directory of the project.
-pub fn is_project_directory(volume: &str) -> bool {
-    volume.rsplit('/').next().and_then(|name| name.split('.').next()) == Some("bind")
 }
 
 /// The content of a mounted file.

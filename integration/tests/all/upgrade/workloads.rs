@@ -33,6 +33,17 @@ const COMPOSE_FILE: &str = "services:
 volumes:
   data:
 ";
+/// A service to which this version would give other files, an address, a home agent and another health check.
+const EARLIER_FILE: &str = "services:
+  tool:
+    image: IMAGE
+    command: sleep 1000${EDIT:-}
+    volumes: ['../key:/key', '/etc:/host:ro']
+    healthcheck: {test: 'true', interval: 1s}
+    networks: {fixed: {ipv4_address: 172.28.0.9}}
+    deploy: {resources: {limits: {memory: 64M}}}
+networks: {fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}
+";
 
 /// The native app `/shop/web` behind the ingress, and the stack `ledger` with a service on each agent.
 pub struct Workloads<'a> {
@@ -73,6 +84,8 @@ impl<'a> Workloads<'a> {
         busybox().layer(layer).write(&cluster.site.user.path("image"));
         cluster.run(&format!("tepui image push oci:image {IMAGE}"));
         apply_stack(cluster, "ledger", COMPOSE_FILE);
+        cluster.run("echo key >key; chmod 600 key");
+        apply_stack(cluster, "earlier", EARLIER_FILE);
         let shop = Shop::deploy(cluster.site, &cluster.servers[0]);
         for port in [3000, 3001] {
             let agents = cluster.agents.iter().map(|agent| agent.network.socket(port));
@@ -119,6 +132,14 @@ impl<'a> Workloads<'a> {
     /// Checks that this version replaces the tasks that the release has started, on their volumes.
     #[track_caller]
     pub fn assert_restarts_with_its_data(self, cluster: &Cluster<'_>) {
+        let host = || cluster.run("tepui compose -f earlier ps | grep -ow 'a[01]'");
+        let seen = || cluster.run("tepui exec /earlier/tool sh -c 'stat -c %a /key; hostname -i'");
+        let before = host();
+        cluster.run("tepui diff -f ledger && tepui diff -f earlier && tepui apply -f earlier");
+        assert!(seen().starts_with("444\n10."), "an unchanged service keeps its behaviour");
+        cluster.run("EDIT=0 tepui apply -f earlier");
+        assert_eq!((seen(), host()), ("600\n172.28.0.9".to_owned(), before));
+
         cluster.run("tepui compose -f ledger restart");
         let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
         assert_eq!(tasks.difference(&self.tasks).count(), 2, "{tasks:?}");

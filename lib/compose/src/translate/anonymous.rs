@@ -65,7 +65,7 @@ pub(super) fn volumes(service: &Service<'_>, mounts: &Mounts) -> Vec<Volume> {
         let mut external = External::new(&volume_path(&app, target)[1..]);
         external.shared = false.into();
         if !copies {
-            external.options.edit().insert("dvdi/copy".to_owned(), "false".into());
+            external.set_option("copy", false);
         }
         Volume { external: external.into(), ..Volume::at(target, true) }
     };

@@ -1,12 +1,15 @@
 //! Assembles the definition of an app or a job from the parts of a service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
-use api::definition::{AppDefinition, Container, Definition, Docker, JobDefinition, Scalars, Volume};
+use api::definition::{
+    AppDefinition, Container, Definition, Docker, JobDefinition, Parameter, Scalars, Volume,
+};
 use model::CollectTree as _;
 use model::endpoints::PORT_VARIABLES_LABEL;
-use model::project_files::COPIED_LABEL;
-use model::services::ALIASES_LABEL;
+use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
+use model::services::{ALIASES_LABEL, ONE_HOST_LABEL};
 use serde_json::{Value, json};
 
 use super::deploy::{self, Exclusive, Replicas};
@@ -32,6 +35,8 @@ pub(super) struct Workload<'a> {
     pub resources: Resources,
     pub constraints: Vec<Vec<String>>,
     pub network: Network,
+    /// Its static addresses, by overlay network.
+    pub addresses: BTreeMap<String, Ipv4Addr>,
     pub aliases: BTreeSet<String>,
     pub ports: Ports,
     pub mounts: Mounts,
@@ -54,14 +59,16 @@ impl<'a> Workload<'a> {
         let of_deploy = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
         let labels: Labels<'a> = node.map("labels").chain(of_deploy).collect_tree();
         let network = Network::read(service);
+        let replicas = Replicas::read(service);
         let mut workload = Workload {
             service,
-            replicas: Replicas::read(service),
+            addresses: network::static_addresses(service, &network, replicas),
+            replicas,
             resources: Resources::read(service),
             constraints: deploy::constraints(service),
             aliases: network::aliases(service),
             ports: Ports::read(service, &network, &labels),
-            mounts: mounts::read(service, index, storage),
+            mounts: mounts::read(service, index, replicas, storage),
             parameters: parameters::read(service),
             dependencies: order::dependencies(service, services),
             network,
@@ -79,6 +86,18 @@ impl<'a> Workload<'a> {
         has_data && self.replicas != Replicas::Global
     }
 
+    /// Whether it is a single instance that relies on its host, and doesn't choose that itself.
+    pub fn uses_host(&self) -> bool {
+        let node = self.service.node;
+        let is_to_host =
+            |one: &Parameter| one.key.as_str() == "add-host" && one.value.as_str().ends_with("host-gateway");
+        let uses = self.network == Network::Host
+            || self.mounts.has_host_path
+            || self.ports.has_loopback()
+            || self.parameters.0.iter().any(is_to_host);
+        uses && self.replicas.is_single() && node.find(&["deploy", "placement"]).is_none()
+    }
+
     pub fn definition(&self, id: &str) -> Definition {
         let mut definition = match self.service.is_job {
             true => Definition::Job(Box::new(self.job(id))),
@@ -94,11 +113,12 @@ impl<'a> Workload<'a> {
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
         // Scaling must not change the strategy, so Marathon makes the exception for a single instance.
         let replicas = if self.service.is_legacy() { self.replicas } else { Replicas::Count(2) };
-        let stops_first =
-            !self.mounts.anonymous.is_empty() || deploy::stops_first(self.service, replicas, exclusive);
+        let stops_first = !self.mounts.anonymous.is_empty()
+            || !self.addresses.is_empty()
+            || deploy::stops_first(self.service, replicas, exclusive);
         let mut volumes = self.mounts.volumes.clone();
         for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
-            external.shared = (!stops_first).into();
+            external.shared = (!stops_first || external.is_provisional()).into();
         }
         volumes.extend(anonymous::volumes(self.service, &self.mounts));
         let mut labels = self.labels();
@@ -126,7 +146,7 @@ impl<'a> Workload<'a> {
             resource_limits: self.resources.limits(self.service.context).into(),
             constraints: self.constraints.clone().into(),
             dependencies: self.dependencies.clone().into(),
-            networks: self.network.of_app().into(),
+            networks: self.network.of_app(&self.addresses).into(),
             health_checks: health::check(self.service).into_iter().collect(),
             upgrade_strategy: deploy::upgrade_strategy(self.service, replicas, stops_first).into(),
             kill_grace_period: self.grace_period().into(),
@@ -191,10 +211,13 @@ impl<'a> Workload<'a> {
         let own = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
         let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
         let own = own.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
+        let owners = (!self.mounts.owners.is_empty()).then(|| json!(self.mounts.owners).to_string());
+        let own = own.chain(owners.as_deref().map(|json| (OWNERS_LABEL, json)));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         let added = [(PORT_VARIABLES_LABEL, "false"), (LABEL, &self.service.context.stack)];
         own.chain(network::labels(self))
             .chain(added)
+            .chain(self.service.is_current().then_some((ONE_HOST_LABEL, "true")))
             .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
             .map(|(key, value)| (key.to_owned(), value.into()))
             .collect_tree()

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+
+use model::project_files::{Owner, Owners, keeps_access};
 
 use super::service::quoted;
 
@@ -36,6 +38,12 @@ pub(super) struct Content {
     pub target: String,
     pub bytes: Vec<u8>,
     pub is_executable: bool,
+    /// Its mode and owner, if it [keeps them](keeps_access).
+    pub own_access: Option<(u32, Owner)>,
+}
+
+pub(super) fn uid_of(path: &Path) -> u32 {
+    fs::metadata(path).map_or(0, |about| about.uid())
 }
 
 /// Reads the files of one service.
@@ -47,11 +55,14 @@ pub(super) struct Reader {
     entries: usize,
     /// The paths in the container of the empty directories that were read.
     pub empty: BTreeSet<String>,
+    /// The directories that were read and keep their mode and owner. A failed read leaves only its top one.
+    pub directories: Owners,
+    project_uid: u32,
 }
 
 impl Reader {
-    pub fn new(targets: BTreeSet<String>) -> Reader {
-        Reader { targets, ..Reader::default() }
+    pub fn new(targets: BTreeSet<String>, project: &Path) -> Reader {
+        Reader { targets, project_uid: uid_of(project), ..Reader::default() }
     }
 
     /// Counts content against the limits.
@@ -66,7 +77,7 @@ impl Reader {
             return Err(FileError::TooLarge { target: quoted(target) });
         }
         self.bytes += bytes.len();
-        Ok(Content { target: target.to_owned(), bytes, is_executable })
+        Ok(Content { target: target.to_owned(), bytes, is_executable, own_access: None })
     }
 
     fn count_entry(&mut self, target: &str) -> Result<(), FileError> {
@@ -80,6 +91,7 @@ impl Reader {
         let entries = self.entries;
         let mut files = Vec::new();
         self.visit(source, target, &mut files).inspect_err(|_| {
+            self.directories.retain(|path, _| path == target);
             self.bytes = bytes;
             self.entries = entries;
         })?;
@@ -91,11 +103,18 @@ impl Reader {
         if metadata.is_file() {
             let mut bytes = Vec::new();
             File::open(source)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-            files.push(self.accept(target, bytes, metadata.permissions().mode() & 0o100 != 0)?);
+            let mode = metadata.mode() & 0o777;
+            let own_access = keeps_access(mode, metadata.uid(), self.project_uid)
+                .then(|| (mode, Owner::new(metadata.uid(), metadata.gid())));
+            files.push(Content { own_access, ..self.accept(target, bytes, mode & 0o100 != 0)? });
             return Ok(());
         }
         if !metadata.is_dir() {
             return Err(FileError::Special);
+        }
+        if keeps_access(metadata.mode(), metadata.uid(), self.project_uid) {
+            let owner = Owner::of_directory(metadata.uid(), metadata.gid(), metadata.mode());
+            self.directories.insert(target.to_owned(), owner);
         }
         self.count_entry(target)?;
         let mut entries = fs::read_dir(source)?.peekable();

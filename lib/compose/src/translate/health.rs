@@ -76,7 +76,11 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     let retries = check.and_then(|check| check.get("retries")?.as_i64());
     let retries = retries.into_iter().chain([i64::from(image.retries)]).find(|retries| *retries > 0);
     // Compose never kills an unhealthy container, but Swarm does.
-    let is_swarm = service.node.get("deploy").is_some();
+    let is_of_swarm =
+        |key: &str| !matches!(key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-");
+    let deploy = service.node.get("deploy");
+    let is_swarm = deploy
+        .is_some_and(|deploy| !service.is_current() || deploy.entries().any(|(key, _)| is_of_swarm(key)));
     Some(HealthCheck {
         protocol: "COMMAND".into(),
         command: command.into(),

@@ -18,6 +18,7 @@ pub(super) fn describe(
     mount: Mount<'_>,
     source: &Path,
     covered: &BTreeSet<String>,
+    is_copied: bool,
 ) -> LargeDirectory {
     // FNV-1a of the mount point, so the name depends on no other mount.
     let bytes = mount.target.trim_end_matches('/').bytes();
@@ -41,6 +42,9 @@ pub(super) fn describe(
         source: source.to_owned(),
         target: mount.target.to_owned(),
         except,
+        is_copied,
+        project_uid: super::files::uid_of(&service.context.project.directory),
+        is_of_earlier_release: !service.is_current(),
         location: mount.node.at.clone(),
     }
 }

@@ -14,6 +14,8 @@ mod large_directory;
 mod lifecycle;
 mod mounts;
 mod network;
+#[cfg(test)]
+mod one_host_tests;
 mod order;
 mod parameters;
 mod placement;
@@ -21,7 +23,9 @@ mod ports;
 #[cfg(test)]
 mod released;
 mod resources;
+mod secret_files;
 mod service;
+mod subnets;
 #[cfg(test)]
 mod tests;
 
@@ -35,13 +39,25 @@ use model::CollectTree as _;
 use mounts::Storage;
 use service::Context;
 
+/// The rules of an earlier release, oldest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Earlier {
+    /// Those of ecad3002.
+    FirstFormat,
+    /// Those of d35e3099: the current format without [`model::services::ONE_HOST_LABEL`] and what comes with it.
+    SecondFormat,
+}
+
+/// By the names of services.
+pub type EarlierServices = std::collections::BTreeMap<String, Earlier>;
+
 /// The flags of `tepui apply` and the facts about the cluster that affect the translation.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The memory limit in MB of services that have none.
     pub default_memory_limit: Option<f64>,
-    /// The services that keep the first format of the translation, because they run in it and are unchanged.
-    pub legacy: BTreeSet<String>,
+    /// The services that keep the rules of an earlier release, because they run under them and are unchanged.
+    pub earlier: EarlierServices,
     /// The app or job of each service that is in the cluster already.
     pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
     /// Whether published ports take any free host port.
@@ -111,12 +127,13 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         }));
     }
     stack.builds = build::read_all(&services);
-    stack.objects.extend(network::object(&context, &workloads));
+    stack.objects.extend(network::objects(&context, &workloads));
+    stack.host_users = (0..workloads.len()).filter(|index| workloads[*index].uses_host()).collect();
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
     let named = workloads.iter().flat_map(|workload| &workload.mounts.named);
     stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect_tree();
-    stack.notes.extend(resources::note(&context, &workloads));
+    stack.unlimited = resources::note(&context, &workloads);
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();
     finish(&context, stack)

@@ -5,21 +5,21 @@ use std::path::{Component, Path, PathBuf};
 
 use api::definition::{self, External, SecretFile};
 use model::CollectTree as _;
-use model::project_files::{CopiedDirectories, CopiedDirectory, SOURCE_PREFIX};
+use model::project_files::{CopiedDirectories, CopiedDirectory, Owners, SINGLE_FILE, SOURCE_PREFIX};
 use model::replicas::mount_point;
 
-use super::files::{Content, FileError, Reader};
+use super::deploy::Replicas;
+use super::files::{FileError, Reader};
 use super::large_directory;
+use super::secret_files::Access;
 use super::service::{Service, Services, quoted, texts};
 use crate::Node;
-use crate::build::LargeDirectory;
+use crate::build::{LargeDirectory, packed_repository};
 use crate::stack::{Reference, SecretEntry, Volume};
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// Maximum length of the name of a volume.
 const MAX_VOLUME_NAME: usize = 128;
-/// Maximum length of a file's name in that of its secret entry.
-const MAX_ENTRY_NAME: usize = 64;
 /// An agent's limit for the image volumes of a task.
 const MAX_IMAGES: usize = 16;
 
@@ -28,11 +28,13 @@ const MAX_IMAGES: usize = 16;
 pub(super) struct Storage {
     /// The sources of all writable bind mounts. Services that only read one need the same data.
     written: BTreeSet<PathBuf>,
+    /// The sources that several services mount.
+    shared: BTreeSet<PathBuf>,
     /// What each volume's path stands for under Docker, to detect collisions.
     origins: BTreeMap<String, String>,
     entries: Vec<SecretEntry>,
     entries_by_prefix: BTreeMap<String, Vec<usize>>,
-    external: BTreeMap<String, Reference>,
+    pub external: BTreeMap<String, Reference>,
 }
 
 impl Storage {
@@ -40,7 +42,19 @@ impl Storage {
         let mounts = services.values().flat_map(|service| service.node.list("volumes"));
         let binds = mounts.filter(|mount| mount.text("type") == Some("bind") && !mount.flag("read_only"));
         let written = binds.filter_map(|mount| mount.text("source")).map(PathBuf::from).collect_tree();
-        Storage { written, ..Storage::default() }
+        let sources = |service: &Service<'_>| -> BTreeSet<PathBuf> {
+            service
+                .node
+                .list("volumes")
+                .iter()
+                .filter_map(|mount| mount.text("source"))
+                .map(PathBuf::from)
+                .collect_tree()
+        };
+        let mut seen = BTreeSet::new();
+        let shared =
+            services.values().flat_map(sources).filter(|source| !seen.insert(source.clone())).collect_tree();
+        Storage { written, shared, ..Storage::default() }
     }
 
     pub fn into_secrets(self) -> (Vec<SecretEntry>, Vec<Reference>) {
@@ -48,7 +62,7 @@ impl Storage {
     }
 
     /// Adds an entry unless there is an equal one. Returns its placeholder.
-    fn add_entry(&mut self, entry: SecretEntry) -> String {
+    pub fn add_entry(&mut self, entry: SecretEntry) -> String {
         let similar = self.entries_by_prefix.entry(entry.prefix.clone()).or_default();
         if let Some(index) =
             similar.iter().copied().find(|index| self.entries[*index].content == entry.content)
@@ -70,6 +84,8 @@ pub(super) struct Mounts {
     pub volumes: Vec<definition::Volume>,
     /// By path in the container.
     pub files: BTreeMap<String, SecretFile>,
+    /// The owners of those that keep theirs, and of writable directories.
+    pub owners: Owners,
     /// Values of the Docker parameter `tmpfs`.
     pub tmpfs: Vec<String>,
     pub named: Vec<Volume>,
@@ -81,16 +97,19 @@ pub(super) struct Mounts {
     pub large: Vec<LargeDirectory>,
     /// The host paths to which this or another service writes.
     pub shared_host_paths: Vec<String>,
+    /// Whether it mounts a path that hosts may differ in.
+    pub has_host_path: bool,
 }
 
 /// Collects the mounts of one service.
-struct Builder<'a> {
-    service: &'a Service<'a>,
+pub(super) struct Builder<'a> {
+    pub service: &'a Service<'a>,
     /// The index of the service's object.
-    index: usize,
-    storage: &'a mut Storage,
-    reader: Reader,
-    mounts: Mounts,
+    pub index: usize,
+    pub storage: &'a mut Storage,
+    pub reader: Reader,
+    pub mounts: Mounts,
+    replicas: Replicas,
     /// The mount points of the service.
     targets: BTreeSet<String>,
 }
@@ -100,7 +119,7 @@ struct Builder<'a> {
 pub(super) struct Mount<'a> {
     pub node: &'a Node,
     pub target: &'a str,
-    is_writable: bool,
+    pub is_writable: bool,
 }
 
 impl Mount<'_> {
@@ -109,7 +128,7 @@ impl Mount<'_> {
     }
 }
 
-pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -> Mounts {
+pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, storage: &mut Storage) -> Mounts {
     let node = service.node;
     let tmpfs =
         || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
@@ -117,8 +136,9 @@ pub(super) fn read(service: &Service<'_>, index: usize, storage: &mut Storage) -
     let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
     let targets: BTreeSet<String> =
         targets.map(|target| target.trim_end_matches('/').to_owned()).collect_tree();
-    let reader = Reader::new(targets.clone());
-    let mut builder = Builder { service, index, storage, reader, targets, mounts: Mounts::default() };
+    let reader = Reader::new(targets.clone(), &service.context.project.directory);
+    let mut builder =
+        Builder { service, index, storage, reader, replicas, targets, mounts: Mounts::default() };
     tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
     node.list("volumes").iter().for_each(|mount| builder.add_mount(mount));
     let project = service.context.project;
@@ -263,9 +283,9 @@ impl Builder<'_> {
             self.service.refuse(mount.node, &message);
         }
         let mut external = External::new(&volume.path[1..]);
-        external.options.edit().insert("dvdi/create".to_owned(), "false".into());
+        external.set_option("create", false);
         if !copies {
-            external.options.edit().insert("dvdi/copy".to_owned(), "false".into());
+            external.set_option("copy", false);
         }
         self.mounts.volumes.push(definition::Volume { external: external.into(), ..mount.volume() });
         self.mounts.named.push(volume);
@@ -288,24 +308,24 @@ impl Builder<'_> {
         if !exists && mount.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false) {
             return service.refuse(mount.node, &format!("{shown} doesn't exist"));
         }
+        if !exists && self.has_deployed_content(mount.target) {
+            let message = format!(
+                "{shown} doesn't exist here, but the deployed service has it; bring it back, or remove the mount"
+            );
+            return service.refuse(mount.node, &message);
+        }
         if !exists && (!is_written || source.extension().is_some()) {
             service.warn(mount.node, &format!("{shown} doesn't exist, so an empty directory is mounted"));
         }
+        if is_written && source.is_file() && service.is_current() {
+            return self.add_writable_file(mount, source, &relative);
+        }
         let known_files = self.mounts.files.len();
-        let is_large = exists && self.add_content(mount, source, &shown, None);
+        self.reader.directories.clear();
+        let is_large = exists && self.add_content(mount, source, &shown, Access::default());
         if exists && !source.is_dir() {
-            // Most config files lack `:ro`, but an empty file or a database was made to be written.
-            let is_database =
-                source.extension().is_some_and(|kind| kind == "db" || kind == "sqlite" || kind == "sqlite3");
-            if mount.is_writable
-                && source.metadata().is_ok_and(|file| file.is_file() && (is_database || file.len() == 0))
-            {
-                service.warn(mount.node, &format!("{shown} is read-only; mount a directory to keep changes"));
-            } else if mount.is_writable {
-                service.note(
-                    mount.node,
-                    &format!("{shown} is read-only; add :ro, or mount its directory to write to it"),
-                );
+            if mount.is_writable && is_made_for_writing(source) {
+                service.warn_until_update(mount.node, &format!("writing to {shown}"));
             }
             return;
         }
@@ -320,16 +340,16 @@ impl Builder<'_> {
             );
         }
         if is_written || !exists {
-            let name = relative.trim_start_matches("./").replace('/', ".").replace(|c| !is_name_char(c), "_");
-            let path = format!("/{}/bind.{name}", service.context.stack).trim_end_matches('.').to_owned();
-            let volume = Volume { path, backup: None, external: false, location: mount.node.at.clone() };
-            self.add_volume(mount, volume, &relative, false);
+            self.add_project_volume(mount, &relative);
+            if service.is_current() {
+                self.mounts.owners.append(&mut self.reader.directories);
+            }
             if !service.is_legacy() && !is_large {
                 self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
                 if self.mounts.files.len() == known_files {
                     self.keep_deployed_files(mount.target);
                     if self.mounts.files.len() > known_files {
-                        let advice = "to remove them, leave any other file in it, such as .keep";
+                        let advice = "to remove them, put a file .keep into it and give --overwrite_files";
                         service.note(
                             mount.node,
                             &format!("{shown} has no files here, so the deployed ones stay; {advice}"),
@@ -347,14 +367,45 @@ impl Builder<'_> {
         }
     }
 
+    fn add_project_volume(&mut self, mount: Mount<'_>, relative: &str) {
+        let name = relative.trim_start_matches("./").replace('/', ".").replace(|c| !is_name_char(c), "_");
+        let path = format!("/{}/bind.{name}", self.service.context.stack).trim_end_matches('.').to_owned();
+        let volume = Volume { path, backup: None, external: false, location: mount.node.at.clone() };
+        self.add_volume(mount, volume, relative, false);
+    }
+
+    /// A single file is copied into a volume like a directory. Most are never written, so the volume is provisional. A
+    /// database that services share needs them on one agent from the start.
+    fn add_writable_file(&mut self, mount: Mount<'_>, source: &Path, relative: &str) {
+        let shown = quoted(relative);
+        match self.reader.read(source, &format!("{}/{SINGLE_FILE}", mount.target)) {
+            Ok(files) => {
+                self.add_files(mount.node, &shown, Ok(files), Access::default());
+                self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
+            }
+            Err(_) => drop(self.add_content(mount, source, &shown, Access::default())),
+        }
+        self.add_project_volume(mount, relative);
+        let is_data = is_made_for_writing(source)
+            && self.storage.shared.contains(source)
+            && self.replicas != Replicas::Global;
+        if let Some(external) = self.mounts.volumes.last_mut().and_then(|volume| volume.external.get_mut()) {
+            external.set_option("file", true);
+            external.set_option("create", !is_data);
+        }
+        if !is_data {
+            self.mounts.named.pop();
+        }
+    }
+
     /// Adds a file or a directory as secret files, or else as an image. Returns whether it is an image.
-    fn add_content(&mut self, mount: Mount<'_>, source: &Path, shown: &str, mode: Option<u32>) -> bool {
+    pub fn add_content(&mut self, mount: Mount<'_>, source: &Path, shown: &str, access: Access) -> bool {
         let service = self.service;
         let files = self.reader.read(source, mount.target);
         let is_large =
             matches!(files, Err(FileError::TooLarge { .. })) && large_directory::is_possible(service, source);
         if !is_large {
-            self.add_files(mount.node, shown, files, mode);
+            self.add_files(mount.node, shown, files, access);
             return false;
         }
         if self.mounts.large.len() == MAX_IMAGES {
@@ -369,25 +420,45 @@ impl Builder<'_> {
             if !covered.iter().any(|other| file.starts_with(other)) {
                 let target = Path::new(mount.target).join(&file);
                 let content = self.reader.read(&source.join(&file), &target.to_string_lossy());
-                self.add_files(mount.node, shown, content, None);
+                self.add_files(mount.node, shown, content, Access::default());
             }
         }
-        let directory = large_directory::describe(service, self.index, mount, source, &covered);
+        let is_copied = mount.node.text("type") == Some("bind")
+            && (source.is_dir() || service.is_current())
+            && self.storage.written.contains(source);
+        let directory = large_directory::describe(service, self.index, mount, source, &covered, is_copied);
         if directory.deployed.is_none() {
             let readers =
                 "everyone with `view` on the stack can download; only secrets and env files are left out";
             service
                 .note(mount.node, &format!("{shown} is large, so it is stored as an image, which {readers}"));
         }
-        let is_copied = mount.node.text("type") == Some("bind")
-            && source.is_dir()
-            && self.storage.written.contains(source);
         let prefix = if is_copied { SOURCE_PREFIX } else { "" };
         let volume = definition::Volume::at(&format!("{prefix}{}", mount.target), false);
         let image = directory.image.as_str();
         self.mounts.volumes.push(definition::Volume { image: image.into(), ..volume });
         self.mounts.large.push(directory);
         true
+    }
+
+    /// Whether the deployed service has a file or a read-only directory of the project here, which an empty directory would
+    /// replace. Other checkouts lack the keys that git ignores.
+    fn has_deployed_content(&self, target: &str) -> bool {
+        let Some(deployed) = self.service.deployed() else { return false };
+        let mut volumes = deployed.volumes().iter().filter(|one| !one.secret.is_set());
+        if let Some(volume) = volumes.find(|one| one.container_path.as_str() == target) {
+            return volume.external.get().is_some_and(External::is_file)
+                || packed_repository(volume.image.as_str()).is_some();
+        }
+        let directory = format!("{target}:mode=");
+        let is_directory = deployed
+            .parameters()
+            .iter()
+            .any(|one| one.key.as_str() == "tmpfs" && one.value.as_str().starts_with(&directory));
+        deployed
+            .secret_files()
+            .keys()
+            .any(|path| path == target || is_directory && Path::new(path).starts_with(target))
     }
 
     /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
@@ -401,11 +472,9 @@ impl Builder<'_> {
         let has_volume = deployed.volumes().iter().any(is_same);
         let Some(about) = deployed.copied_directories().remove(target).filter(|_| has_volume) else { return };
         let inside = CopiedDirectory { except: &about.except | &below(&self.targets, target), ..about };
-        for (path, file) in deployed.secret_files() {
-            if inside.path_of(target, Path::new(&path)).is_some() {
-                self.mounts.files.insert(path, file);
-            }
-        }
+        let is_inside = |path: &str| path == target || inside.path_of(target, Path::new(path)).is_some();
+        self.mounts.owners.extend(deployed.file_owners().into_iter().filter(|(path, _)| is_inside(path)));
+        self.mounts.files.extend(deployed.secret_files().into_iter().filter(|(path, _)| is_inside(path)));
         self.reader.empty.extend(inside.empty.iter().map(|path| format!("{target}/{path}")));
     }
 
@@ -436,88 +505,20 @@ impl Builder<'_> {
                 return;
             }
             mount.is_writable = false;
-        } else if let Some(written) =
-            source.ancestors().filter(|path| self.storage.written.contains(*path)).last()
-        {
-            self.mounts.shared_host_paths.push(written.to_string_lossy().into_owned());
+        } else {
+            let written = source.ancestors().filter(|path| self.storage.written.contains(*path)).last();
+            self.mounts.shared_host_paths.extend(written.map(|path| path.to_string_lossy().into_owned()));
+            self.mounts.has_host_path = true;
         }
         self.mounts.volumes.push(definition::Volume { host_path: text[..].into(), ..mount.volume() });
     }
+}
 
-    /// Adds an item of `secrets` or `configs`.
-    fn add_secret(&mut self, item: &Node, definition: &Node, target: &str) {
-        let context = self.service.context;
-        let key = item.text("source").unwrap_or_default();
-        let mode =
-            item.text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).map(|mode| mode & 0o777);
-        let mode = match ["uid", "gid"]
-            .into_iter()
-            .filter_map(|key| item.get(key))
-            .find(|id| id.as_str() != Some("0"))
-        {
-            Some(id) => {
-                self.service.warn(
-                    id,
-                    "uid and gid have no effect: the file is readable by all users of the container",
-                );
-                mode.map(|mode| mode | 0o444 | if mode & 0o111 == 0 { 0 } else { 0o111 })
-            }
-            None => mode,
-        };
-        for (setting, value) in
-            super::keys::others(definition, "name external file content environment labels")
-        {
-            context.warn(value, &format!("{key}: {setting} has no effect"));
-        }
-        if definition.flag("external") {
-            let path = format!("/{}/{}", context.stack, definition.text("name").unwrap_or(key));
-            let reference = Reference { path: path.clone(), location: item.at.clone() };
-            self.storage.external.entry(path.clone()).or_insert(reference);
-            let mode = format!("{:04o}", mode.unwrap_or(0o444));
-            self.mounts.files.insert(target.to_owned(), SecretFile { source: path, mode });
-            return;
-        }
-        if let Some(file) = definition.text("file").map(Path::new) {
-            let shown = quoted(&relative_path(file, &context.project.directory));
-            self.add_content(Mount { node: item, target, is_writable: false }, file, &shown, mode);
-            return;
-        }
-        let variable = definition.text("environment").unwrap_or_default();
-        let text =
-            definition.text("content").or(context.project.environment.get(variable).map(String::as_str));
-        let Some(text) = text else {
-            return context
-                .refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
-        };
-        let content = self.reader.accept(target, text.as_bytes().to_vec(), false);
-        self.add_files(item, key, content.map(|content| vec![content]), mode);
-    }
-
-    fn add_files(
-        &mut self,
-        node: &Node,
-        shown: &str,
-        files: Result<Vec<Content>, FileError>,
-        mode: Option<u32>,
-    ) {
-        let mut files = match files {
-            Ok(files) => files,
-            Err(why) => return self.service.refuse(node, &format!("failed to mount {shown}: {why}")),
-        };
-        files.sort_by(|a, b| a.target.cmp(&b.target));
-        for Content { target, bytes, is_executable } in files {
-            let name = target.rsplit('/').next().unwrap_or_default().chars().take(MAX_ENTRY_NAME);
-            let name: String = name.map(|c| if is_name_char(c) { c } else { '_' }).collect();
-            let source = self.storage.add_entry(SecretEntry {
-                prefix: format!("/{}/stack-{name}", self.service.context.stack),
-                content: bytes,
-                users: vec![self.index],
-                location: node.at.clone(),
-            });
-            let mode = format!("{:04o}", mode.unwrap_or(if is_executable { 0o555 } else { 0o444 }));
-            self.mounts.files.insert(target, SecretFile { source, mode });
-        }
-    }
+/// Most configuration files lack `:ro`, but an empty file or a database is there to be written.
+fn is_made_for_writing(file: &Path) -> bool {
+    let is_database =
+        file.extension().is_some_and(|kind| kind == "db" || kind == "sqlite" || kind == "sqlite3");
+    file.metadata().is_ok_and(|about| about.is_file() && (is_database || about.len() == 0))
 }
 
 /// The paths in a directory, relative to it.
@@ -527,12 +528,12 @@ fn below(paths: &BTreeSet<String>, directory: &str) -> BTreeSet<String> {
 }
 
 /// Whether names of volumes and secrets may have this character.
-fn is_name_char(c: char) -> bool {
+pub(super) fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_.-".contains(c)
 }
 
 /// A path as seen from the project's directory, so that it is the same in every checkout: `./data` or `../data`.
-fn relative_path(path: &Path, directory: &Path) -> String {
+pub(super) fn relative_path(path: &Path, directory: &Path) -> String {
     let common = path.components().zip(directory.components()).take_while(|(a, b)| a == b).count();
     let up = directory.components().skip(common).map(|_| Component::ParentDir);
     let relative: PathBuf = up.chain(path.components().skip(common)).collect();

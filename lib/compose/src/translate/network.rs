@@ -1,16 +1,19 @@
-//! Translates networks, host names and DNS settings. All of a project's own networks collapse into one overlay network.
+//! Translates networks, host names and DNS settings. All services of a project share one overlay network.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
-use api::definition::{self, Definition, NetworkDefinition};
+use api::definition::{self, Definition, NetworkDefinition, Scalars};
 use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use model::CollectTree as _;
+use model::networks::IP_ADDRESS;
 
 use super::definition::Workload;
 use super::deploy::Replicas;
-use super::keys::{has_template, others, warn_about_others};
+use super::keys::{has_template, is_set, others, warn_about_others};
 use super::parameters::Parameters;
 use super::service::{Context, Service, app_segment, quoted, texts};
+use super::subnets;
 use crate::stack::{Kind, LABEL, Object};
 
 /// Maximum length of a host name.
@@ -21,7 +24,7 @@ const MAX_COMPARED: usize = 256;
 /// The networks of a service.
 #[derive(PartialEq, Eq)]
 pub(super) enum Network {
-    /// The stack's network, followed by external ones.
+    /// The networks with a subnet, the stack's, and external ones.
     Overlay(Vec<String>),
     Host,
     Bridge,
@@ -44,13 +47,23 @@ impl Network {
             }
         }
         let mut names = vec![context.options.network.clone().unwrap_or_else(|| context.network())];
+        let mut with_subnets = Vec::new();
         for (key, _) in service.node.map("networks") {
-            warn_about_others(service, &["networks", key], "aliases");
+            warn_about_others(service, &["networks", key], "aliases ipv4_address");
             let Some(network) = context.project.networks.get(key) else { continue };
             let name = network.text("name").unwrap_or(key);
             if !network.flag("external") {
-                for (setting, value) in others(network, "name driver attachable") {
+                for (setting, value) in others(network, "name driver attachable ipam") {
                     context.warn(value, &format!("network {key}: {setting} has no effect"));
+                }
+                let ipam = network.get("ipam").unwrap_or(network);
+                match subnets::network(context, key) {
+                    Some(Ok(own)) if service.is_current() => with_subnets.push(own.name),
+                    Some(Ok(_)) => service.warn_until_update(ipam, &format!("the subnet of {key}")),
+                    Some(Err(why)) => {
+                        context.warn(ipam, &format!("network {key}: ipam has no effect: {why}"));
+                    }
+                    None => {}
                 }
             } else if name == "host" {
                 // Swarm's way to say `network_mode: host`.
@@ -64,7 +77,7 @@ impl Network {
                 names.push(name.to_owned());
             }
         }
-        Network::Overlay(names)
+        Network::Overlay([with_subnets, names].concat())
     }
 
     pub fn is_overlay(&self) -> bool {
@@ -77,14 +90,52 @@ impl Network {
     }
 
     /// The field `networks` of an app.
-    pub fn of_app(&self) -> Vec<definition::Network> {
+    pub fn of_app(&self, addresses: &BTreeMap<String, Ipv4Addr>) -> Vec<definition::Network> {
+        let overlay = |name: &String| {
+            let labels: Option<Scalars> = addresses
+                .get(name)
+                .map(|address| [(IP_ADDRESS.to_owned(), address.to_string().into())].into());
+            definition::Network { labels: labels.into(), ..definition::Network::overlay(name) }
+        };
         match self {
-            Network::Overlay(names) => names.iter().map(|name| definition::Network::overlay(name)).collect(),
+            Network::Overlay(names) => names.iter().map(overlay).collect(),
             Network::Bridge => vec![definition::Network::bridge()],
             // The parameter `network` replaces it.
             Network::Host | Network::None => vec![definition::Network::host()],
         }
     }
+}
+
+/// The `ipv4_address` of a service in each of its overlay networks.
+pub(super) fn static_addresses(
+    service: &Service<'_>,
+    network: &Network,
+    replicas: Replicas,
+) -> BTreeMap<String, Ipv4Addr> {
+    let context = service.context;
+    let mut addresses = BTreeMap::new();
+    for (key, attachment) in service.node.map("networks") {
+        let Some(node) = attachment.get("ipv4_address").filter(|node| is_set(node)) else { continue };
+        let own = subnets::network(context, key).and_then(Result::ok);
+        let external = context.project.networks.get(key).filter(|one| one.flag("external"));
+        let name =
+            own.as_ref().map(|own| own.name.as_str()).or(external.map(|one| one.text("name").unwrap_or(key)));
+        match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
+            _ if !service.is_current() => service.warn_until_update(node, "ipv4_address"),
+            _ if service.is_job || replicas == Replicas::Global => {
+                service.warn(node, "ipv4_address has no effect for a one-shot job, or with mode: global");
+            }
+            None => service.warn(
+                node,
+                &format!("ipv4_address has no effect, since the network {key} has no usable subnet"),
+            ),
+            Some(name) => match subnets::address(node, own.as_ref().map(|own| own.subnet)) {
+                Ok(address) => drop(addresses.insert(name.to_owned(), address)),
+                Err(why) => service.refuse(node, &why),
+            },
+        }
+    }
+    addresses
 }
 
 /// The DNS names of a service in the stack's domain, besides that of its id.
@@ -170,23 +221,50 @@ fn add_hostname(service: &Service<'_>, network: &Network, is_named: bool, parame
     parameters.add("hostname", &name);
 }
 
-/// The stack's own network, if it needs one.
-pub(super) fn object(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<Object> {
-    let members = workloads.iter().filter(|workload| workload.network.is_overlay());
-    let members: Vec<&Service<'_>> = members.map(|workload| workload.service).collect();
-    check_isolation(&members);
-    let first = members.first().filter(|_| context.options.network.is_none())?;
-    let network = NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
-    let mut definition = Definition::Network(Box::new(network));
-    definition.set_label(LABEL, &context.stack);
-    Some(Object {
-        kind: Kind::Network,
-        id: context.network(),
-        definition,
-        phase: 0,
-        one_shot: false,
-        location: first.node.at.clone(),
-    })
+/// The stack's own networks.
+pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<Object> {
+    let members: Vec<&Workload<'_>> =
+        workloads.iter().filter(|workload| workload.network.is_overlay()).collect();
+    check_isolation(&Vec::from_iter(members.iter().map(|workload| workload.service)));
+    check_addresses(&members);
+    let common = NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
+    let with_subnets = context.project.networks.keys().filter_map(|key| subnets::network(context, key)?.ok());
+    let all = context
+        .options
+        .network
+        .is_none()
+        .then_some(common)
+        .into_iter()
+        .chain(with_subnets.map(|own| subnets::definition(&own)));
+    let object = |network: NetworkDefinition| {
+        let id = network.name.text();
+        let user = members.iter().find(|workload| workload.network.names().contains(&id))?;
+        let mut definition = Definition::Network(Box::new(network));
+        definition.set_label(LABEL, &context.stack);
+        Some(Object {
+            kind: Kind::Network,
+            id,
+            definition,
+            phase: 0,
+            one_shot: false,
+            location: user.service.node.at.clone(),
+        })
+    };
+    all.filter_map(object).collect()
+}
+
+fn check_addresses(members: &[&Workload<'_>]) {
+    let mut owners = BTreeMap::new();
+    for Workload { service, addresses, .. } in members.iter().copied() {
+        for (network, address) in addresses {
+            if let Some(other) = owners.insert((network, address), service.name) {
+                service.refuse(
+                    service.node.get("networks").unwrap_or(service.node),
+                    &format!("it and {other} both have the address {address}"),
+                );
+            }
+        }
+    }
 }
 
 /// Warns about the first two services that can't reach each other under Docker.

@@ -25,18 +25,22 @@ pub(super) fn sets(workloads: &[Workload<'_>]) -> Vec<PlacementSet> {
     sets
 }
 
-/// Data on an agent.
+/// What ties a service to an agent.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Data<'a> {
     Volume(&'a str),
     HostPath(&'a str),
+    /// The host of the service with this name.
+    Host(&'a str),
 }
 
 fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
     let volumes = workload.mounts.named.iter().map(|volume| Data::Volume(&volume.path));
     let paths = workload.mounts.shared_host_paths.iter().map(|path| Data::HostPath(path));
     let is_pinned = workload.is_pinned();
-    volumes.chain(paths).filter(move |_| is_pinned)
+    let host =
+        (workload.uses_host() && workload.service.is_current()).then_some(Data::Host(workload.service.name));
+    volumes.chain(paths).filter(move |_| is_pinned).chain(host)
 }
 
 fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
@@ -49,6 +53,7 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
         let count = if service.is_job { 1 } else { workload.replicas.count() };
         set.cpus += workload.resources.cpus.request * count as f64;
         set.mem += workload.resources.mem.request * count as f64;
+        set.gpus += (workload.resources.gpus * count) as f64;
         set.constraints.extend(workload.constraints.iter().filter(|one| selects_agents(one)).cloned());
         for volume in &workload.mounts.named {
             volumes.entry(&volume.path).or_insert(volume);

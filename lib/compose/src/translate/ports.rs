@@ -204,6 +204,11 @@ impl Ports {
         }
     }
 
+    /// Whether a port is published only on its own host's loopback address.
+    pub fn has_loopback(&self) -> bool {
+        self.0.iter().filter_map(|mapping| mapping.published?.address).any(|address| address.is_loopback())
+    }
+
     /// The distinct fixed host ports.
     pub fn fixed(&self) -> impl Iterator<Item = (u16, &Location)> {
         let mut seen = BTreeSet::from([0]);

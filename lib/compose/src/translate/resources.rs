@@ -113,10 +113,11 @@ fn gpus(service: &Service<'_>) -> i64 {
     requests.into_iter().map(count).fold(0, i64::saturating_add)
 }
 
-/// One remark about all services without a memory limit.
-pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<Problem> {
-    let unlimited = workloads.iter().filter(|workload| workload.resources.mem.limit.is_none());
-    let services: Vec<&Service<'_>> = unlimited.map(|workload| workload.service).collect();
+/// One remark about all services without a memory limit, with their indexes.
+pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<(Problem, Vec<usize>)> {
+    let unlimited: Vec<usize> =
+        (0..workloads.len()).filter(|index| workloads[*index].resources.mem.limit.is_none()).collect();
+    let services: Vec<&Service<'_>> = unlimited.iter().map(|index| workloads[*index].service).collect();
     let mut names =
         services.iter().take(MAX_NAMED).map(|service| service.name).collect::<Vec<_>>().join(", ");
     if services.len() > MAX_NAMED {
@@ -128,5 +129,5 @@ pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<
         "each may use all memory of its agent".to_owned()
     };
     let message = format!("no memory limit for {names}: {effect}; set mem_limit or --default_memory_limit");
-    Some(services.first()?.node.at.problem(message))
+    Some((services.first()?.node.at.problem(message), unlimited))
 }

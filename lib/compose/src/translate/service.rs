@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{Definition, Volume};
 
-use super::Options;
+use super::{Earlier, Options};
 use crate::{Node, Problem, Project};
 
 /// Marathon: an id must not end with one of these, since they are routes.
@@ -66,9 +66,22 @@ pub(super) struct Service<'a> {
 }
 
 impl Service<'_> {
-    /// Whether it must get exactly the definition of the first format. See [`Options::legacy`].
+    /// Whether it must get exactly the definition of the first format. See [`Options::earlier`].
     pub fn is_legacy(&self) -> bool {
-        self.context.options.legacy.contains(self.name)
+        self.context.options.earlier.get(self.name) == Some(&Earlier::FirstFormat)
+    }
+
+    /// Whether it gets the current rules, by which a project behaves as on one host.
+    pub fn is_current(&self) -> bool {
+        !self.context.options.earlier.contains_key(self.name)
+    }
+
+    /// Warns about a key that only the current rules apply.
+    pub fn warn_until_update(&self, node: &Node, what: &str) {
+        self.warn(
+            node,
+            &format!("{what} has no effect until its next update, or `tepui compose up -d --force-recreate`"),
+        );
     }
 
     /// Its app or job in the cluster.

@@ -12,10 +12,10 @@ use crate::Problems;
 use crate::stack::{Kind, Stack};
 
 /// The directory of the project `shop`.
-struct Shop(TempDir);
+pub(super) struct Shop(TempDir);
 
 impl Shop {
-    fn with(files: &[(&str, &str)]) -> Shop {
+    pub(super) fn with(files: &[(&str, &str)]) -> Shop {
         let directory = TempDir::new().unwrap();
         for (name, content) in files {
             let path = directory.path().join(name);
@@ -25,7 +25,7 @@ impl Shop {
         Shop(directory)
     }
 
-    fn translate(&self, yaml: &str, options: &Options) -> Result<Stack, Problems> {
+    pub(super) fn translate(&self, yaml: &str, options: &Options) -> Result<Stack, Problems> {
         fs::write(self.0.path().join("compose.yaml"), yaml).unwrap();
         let directory = self.0.path().to_owned();
         let load = crate::Options { directory, name: Some("shop".to_owned()), ..crate::Options::default() };
@@ -33,12 +33,12 @@ impl Shop {
     }
 }
 
-fn stack(yaml: &str) -> Stack {
+pub(super) fn stack(yaml: &str) -> Stack {
     Shop::with(&[]).translate(yaml, &Options::default()).unwrap()
 }
 
 /// A file with the service `web`, which has these keys on line 3.
-fn web(keys: &str) -> String {
+pub(super) fn web(keys: &str) -> String {
     format!("services:\n  web: {{image: app,\n    {keys}}}\nvolumes: {{data: }}\n")
 }
 
@@ -69,14 +69,15 @@ fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
     assert_eq!(
         app["labels"],
         json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false",
-            "tepui.stack.format": "2", "TEPUI_RESTART": "on-failure", "TEPUI_UPDATE_PARALLELISM": "1"})
+            "tepui.stack.format": "2", "tepui.stack.one_host": "true", "TEPUI_RESTART": "on-failure",
+            "TEPUI_UPDATE_PARALLELISM": "1"})
     );
     assert_eq!(
         parameters(&app),
         ["hostname=my-web", "dns-search=shop.marathon.mesos", "network-alias=my_web"]
     );
     assert!(app.get("instances").is_none() && stack.needs_dns);
-    assert_eq!((stack.warnings.len(), stack.notes.len()), (0, 1));
+    assert_eq!((stack.warnings.len(), stack.notes.len()), (0, 0));
 }
 
 #[test]
@@ -241,7 +242,10 @@ fn services_that_share_data_are_pinned_together() {
           g: {image: x, volumes: ['/srv:/srv'], deploy: {mode: global}}\nvolumes: {one: , two: {external: true}}",
     );
     let sets = &stack.placement_sets;
-    assert_eq!(sets.iter().map(|set| set.members.clone()).collect::<Vec<_>>(), [vec![0, 1, 2, 3], vec![4]]);
+    assert_eq!(
+        sets.iter().map(|set| set.members.clone()).collect::<Vec<_>>(),
+        [vec![0, 1, 2, 3], vec![4], vec![5]]
+    );
     let volumes = sets.iter().flat_map(|set| &set.volumes).map(|one| (one.path.as_str(), one.external));
     assert_eq!(
         volumes.collect::<Vec<_>>(),
@@ -303,8 +307,8 @@ fn project_files_become_secret_entries() {
     let shop = Shop::with(&[("conf/run.sh", "date"), ("conf/cache/big", "hidden"), ("other/run.sh", "id")]);
     fs::set_permissions(shop.0.path().join("conf/run.sh"), fs::Permissions::from_mode(0o700)).unwrap();
     let yaml = "services:
-          job: {image: x, deploy: {mode: replicated-job}, volumes: ['./conf/run.sh:/run.sh'], secrets: [key]}
-          web: {image: x, volumes: ['./conf:/conf:ro', /conf/cache, './other/run.sh:/run.sh']}\n\
+          job: {image: x, deploy: {mode: replicated-job}, volumes: ['./conf/run.sh:/run.sh:ro'], secrets: [key]}
+          web: {image: x, volumes: ['./conf:/conf:ro', /conf/cache, './other/run.sh:/run.sh:ro']}\n\
         secrets: {key: {external: true}}";
     let mut stack = shop.translate(yaml, &Options::default()).unwrap();
     assert_eq!(
@@ -313,9 +317,8 @@ fn project_files_become_secret_entries() {
     );
     assert_eq!(stack.name_secret(0, "aa"), "/shop/stack-run.sh-aa");
     stack.name_secret(1, "bb");
-    assert!(stack.notes.iter().any(|note| note.message.contains("'./other/run.sh' is read-only")));
     let expected = json!([
-        {"file": "/run.sh", "source": "/shop/stack-run.sh-aa", "fileMode": "0555"},
+        {"file": "/run.sh", "source": "/shop/stack-run.sh-aa", "fileMode": "0700"},
         {"file": "/run/secrets/key", "source": "/shop/key", "fileMode": "0444"},
     ]);
     assert_eq!(definition(&stack, "shop-job")["secrets"], expected);
@@ -495,13 +498,13 @@ fn large_file_is_an_image_unless_it_is_a_secret() {
     let shop = Shop::with(&[("dump.sql", &"x".repeat(300 << 10))]);
     let mut options = Options::default();
     options.build.has_cluster_registry = true;
-    let yaml = "services: {db: {image: x, volumes: ['./dump.sql:/a'], configs: [b]}}\nconfigs: {b: {file: dump.sql}}";
+    let yaml = "services: {db: {image: x, volumes: ['./dump.sql:/a:ro'], configs: [b]}}\nconfigs: {b: {file: dump.sql}}";
     let stack = shop.translate(yaml, &options).unwrap();
     let volumes = &stack.objects[0].definition.to_json()["container"]["volumes"];
     assert_eq!([&volumes[0]["containerPath"], &volumes[1]["containerPath"]], ["/a", "/b"]);
     assert_eq!(stack.large_directories.len(), 2);
     assert_ne!(volumes[0]["image"], volumes[1]["image"]);
-    let fewer = shop.translate(&yaml.replace("'./dump.sql:/a'", ""), &options).unwrap();
+    let fewer = shop.translate(&yaml.replace("'./dump.sql:/a:ro'", ""), &options).unwrap();
     assert_eq!(fewer.large_directories[0].repository, stack.large_directories[1].repository);
     let errors = shop.translate(&yaml.replace("configs", "secrets"), &options).unwrap_err();
     assert_eq!(errors.to_string().matches("exceeds the limit").count(), 2);

@@ -1,4 +1,5 @@
-//! Pins both formats of the translation to golden files, which hold what release d35e3099 made of the projects here.
+//! Pins both formats of the translation to golden files, which hold what release d35e3099 made of the projects here,
+//! and what the optional fields of `tepui.stack.one_host` add.
 //!
 //! A service whose definition changes is restarted by the first `tepui apply` after an upgrade. So the files never
 //! change: a new key gets a new project, and a different translation a new format. `UPDATE=1` writes only missing files.
@@ -10,7 +11,7 @@ use std::{env, fs};
 
 use compose::build::BuildOptions;
 use compose::stack::Stack;
-use compose::translate::{Options, translate};
+use compose::translate::{Earlier, Options, translate};
 use model::image_pull::{ImageHealthcheck, ImageInfo};
 use serde_json::{Value, json};
 
@@ -29,7 +30,8 @@ fn translate_project(project: &str, name: &str, format: u8, mut options: Options
     for (path, content) in FILES {
         let path = directory.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, content).unwrap();
+        fs::write(&path, content).unwrap();
+        fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
     }
     fs::copy(format!("{DIRECTORY}/{project}.yaml"), directory.path().join("compose.yaml")).unwrap();
     let load = compose::Options {
@@ -38,8 +40,8 @@ fn translate_project(project: &str, name: &str, format: u8, mut options: Options
         ..compose::Options::default()
     };
     let project = compose::load(&load).unwrap();
-    if format == 1 {
-        options.legacy = project.services.keys().cloned().collect();
+    if let Some(rules) = [Earlier::FirstFormat, Earlier::SecondFormat].get(usize::from(format) - 1) {
+        options.earlier = project.services.keys().map(|name| (name.clone(), *rules)).collect();
     }
     let mut stack = translate(&project, &options).unwrap();
     for set in 0..stack.placement_sets.len() {
@@ -69,9 +71,9 @@ fn describe(stack: &Stack) -> BTreeMap<String, Value> {
 }
 
 fn assert_golden(project: &str, name: &str, options: &Options) {
-    for format in [1, 2] {
+    for (format, suffix) in [(1, "format1"), (2, "format2"), (3, "one_host")] {
         let actual = describe(&translate_project(project, name, format, options.clone()));
-        let file = format!("{DIRECTORY}/{project}.format{format}.json");
+        let file = format!("{DIRECTORY}/{project}.{suffix}.json");
         if env::var_os("UPDATE").is_some() && !Path::new(&file).exists() {
             fs::write(&file, format!("{:#}\n", json!(actual))).unwrap();
         }

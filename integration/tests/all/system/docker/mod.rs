@@ -3,6 +3,7 @@
 
 mod addresses;
 mod images;
+mod one_host;
 mod shop;
 mod volumes;
 

@@ -40,7 +40,7 @@ fn unchanged_services_of_a_release_keep_their_definitions() {
     let read =
         |json: &Value| if json["id"].is_null() { Definition::of_job(json) } else { Definition::of_app(json) };
     let options = Options {
-        legacy: names.clone().into(),
+        earlier: names.clone().map(|name| (name, super::Earlier::FirstFormat)).into(),
         deployed: names.into_iter().zip(stored.iter().map(read)).collect(),
         ..Options::default()
     };

@@ -1,19 +1,25 @@
-//! Chooses the agent for the new volumes of each placement set, and checks that the agents can run a Compose project. No I/O.
+//! Chooses the agent of each placement set. No I/O.
 //!
 //! Schedulers follow the volumes by the rule of [`model::volumes`]. Only what that can't express is pinned to a host name:
-//! host paths, the choice among several copies, and everything under an older master.
+//! the use of a host, the choice among several copies, and everything under an older master.
+//!
+//! A set stays where its data is, or where it runs. A new one that uses its host goes to the stack's home agent: that of
+//! the other such sets, unless another agent has more of its host paths.
 
 use std::collections::BTreeMap;
 
 use api::definition::Definition;
-use compose::Location;
+use client::Agent;
 use compose::stack::{Object, PlacementSet, Stack};
 use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::replicas::replica_of;
+use model::stacks::HostPath;
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
 
 use super::agents::AgentState;
+use super::hosts::Hosts;
+use super::requirements::host_paths;
 use super::snapshot::Snapshot;
 use super::{Findings, replica_volumes};
 use crate::volume::named::Records;
@@ -64,10 +70,29 @@ enum PlacementError {
         "no active agent has {cpus} CPUs and {mem} MB with the constraints, ports and host paths of {members}"
     )]
     NoAgent { cpus: String, mem: String, members: String },
+    #[error(
+        "{id} has its data in {path} on {host}, where it can't run now; bring that agent back, or give --force to start \
+         on another one without that data"
+    )]
+    HostData { id: String, path: String, host: String },
+}
+
+/// What is known about the cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub snapshot: &'a Snapshot,
+    pub agents: &'a [AgentState],
+    pub records: &'a Records,
+    pub hosts: &'a Hosts,
 }
 
 struct Placer<'a> {
     agents: &'a [AgentState],
+    hosts: &'a Hosts,
+    /// The agent of the sets that use their host, once one is known.
+    home: Option<&'a str>,
+    /// The host paths of those sets, and the CPUs and memory that they request together.
+    at_home: (Vec<String>, [f64; 2]),
     map: VolumeMap,
     /// Create volumes even if an agent that may have them is away.
     force: bool,
@@ -79,8 +104,9 @@ struct Placer<'a> {
 struct Demand<'a> {
     set: &'a PlacementSet,
     members: Vec<&'a Object>,
-    /// The host to which its deployed members are pinned.
+    /// The host that its members have, or had before they were deleted.
     pinned: Option<&'a str>,
+    uses_host: bool,
     /// The volumes that its deployed members mount.
     mounted: Vec<String>,
 }
@@ -92,6 +118,8 @@ pub(super) struct Placed {
     pub volumes: Vec<PlacedVolume>,
     /// The volumes of replicas that `--force` gives up.
     pub given_up: Vec<VolumeRecord>,
+    /// See [`model::stacks::StackSettings::hosts`].
+    pub hosts: BTreeMap<String, String>,
     /// The objects that are pinned only because they were deployed so, each with its definition without the pin.
     needless_pins: Vec<(usize, Definition)>,
 }
@@ -116,28 +144,70 @@ fn copy_constraints(from: &Definition, to: &mut Definition) {
     }
 }
 
+impl<'a> Cluster<'a> {
+    fn deployed_pin(self, object: &Object) -> Option<&'a str> {
+        self.snapshot.find(object)?.definition.pinned_host()
+    }
+
+    /// The host with the data that a service has written to a host path.
+    fn host_with_data(self, object: &Object) -> Option<&'a str> {
+        let deployed = self.snapshot.find(object).map(|deployed| &deployed.definition);
+        let of_deployed = deployed.filter(|one| one.writes_to_host()).and_then(Definition::pinned_host);
+        let mut written = object.definition.written_host_paths();
+        written.find_map(|path| of_deployed.or(self.hosts.last_host_of(path)))
+    }
+
+    fn host_of(self, object: &Object) -> Option<&'a str> {
+        self.deployed_pin(object).or(self.host_with_data(object)).or(self
+            .hosts
+            .running
+            .get(&object.id)
+            .map(String::as_str))
+    }
+
+    /// The home agent, if a service of the stack or its data has decided that.
+    fn find_home(self, stack: &Stack, map: &VolumeMap) -> Option<&'a str> {
+        let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
+        let paths: Vec<String> = users().flat_map(|object| object.definition.named_volumes()).collect();
+        let holders = paths.iter().flat_map(|path| map.copies(path)).map(|copy| copy.host.as_str());
+        let own = users()
+            .filter_map(|object| self.host_of(object))
+            .chain(self.hosts.kept.values().map(String::as_str));
+        let find = |host: &str| self.agents.iter().find(|state| state.agent.hostname == host);
+        own.filter_map(find).chain(holders.filter_map(find)).next().map(|state| state.agent.hostname.as_str())
+    }
+}
+
 /// Finds the agent of each placement set.
-pub(super) fn place(
-    stack: &mut Stack,
-    snapshot: &Snapshot,
-    agents: &[AgentState],
-    records: &Records,
-    force: bool,
-    findings: &mut Findings,
-) -> Placed {
-    let mut placer = Placer { agents, map: records.to_map(), force, promised: BTreeMap::new() };
+pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findings: &mut Findings) -> Placed {
+    let Cluster { snapshot, agents, records, hosts } = cluster;
+    let sets = stack.placement_sets.clone();
+    let users = stack.host_users.clone();
+    let uses_host = |set: &PlacementSet| set.members.iter().any(|member| users.contains(member));
+    let own = || sets.iter().filter(|set| uses_host(set));
+    let paths = own().flat_map(|set| &set.members).flat_map(|member| host_paths(&stack.objects[*member]));
+    let at_home = (
+        paths.map(str::to_owned).collect(),
+        [own().map(|set| set.cpus).sum(), own().map(|set| set.mem).sum()],
+    );
+    let map = records.to_map();
+    let home = cluster.find_home(stack, &map);
+    let mut placer = Placer { agents, hosts, home, at_home, map, force, promised: BTreeMap::new() };
     let given_up = replica_volumes::check(stack, snapshot, agents, &mut placer.map, force, findings);
     let mut placed = Placed { given_up, ..Placed::default() };
     let has_errors = !findings.errors.is_empty();
-    let deployed_pin = |object: &Object| snapshot.find(object)?.definition.pinned_host().map(str::to_owned);
-    for (index, set) in stack.placement_sets.clone().iter().enumerate() {
+    for (index, set) in sets.iter().enumerate() {
         let members: Vec<&Object> = set.members.iter().map(|member| &stack.objects[*member]).collect();
-        let pinned = members.iter().find_map(|member| deployed_pin(member));
+        let pinned = members.iter().find_map(|member| cluster.host_of(member));
         let given_up = placer.give_up(set, members.iter().any(|member| snapshot.find(member).is_some()));
         let needs_pin = !records.is_tracked || placer.needs_pin(set, &members);
         let deployed = members.iter().filter_map(|member| snapshot.find(member));
         let mounted = deployed.flat_map(|old| old.definition.named_volumes()).collect();
-        let state = match placer.choose(&Demand { set, members, mounted, pinned: pinned.as_deref() }) {
+        let demand = Demand { set, members, mounted, pinned, uses_host: uses_host(set) };
+        let state = match placer
+            .choose(&demand)
+            .and_then(|state| placer.check_host(&demand, state, cluster, findings))
+        {
             Ok(state) => state,
             // An error about a port or a host path names the cause more precisely.
             Err(PlacementError::NoAgent { .. }) if has_errors => continue,
@@ -152,8 +222,13 @@ pub(super) fn place(
             }
         };
         let host = &state.agent.hostname;
+        let written = demand.members.iter().flat_map(|member| member.definition.written_host_paths());
+        placed.hosts.extend(written.map(|path| (path.to_owned(), host.clone())));
         if state.volumes.is_none() {
-            findings.notes.push(set.location.problem(format!("{host}, which has its data, is unreachable")));
+            let has_data =
+                !set.volumes.is_empty() || demand.members.iter().any(|one| one.definition.writes_to_host());
+            let what = if has_data { "has its data" } else { "is its host" };
+            findings.notes.push(set.location.problem(format!("{host}, which {what}, is unreachable")));
         }
         for volume in set.volumes.iter().filter(|_| state.volumes.is_some()) {
             let replaces: Vec<_> = given_up.iter().filter(|copy| copy.path == volume.path).cloned().collect();
@@ -165,7 +240,7 @@ pub(super) fn place(
         let own: Vec<_> = own.filter(|_| !needs_pin).collect();
         stack.pin(index, host);
         for (member, constraints) in own {
-            if deployed_pin(&stack.objects[member]).as_ref() == Some(host) {
+            if cluster.deployed_pin(&stack.objects[member]) == Some(host) {
                 placed.needless_pins.push((member, constraints));
             } else {
                 stack.objects[member].definition = constraints;
@@ -230,6 +305,53 @@ impl<'a> Placer<'a> {
         found.or(home).map_or_else(|| self.choose_new(demand), Ok)
     }
 
+    /// Refuses an agent that lacks the data of a host path, and tells what else a member will miss there.
+    fn check_host(
+        &mut self,
+        demand: &Demand<'_>,
+        state: &'a AgentState,
+        cluster: Cluster<'_>,
+        findings: &mut Findings,
+    ) -> Result<&'a AgentState, PlacementError> {
+        let host = state.agent.hostname.as_str();
+        let home = if demand.uses_host { *self.home.get_or_insert(host) } else { host };
+        for member in &demand.members {
+            let id = &member.id;
+            let mut note = |text: String| findings.notes.push(member.location.problem(text));
+            let written = member.definition.written_host_paths().next();
+            if let Some((path, before)) =
+                written.zip(cluster.host_with_data(member)).filter(|(_, before)| *before != host)
+            {
+                let former = self.agents.iter().find(|state| state.agent.hostname == before);
+                // A host that has the volumes under another name was renamed.
+                let is_renamed =
+                    former.is_none() && demand.set.volumes.iter().any(|one| state.has_volume(&one.path));
+                let is_moved_by_file =
+                    !Agent { hostname: before.to_owned(), ..former.unwrap_or(state).agent.clone() }
+                        .meets_all(&demand.set.constraints);
+                if !(self.force || is_renamed || is_moved_by_file) {
+                    return Err(PlacementError::HostData {
+                        id: id.clone(),
+                        path: path.to_owned(),
+                        host: before.to_owned(),
+                    });
+                }
+                note(format!("{id} now runs on {host}; what it has written to {path} stays on {before}"));
+            }
+            for (path, _) in member.definition.host_paths().filter(|(_, is_writable)| !is_writable) {
+                if self.hosts.find(state, path) == Some(HostPath::Missing)
+                    && !matches!(path, "/etc/localtime" | "/etc/timezone")
+                {
+                    note(format!("{id}: {host} has no {path}, so an empty directory is mounted"));
+                }
+            }
+            if home != host && cluster.snapshot.find(member).is_none() {
+                note(format!("{id} runs on {host}, apart from the services that use the host {home}"));
+            }
+        }
+        Ok(state)
+    }
+
     /// The agent with the existing volumes of a set; `None` if there are none.
     fn find_holder(&self, demand: &Demand<'_>) -> Result<Option<&'a AgentState>, PlacementError> {
         let set = demand.set;
@@ -249,6 +371,18 @@ impl<'a> Placer<'a> {
             wanted
                 .mounts
                 .extend(replica_volumes::in_use(member, &self.map).into_iter().map(|path| (path, false)));
+            // Likewise for the project files that it has changed.
+            let own = member.definition.path().to_string();
+            let is_changed =
+                |path: &String| self.map.copies(path).iter().any(|copy| copy.workloads.contains(&own));
+            wanted.mounts.extend(
+                member
+                    .definition
+                    .provisional_volumes()
+                    .into_iter()
+                    .filter(is_changed)
+                    .map(|path| (path, false)),
+            );
         }
         let is_accepted =
             |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
@@ -271,8 +405,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The agent with the members' former volumes, so that their data can be copied. Otherwise that with the most free
-    /// memory; one that is full for now is taken only if no other has room.
+    /// The agent with the members' host paths, the home agent, or that with their former volumes, so that their data can be
+    /// copied. Otherwise that with the most free memory; one that is full for now is taken only if no other has room.
     fn choose_new(&mut self, demand: &Demand<'_>) -> Result<&'a AgentState, PlacementError> {
         let set = demand.set;
         let fits = |state: &&AgentState| {
@@ -283,6 +417,7 @@ impl<'a> Placer<'a> {
                 && accepts(set, state)
                 && total.amount("cpus") >= set.cpus
                 && total.amount("mem") >= set.mem
+                && total.amount("gpus") >= set.gpus
                 && set.ports.iter().all(|port| total.has_port(*port))
                 && paths.all(|path| state.allows_host_path(path) != Some(false))
         };
@@ -296,8 +431,21 @@ impl<'a> Placer<'a> {
             let mem = free("mem") - promised.iter().map(|other| other.mem).sum::<f64>();
             let is_taken =
                 |port: &u16| used.has_port(*port) || promised.iter().any(|other| other.ports.contains(port));
-            let has_room = cpus >= set.cpus && mem >= set.mem && !set.ports.iter().any(is_taken);
-            ([demand.mounted.iter().any(|path| state.has_volume(path)), has_room], mem)
+            let (all_paths, together) = &self.at_home;
+            let needs = if demand.uses_host { *together } else { [set.cpus, set.mem] };
+            let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);
+            let has = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
+            let exists = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
+            let own = || demand.members.iter().flat_map(|member| host_paths(member));
+            let order = [
+                own().filter(has).count(),
+                usize::from(demand.uses_host && self.home == Some(state.agent.hostname.as_str())),
+                if demand.uses_host { all_paths.iter().map(String::as_str).filter(has).count() } else { 0 },
+                own().filter(exists).count(),
+                usize::from(demand.mounted.iter().any(|path| state.has_volume(path))),
+                usize::from(has_room),
+            ];
+            (order, mem)
         };
         // The last of equal agents wins, so the list is reversed.
         let best = self.agents.iter().rev().filter(fits).max_by(|a, b| {
@@ -322,210 +470,5 @@ fn excluded(state: &AgentState) -> PlacementError {
     PlacementError::Excluded(state.agent.hostname.clone())
 }
 
-fn host_paths(object: &Object) -> impl Iterator<Item = &str> {
-    object.definition.host_paths().map(|(path, _)| path)
-}
-
-/// Reports the ports, host paths and DNS that the stack needs and no agent has.
-pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: bool, findings: &mut Findings) {
-    // An agent that is away may have what the others lack.
-    let is_complete = !agents.is_empty() && agents.iter().all(|state| state.volumes.is_some());
-    let problems = if is_complete { &mut findings.errors } else { &mut findings.notes };
-    for published in &stack.fixed_host_ports {
-        let port = published.port;
-        if !agents.iter().any(|state| state.agent.resources.has_port(port)) {
-            let is_mapped = stack.objects[published.object]
-                .definition
-                .app()
-                .is_none_or(|app| app.require_ports.get() != Some(&true));
-            let otherwise = if is_mapped {
-                "give --dynamic_ports to take any free port"
-            } else {
-                "remove network_mode: host"
-            };
-            problems.push(published.location.problem(format!(
-                "no agent offers the port {port}; add it to an agent's --resources, as in \
-                 'ports:[{port}-{port},31000-32000]', or {otherwise}"
-            )));
-        }
-    }
-    let none_has = |has: &dyn Fn(&AgentState) -> Option<bool>| {
-        !agents.is_empty() && agents.iter().all(|state| has(state) == Some(false))
-    };
-    for object in &stack.objects {
-        for path in host_paths(object).filter(|path| none_has(&|state| state.allows_host_path(path))) {
-            problems.push(object.location.problem(format!(
-                "no agent allows the host path {path}; add it to an agent's --host_path_volume_dirs, or use a named \
-                 volume"
-            )));
-        }
-    }
-    let lacking = agents.iter().find(|state| state.has_dns() == Some(false));
-    if let Some(state) = lacking.filter(|_| checks_dns && stack.needs_dns) {
-        let host = &state.agent.hostname;
-        let problem = Location::default().problem(format!(
-            "services can't resolve each other's names on agents without --dns, such as {host}; start `tepui dns`, and \
-             the agents with --dns=ADDRESS"
-        ));
-        if none_has(&AgentState::has_dns) { problems.push(problem) } else { findings.warnings.push(problem) }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use client::view;
-    use compose::stack::{FixedHostPort, Volume};
-    use model::volumes::{ListedVolume, Presence};
-    use serde_json::json;
-
-    use super::*;
-    use crate::stack::fixtures::{agent, snapshot, stack};
-
-    fn unreachable(host: &str) -> AgentState {
-        AgentState { volumes: None, ..agent(host, 1024, &[]) }
-    }
-
-    /// The records as the agents of an older master give them.
-    fn records(agents: &[AgentState]) -> Records {
-        let mut records = Records::default();
-        for state in agents {
-            let host = &state.agent.hostname;
-            records.list.unlisted.extend(state.volumes.is_none().then(|| (host.clone(), host.clone())));
-            for path in state.volumes.iter().flatten().cloned() {
-                let record = VolumeRecord {
-                    path,
-                    agent_id: host.clone(),
-                    host: host.clone(),
-                    ..VolumeRecord::default()
-                };
-                records.list.volumes.push(ListedVolume { record, ..ListedVolume::default() });
-            }
-        }
-        records
-    }
-
-    fn placed(agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
-        placed_by(&records(agents), agents, pinned, force)
-    }
-
-    /// Places `/db` with two volumes. Returns its pin and the number of new volumes, or the error.
-    fn placed_by(records: &Records, agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
-        let mut stack = stack(json!([{"id": "/db"}]));
-        let volume = |path: &str| Volume {
-            path: path.to_owned(),
-            external: false,
-            backup: None,
-            location: Location::default(),
-        };
-        let volumes = vec![volume("/a"), volume("/b")];
-        stack.placement_sets.push(PlacementSet {
-            members: vec![0],
-            volumes,
-            mem: 128.0,
-            ..PlacementSet::default()
-        });
-        let deployed = pinned.map(|host| json!({"id": "/db", "constraints": [["hostname", "IS", host]]}));
-        let mut findings = Findings::default();
-        let new = place(
-            &mut stack,
-            &snapshot(json!(Vec::from_iter(deployed))),
-            agents,
-            records,
-            force,
-            &mut findings,
-        )
-        .volumes;
-        match findings.errors.first() {
-            Some(error) => error.message.clone(),
-            None => format!("{} +{}", stack.objects[0].definition.pinned_host().unwrap_or("-"), new.len()),
-        }
-    }
-
-    #[test]
-    fn new_volumes_go_to_the_agent_with_the_most_room() {
-        assert_eq!(placed(&[agent("a1", 256, &[]), agent("a2", 512, &[])], None, false), "a2 +2");
-        assert_eq!(placed(&[agent("a1", 256, &[]), agent("a2", 512, &[])], Some("a1"), false), "a1 +2");
-        assert!(
-            placed(&[agent("a1", 64, &[])], None, false).starts_with("no active agent has 0 CPUs and 128 MB")
-        );
-    }
-
-    #[test]
-    fn replacement_of_a_volume_is_created_beside_it() {
-        let agents = [agent("a1", 256, &["/shop/old"]), agent("a2", 512, &[])];
-        let deployed =
-            snapshot(json!([{"id": "/shop/db", "container": {"volumes": [{"external": {"name": "old"}}]}}]));
-        let mut stack = stack(json!([{"id": "/shop/db"}]));
-        let volumes = vec![Volume {
-            path: "/shop/new".to_owned(),
-            external: false,
-            backup: None,
-            location: Location::default(),
-        }];
-        stack.placement_sets.push(PlacementSet { members: vec![0], volumes, ..PlacementSet::default() });
-        let placed =
-            place(&mut stack, &deployed, &agents, &records(&agents), false, &mut Findings::default());
-        assert_eq!(placed.volumes, [PlacedVolume::new("/shop/new", &agents[0])]);
-    }
-
-    #[test]
-    fn colocated_services_are_placed_with_their_volumes() {
-        let agents = [agent("a1", 256, &["/a"]), agent("a2", 512, &[])];
-        assert_eq!(placed(&agents, None, false), "a1 +1");
-        assert_eq!(placed(&agents, Some("a2"), false), "a1 +1");
-        let copies = [agent("a1", 256, &["/a", "/b"]), agent("a2", 512, &["/a", "/b"])];
-        assert_eq!(placed(&copies, Some("a2"), false), "a2 +0");
-        assert!(placed(&copies, None, true).contains("a1, a2 each have a volume /a"));
-        let split = [agent("a1", 256, &["/a"]), agent("a2", 512, &["/b"])];
-        assert!(placed(&split, Some("a1"), true).contains("/a on a1, /b on a2"));
-    }
-
-    #[test]
-    fn volume_on_an_unreachable_agent_is_not_recreated_empty() {
-        let agents = [unreachable("a1"), agent("a2", 512, &[])];
-        assert!(placed(&agents, None, false).contains("/a may be on a1"));
-        assert_eq!(placed(&agents, None, true), "a2 +2");
-        let stale = [unreachable("a1"), agent("a2", 512, &["/a", "/b"])];
-        assert_eq!(placed(&stale, Some("a1"), true), "a1 +0");
-        assert!(placed(&agents[1..], Some("removed"), false).contains("/a may be on removed"));
-        assert_eq!(placed(&agents[1..], Some("removed"), true), "a2 +2");
-    }
-
-    #[test]
-    fn recorded_volumes_need_no_pin_and_are_not_replaced_without_force() {
-        let agents = [agent("a1", 256, &["/a", "/b"]), unreachable("a2")];
-        let mut records = Records { is_tracked: true, ..records(&agents[..1]) };
-        for (deployed, expected) in [(None, "- +0"), (Some("a1"), "a1 +0"), (Some("former-name"), "- +0")] {
-            assert_eq!(placed_by(&records, &agents, deployed, false), expected);
-        }
-        records.list.volumes[0].record.state = Presence::Missing;
-        assert!(placed_by(&records, &agents, None, false).starts_with("the volume /a is missing on a1"));
-        assert_eq!(placed_by(&records, &agents, None, true), "- +1");
-    }
-
-    #[test]
-    fn missing_ports_paths_and_dns_are_errors() {
-        let mut stack = stack(json!([{"id": "/web", "container": {"volumes": [{"hostPath": "/srv2/x"}]}}]));
-        stack.needs_dns = true;
-        let published = |port| FixedHostPort { port, object: 0, location: Location::default() };
-        stack.fixed_host_ports = vec![published(80), published(31_005)];
-        let errors = |settings| {
-            let agents = [AgentState { settings, ..agent("a1", 256, &[]) }];
-            let mut findings = Findings::default();
-            check_agents(&stack, &agents, true, &mut findings);
-            findings
-                .errors
-                .iter()
-                .map(|error| error.message.split(';').next().unwrap().to_owned())
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(errors(None), ["no agent offers the port 80"]);
-        assert_eq!(
-            errors(Some(view(&json!({"dns": "10.0.0.1", "host_path_volume_dirs": "/a, /srv2"})))).len(),
-            1
-        );
-        let all = errors(Some(view(&json!({"host_path_volume_dirs": "/srv"}))));
-        assert_eq!(all[1], "no agent allows the host path /srv2/x");
-        assert!(all[2].contains("without --dns, such as a1"));
-    }
-}
+mod tests;

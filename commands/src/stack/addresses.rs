@@ -1,0 +1,179 @@
+//! Gives each Compose service the [addresses](ReplicaAddresses) to which its replicas return after a restart. They are part
+//! of its definition, and the stack's record keeps them after `down`. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use api::Count;
+use api::definition::{Definition, Network};
+use api::labels::{START_FIRST, UPDATE_ORDER_LABEL};
+use api::networks::NewNetwork;
+use compose::stack::{Kind, Stack};
+use model::CollectTree as _;
+use model::networks::{AddressRange, IP_ADDRESS, REPLICA_ADDRESSES, ReplicaAddresses, Subnet};
+use model::services::ONE_HOST_LABEL;
+use ring::digest::{SHA256, digest};
+
+use super::Findings;
+use super::snapshot::{Key, Snapshot};
+
+/// A network's range is divided so that each service has this many addresses.
+const REPLICAS: u32 = 16;
+/// A small network has fewer of them, but room for up to this many services.
+const MIN_SERVICES: u32 = 32;
+const MAX_REMEMBERED: usize = 128;
+
+/// See [`model::stacks::StackSettings::addresses`].
+pub(super) type Remembered = BTreeMap<String, String>;
+
+/// What the stack's record keeps for the next `up` after a `down`.
+pub(super) fn remember(stack: &Stack, snapshot: &Snapshot) -> Remembered {
+    let mut all = Remembered::new();
+    for object in &stack.objects {
+        for name in object.definition.networks().iter().filter_map(|one| one.name.get()) {
+            let Some(own) = addresses_of(&object.definition, name) else { continue };
+            all.insert(format!("{name}{}", object.id), own.to_string());
+            all.extend(find_network(stack, snapshot, name).map(|one| (name.clone(), one.subnet.to_string())));
+        }
+    }
+    // The record's size is limited.
+    all.into_iter().take(MAX_REMEMBERED).collect_tree()
+}
+
+/// The subnets among them.
+pub(super) fn subnets(remembered: &Remembered) -> impl Iterator<Item = Subnet> {
+    remembered.iter().filter(|(key, _)| !key.contains('/')).filter_map(|(_, subnet)| subnet.parse().ok())
+}
+
+fn label<'a>(definition: &'a Definition, network: &str, key: &str) -> Option<&'a str> {
+    definition.networks().iter().find(|one| one.name.as_str() == network)?.labels.get()?.get(key)?.as_str()
+}
+
+fn addresses_of(definition: &Definition, network: &str) -> Option<ReplicaAddresses> {
+    ReplicaAddresses::parse(label(definition, network, REPLICA_ADDRESSES)?)
+}
+
+/// An instance that starts beside its predecessor can't have that one's address.
+fn keeps_addresses(definition: &Definition) -> bool {
+    definition.label(ONE_HOST_LABEL).is_some()
+        && definition.count() != Count::All
+        && definition.label(UPDATE_ORDER_LABEL) != Some(START_FIRST)
+}
+
+/// The settings of a network, as it exists or will be created.
+fn find_network(stack: &Stack, snapshot: &Snapshot, name: &str) -> Option<NewNetwork> {
+    let key = Key::new(Kind::Network, name);
+    let new = || Some(&stack.objects.iter().find(|object| Key::of(object) == key)?.definition);
+    let definition = snapshot.objects.get(&key).map(|deployed| &deployed.definition).or_else(new)?;
+    NewNetwork::parse(&serde_json::from_value(definition.to_json()).ok()?).ok()
+}
+
+pub(super) fn assign(
+    stack: &mut Stack,
+    snapshot: &Snapshot,
+    remembered: &Remembered,
+    findings: &mut Findings,
+) {
+    let services = stack.objects.iter().map(|object| &object.definition).filter(|one| keeps_addresses(one));
+    let names: BTreeSet<String> =
+        services.flat_map(Definition::networks).filter_map(|one| one.name.get().cloned()).collect_tree();
+    for name in names {
+        if let Some(network) = find_network(stack, snapshot, &name) {
+            assign_in(&network, stack, snapshot, remembered, findings);
+        }
+    }
+}
+
+fn assign_in(
+    network: &NewNetwork,
+    stack: &mut Stack,
+    snapshot: &Snapshot,
+    remembered: &Remembered,
+    findings: &mut Findings,
+) {
+    let NewNetwork { name, range, .. } = network;
+    let step = (range.size() / REPLICAS).max(MIN_SERVICES.min(range.size() / 2)).max(1);
+    let column = |address: Ipv4Addr| {
+        range.contains(address).then(|| (address.to_bits() - range.first.to_bits()) % step)
+    };
+    let deployed = || snapshot.objects.values().map(|one| &one.definition);
+    let all = deployed().chain(stack.objects.iter().map(|object| &object.definition));
+    let fixed: BTreeSet<Ipv4Addr> = all
+        .filter_map(|one| label(one, name, IP_ADDRESS)?.trim().parse().ok())
+        .chain([network.gateway])
+        .collect_tree();
+    let used = deployed().filter_map(|one| Some(addresses_of(one, name)?.range.first));
+    let mut taken: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect_tree();
+    // Services that return after a `down` choose before new ones.
+    let mut returning = BTreeMap::new();
+    for id in stack.objects.iter().filter(|object| snapshot.find(object).is_none()).map(|object| &object.id) {
+        let last = remembered.get(&format!("{name}{id}")).and_then(|text| ReplicaAddresses::parse(text));
+        if let Some(last) = last
+            && column(last.range.first).is_some_and(|column| taken.insert(column))
+        {
+            returning.insert(id.clone(), last);
+        }
+    }
+    for object in stack.objects.iter_mut().filter(|object| keeps_addresses(&object.definition)) {
+        let before = snapshot.find(object).map(|deployed| &deployed.definition);
+        let is_dynamic = |one: &&mut Network| {
+            one.name.as_str() == name
+                && one.labels.get().is_none_or(|labels| !labels.contains_key(IP_ADDRESS))
+        };
+        let networks = object.definition.app_mut().and_then(|app| app.networks.get_mut());
+        let Some(own) = networks.into_iter().flatten().find(is_dynamic) else { continue };
+        let kept = before.and_then(|before| addresses_of(before, name)).or(returning.remove(&object.id));
+        let kept = kept.filter(|kept| range.contains(kept.range.first) && !fixed.contains(&kept.range.first));
+        // Other stacks of a team may be hidden from this user, so the search starts at a hash.
+        let hash = digest(&SHA256, object.id.as_bytes());
+        let start = hash.as_ref().first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes)) % step;
+        let new = || {
+            let free = (start..step).chain(0..start).find(|column| taken.insert(*column))?;
+            let first = Ipv4Addr::from_bits(range.first.to_bits() + free);
+            Some(ReplicaAddresses { range: AddressRange { first, last: range.last }, step })
+        };
+        match kept.or_else(new) {
+            Some(addresses) => drop(own.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into())),
+            None if before.is_none() => findings.notes.push(object.location.problem(format!(
+                "{}: its address changes with each restart, since the network {name} keeps those of only {step} services",
+                object.id
+            ))),
+            None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::stack::fixtures::{snapshot, stack};
+
+    fn assigned(names: &[String], deployed: &[Definition], remembered: &mut Remembered) -> Vec<Definition> {
+        let app = |id: &String| json!({"id": id, "labels": {ONE_HOST_LABEL: "true"}, "networks": [{"name": "net"}]});
+        let mut stack = stack(names.iter().map(app).collect());
+        let network = json!({"name": "net", "subnet": "10.0.0.0/22"});
+        let deployed: Value = deployed.iter().map(Definition::to_json).chain([network]).collect();
+        let snapshot = snapshot(deployed);
+        assign(&mut stack, &snapshot, remembered, &mut Findings::default());
+        *remembered = remember(&stack, &snapshot);
+        stack.objects.into_iter().map(|object| object.definition).collect()
+    }
+
+    #[test]
+    fn services_get_distinct_addresses_and_keep_them_when_others_are_added() {
+        let names: Vec<String> = (0..70).map(|number| format!("/shop/s{number}")).collect();
+        let mut remembered = Remembered::new();
+        let first = assigned(&names[30..60], &[], &mut remembered);
+        assert_eq!(Vec::from_iter(subnets(&remembered)), ["10.0.0.0/22".parse().unwrap()]);
+        assert_eq!(assigned(&names, &[], &mut remembered)[30..60], first, "after `down`");
+        let later = assigned(&names, &first, &mut Remembered::new());
+        assert_eq!(later[30..60], first);
+        let own: Vec<ReplicaAddresses> = later.iter().filter_map(|one| addresses_of(one, "net")).collect();
+        let all: BTreeSet<Ipv4Addr> =
+            own.iter().flat_map(|one| (1..=REPLICAS).filter_map(|n| one.of_replica(n))).collect();
+        assert_eq!((own.len(), all.len()), (62, 62 * 16));
+        assert!(!all.contains(&Ipv4Addr::new(10, 0, 0, 1)), "the gateway");
+    }
+}

@@ -1,0 +1,244 @@
+//! Sends the edited files of a project for `tepui compose restart`. Everything else stays as it is deployed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use api::definition::{Definition, Volume};
+use command_line::print::{self, visible};
+use compose::build::packed_repository;
+use compose::stack::Stack;
+use model::CollectTree as _;
+use model::project_files::{COPIED_LABEL, OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX, is_project_volume};
+use serde_json::json;
+
+use super::build::Work;
+use super::files::Source;
+use super::prepare::{Options, define};
+use super::project_files::{self, Comparison};
+use super::secrets::{self, without_digest};
+use super::services::ServiceSelection;
+use super::snapshot::Snapshot;
+use super::{Clients, Findings, agents, earlier_rules, origin, warn};
+use crate::volume::named::Records;
+
+/// Maximum number of files that a message names.
+const MAX_NAMED: usize = 10;
+
+fn is_packed(volume: &Volume) -> bool {
+    packed_repository(volume.image.as_str()).is_some()
+}
+
+/// The mount points of a project's directories, each with what holds their files.
+fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
+    let tmpfs = definition.parameters().iter().filter(|one| one.key.as_str() == "tmpfs");
+    let read_only =
+        tmpfs.filter_map(|one| Some((one.value.as_str().rsplit_once(":mode=")?.0.to_owned(), String::new())));
+    let is_large = |target: &str| {
+        definition
+            .volumes()
+            .iter()
+            .any(|one| one.container_path.as_str().strip_prefix(SOURCE_PREFIX) == Some(target))
+    };
+    let volumes = definition
+        .volumes()
+        .iter()
+        .filter_map(|one| Some((one.container_path.text(), one.external_name()?.to_owned())));
+    let writable = volumes.filter(|(target, name)| is_project_volume(name) && !is_large(target));
+    read_only.chain(writable).collect_tree()
+}
+
+/// A deployed definition with the files of a new one, for the mounts that both have. Also returns the changed paths.
+fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<String>) {
+    let common: Vec<String> =
+        directories(deployed).intersection(&directories(new)).map(|(target, _)| target.clone()).collect();
+    let mut result = deployed.clone();
+    let mut edited = BTreeSet::new();
+    let mut files = deployed.secret_files();
+    let mut owners = deployed.file_owners();
+    let new_files = new.secret_files();
+    let new_owners = new.file_owners();
+    for path in files.keys().chain(new_files.keys()).cloned().collect_tree::<BTreeSet<String>>() {
+        let both = [files.get(&path), new_files.get(&path)];
+        let is_mounted = both.iter().all(Option::is_some)
+            || common.iter().any(|target| Path::new(&path).starts_with(target));
+        let is_own = both.iter().flatten().all(|file| without_digest(&file.source).is_some());
+        if is_mounted && is_own && (both[0] != both[1] || owners.get(&path) != new_owners.get(&path)) {
+            files.remove(&path);
+            files.extend(new_files.get(&path).map(|file| (path.clone(), file.clone())));
+            owners.remove(&path);
+            owners.extend(new_owners.get(&path).map(|owner| (path.clone(), *owner)));
+            edited.insert(path.trim_end_matches(SINGLE_FILE).trim_end_matches('/').to_owned());
+        }
+    }
+    result.set_secret_files(&files);
+    for old in
+        result.container_mut().into_iter().flat_map(|one| one.volumes.edit()).filter(|one| is_packed(one))
+    {
+        let same =
+            new.volumes().iter().find(|one| one.container_path == old.container_path && is_packed(one));
+        if let Some(same) = same.filter(|same| same.image != old.image) {
+            old.image.clone_from(&same.image);
+            edited.insert(old.container_path.as_str().trim_start_matches(SOURCE_PREFIX).to_owned());
+        }
+    }
+    let mut copied = deployed.copied_directories();
+    copied.retain(|target, _| !common.contains(target));
+    copied.extend(new.copied_directories().into_iter().filter(|(target, _)| common.contains(target)));
+    for (key, is_empty, value) in
+        [(COPIED_LABEL, copied.is_empty(), json!(copied)), (OWNERS_LABEL, owners.is_empty(), json!(owners))]
+    {
+        result.labels_mut().remove(key);
+        if !is_empty {
+            result.set_label(key, &value.to_string());
+        }
+    }
+    (result, edited)
+}
+
+fn has_files(definition: &Definition) -> bool {
+    !definition.secret_files().is_empty()
+        || !directories(definition).is_empty()
+        || definition.volumes().iter().any(is_packed)
+}
+
+/// Translates the project under the rules with which its services are deployed, and packs its large directories.
+async fn translate(
+    clients: &Clients,
+    source: &Source,
+    snapshot: &Snapshot,
+    options: &mut Options,
+    agents: &[agents::AgentState],
+) -> anyhow::Result<Stack> {
+    let stack = Box::pin(define(clients, snapshot, source, options, &[])).await?.stack;
+    let Some(project) = source.project() else { return Ok(stack) };
+    let work = Work::select(&stack, project, options, agents, &mut Findings::default())?;
+    if work.is_empty() {
+        return Ok(stack);
+    }
+    options.building.made = Some(Box::pin(work.run(clients, project, options)).await?);
+    Ok(Box::pin(define(clients, snapshot, source, options, &[])).await?.stack)
+}
+
+/// Stores the edited files of these services, or of all, and names them. Returns the new definitions by their ids: none
+/// unless the stack was last applied from this directory. The caller holds the stack's lease.
+pub(crate) async fn store(
+    clients: &Clients,
+    files: &compose::Options,
+    services: &[String],
+) -> anyhow::Result<BTreeMap<String, Definition>> {
+    let master = &clients.master;
+    let mut all = BTreeMap::new();
+    let Ok(source) = super::files::read(files.clone(), services) else { return Ok(all) };
+    let Some(project) = source.project() else { return Ok(all) };
+    // A user who may not read the record is in no known directory.
+    let record =
+        master.find_stacks(&source.name()).await.ok().flatten().and_then(|mut records| records.pop());
+    let Some(record) = record else { return Ok(all) };
+    let mut snapshot = Box::pin(Snapshot::fetch(clients)).await?;
+    let mut deployed = earlier_rules::deployed(project, &snapshot);
+    deployed.retain(|name, one| {
+        has_files(one) && (services.contains(name) || services.is_empty() && one.app().is_some())
+    });
+    if deployed.is_empty() {
+        return Ok(all);
+    }
+    if record.origin.directory != origin::of(&source).directory {
+        let last = visible(&record.origin.directory);
+        print::note(format_args!(
+            "{}: keeps its deployed files, since the last `up` was in {last}",
+            record.name
+        ));
+        return Ok(all);
+    }
+    let selection = ServiceSelection {
+        named: deployed.keys().cloned().collect(),
+        no_deps: true,
+        ..ServiceSelection::default()
+    };
+    let mut options = Options { selection, ..Options::default() }.with_stored(record.settings);
+    options.building.is_wanted = Some(false);
+    options.earlier = earlier_rules::as_deployed(project, &snapshot);
+    let agents = agents::fetch(master, &Records::fetch(master).await?).await?;
+    let mut stack = match Box::pin(translate(clients, &source, &snapshot, &mut options, &agents)).await {
+        Ok(stack) => stack,
+        Err(error) => {
+            warn(format_args!("the services restart with their deployed files: {error:#}"));
+            return Ok(all);
+        }
+    };
+    snapshot.match_job_names(&stack);
+    let directories = project_files::list(&stack, Some(project));
+    let new_secrets = secrets::resolve(master, &mut stack, &mut Findings::default()).await?;
+    let mut notes = Vec::new();
+    let mut changed = Vec::new();
+    for (index, object) in stack.objects.iter().enumerate() {
+        let old = snapshot.find(object).map(|one| &one.definition);
+        let Some(old) = old.filter(|old| deployed.values().any(|one| one.id() == old.id())) else { continue };
+        let (definition, edited) = graft(old, &object.definition);
+        if definition.secret_files() != object.definition.secret_files() {
+            warn(format_args!("{}: its mounts have changed; `tepui compose up -d` applies that", object.id));
+        }
+        if !edited.is_empty() {
+            let names = Vec::from_iter(edited.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
+            let more = if edited.len() > MAX_NAMED {
+                format!(" and {} more", edited.len() - MAX_NAMED)
+            } else {
+                String::new()
+            };
+            notes.push(format!("{}: restarts with the edited {names}{more}", object.id));
+            changed.extend(directories.iter().filter(|one| one.object == index));
+            all.insert(old.id().to_owned(), definition);
+        }
+    }
+    let mut findings = Findings::default();
+    let comparison = Comparison {
+        stack: &stack,
+        snapshot: &snapshot,
+        agents: &agents,
+        options: &options,
+        directories: changed,
+    };
+    let changes = Box::pin(project_files::check(master, comparison, &mut findings)).await;
+    findings.report(false)?;
+    let used: BTreeSet<String> =
+        all.values().flat_map(|one| one.secret_files().into_values()).map(|file| file.source).collect_tree();
+    for new in new_secrets.iter().filter(|new| used.contains(&new.path)) {
+        secrets::create(master, &new.path, &stack.secrets[new.entry].content).await?;
+    }
+    for line in notes.into_iter().chain(changes.iter().flat_map(|one| one.describe())) {
+        print::note(visible(&line));
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::definition::SecretFile;
+
+    use super::*;
+
+    fn app(variable: &str, files: &[(&str, char)]) -> Definition {
+        let docker = json!({"parameters": [{"key": "tmpfs", "value": "/conf:mode=555"}]});
+        let mut app = Definition::of_app(
+            &json!({"env": {"A": variable}, "labels": {}, "container": {"docker": docker}}),
+        );
+        let file = |(path, digit): &(&str, char)| {
+            let source = format!("/shop/stack-file-{}", digit.to_string().repeat(16));
+            ((*path).to_owned(), SecretFile { source, mode: "0444".to_owned() })
+        };
+        app.set_secret_files(&files.iter().map(file).collect());
+        app
+    }
+
+    #[test]
+    fn only_the_files_of_deployed_mounts_are_taken() {
+        let deployed = app("old", &[("/a", '1'), ("/same", '1'), ("/unmounted", '1'), ("/conf/gone", '1')]);
+        let new = app("new", &[("/a", '2'), ("/same", '1'), ("/mounted", '2'), ("/conf/added", '2')]);
+        let (result, edited) = graft(&deployed, &new);
+        assert_eq!(Vec::from_iter(edited), ["/a", "/conf/added", "/conf/gone"]);
+        assert_eq!(
+            result,
+            app("old", &[("/a", '2'), ("/same", '1'), ("/unmounted", '1'), ("/conf/added", '2')])
+        );
+    }
+}

@@ -1,0 +1,105 @@
+//! Finds out what [placement](super::placement) needs to know about the hosts of a stack's services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use client::{Master, escape, json_request, parse};
+use compose::stack::{Object, Stack};
+use futures_util::future::join_all;
+use model::CollectTree as _;
+use model::stacks::{HostPath, MAX_LOCATED_PATHS};
+use serde_json::json;
+
+use super::agents::AgentState;
+use super::snapshot::Snapshot;
+use super::watch::Feed;
+use super::{Clients, MAX_PARALLEL};
+
+#[derive(Debug, Default)]
+pub(super) struct Hosts {
+    /// See [`model::stacks::StackSettings::hosts`].
+    pub kept: BTreeMap<String, String>,
+    /// Where the services run that use their host and aren't pinned to it, by their ids.
+    pub running: BTreeMap<String, String>,
+    /// What each agent has at the stack's host paths, by its id. Empty unless a service mounts a new one.
+    pub paths: BTreeMap<String, BTreeMap<String, HostPath>>,
+}
+
+impl Hosts {
+    pub async fn fetch(
+        clients: &Clients,
+        stack: &Stack,
+        snapshot: &Snapshot,
+        agents: &[AgentState],
+        kept: BTreeMap<String, String>,
+    ) -> anyhow::Result<Hosts> {
+        let mut hosts = Hosts { kept, ..Hosts::default() };
+        hosts.kept.extend(of_deployed(&stack.name, snapshot));
+        let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
+        if users()
+            .filter_map(|object| snapshot.find(object))
+            .any(|one| one.definition.pinned_host().is_none())
+        {
+            let apps = Feed::new(&clients.marathon, &stack.name).next().await?.apps;
+            let own = apps.into_iter().filter(|app| users().any(|object| object.id == app.id));
+            hosts.running =
+                own.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect_tree();
+        }
+        let members =
+            || stack.placement_sets.iter().flat_map(|set| &set.members).map(|index| &stack.objects[*index]);
+        let has_new_path = |object: &Object| {
+            let before =
+                snapshot.find(object).map(|deployed| Vec::from_iter(deployed.definition.host_paths()));
+            object
+                .definition
+                .host_paths()
+                .any(|path| before.as_ref().is_none_or(|before| !before.contains(&path)))
+        };
+        if members().any(has_new_path) {
+            let paths = members().flat_map(|object| object.definition.host_paths()).map(|(path, _)| path);
+            let paths: BTreeSet<&str> = paths.take(MAX_LOCATED_PATHS).collect_tree();
+            for agents in agents.chunks(MAX_PARALLEL) {
+                let found =
+                    join_all(agents.iter().map(|state| locate(&clients.master, state, &stack.name, &paths)))
+                        .await;
+                hosts.paths.extend(found.into_iter().flatten());
+            }
+        }
+        Ok(hosts)
+    }
+
+    /// Where a service of the stack has written to this path, or else above or below it.
+    pub fn last_host_of(&self, path: &str) -> Option<&str> {
+        let overlaps = |other: &str| Path::new(path).starts_with(other) || Path::new(other).starts_with(path);
+        let near = || self.kept.iter().find(|(other, _)| overlaps(other)).map(|(_, host)| host);
+        self.kept.get(path).or_else(near).map(String::as_str)
+    }
+
+    pub fn find(&self, agent: &AgentState, path: &str) -> Option<HostPath> {
+        self.paths.get(&agent.agent.id)?.get(path).copied()
+    }
+}
+
+/// `None` for an agent that is away or older.
+async fn locate(
+    master: &Master,
+    state: &AgentState,
+    stack: &str,
+    paths: &BTreeSet<&str>,
+) -> Option<(String, BTreeMap<String, HostPath>)> {
+    let client = master.client_for(&state.agent).ok().filter(|_| state.keeps_files == Some(true))?;
+    let request = json_request(&format!("/api/volumes?action=locate&stack={}", escape(stack)), &json!(paths));
+    let reply = client.send(&request).await.ok()?;
+    Some((state.agent.id.clone(), parse(&reply.body).ok()?))
+}
+
+/// The hosts of the paths to which the deployed services write, by path.
+pub(super) fn of_deployed(stack: &str, snapshot: &Snapshot) -> BTreeMap<String, String> {
+    let mut hosts = BTreeMap::new();
+    for definition in snapshot.owned_by(stack).map(|key| &snapshot.objects[key].definition) {
+        if let Some(host) = definition.pinned_host() {
+            hosts.extend(definition.written_host_paths().map(|path| (path.to_owned(), host.to_owned())));
+        }
+    }
+    hosts
+}

@@ -1,0 +1,92 @@
+//! Checks that some agent has the ports, host paths and DNS that a Compose project needs. No I/O.
+
+use compose::Location;
+use compose::stack::{Object, Stack};
+
+use super::Findings;
+use super::agents::AgentState;
+
+pub(super) fn host_paths(object: &Object) -> impl Iterator<Item = &str> {
+    object.definition.host_paths().map(|(path, _)| path)
+}
+
+/// Reports the ports, host paths and DNS that the stack needs and no agent has.
+pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: bool, findings: &mut Findings) {
+    // An agent that is away may have what the others lack.
+    let is_complete = !agents.is_empty() && agents.iter().all(|state| state.volumes.is_some());
+    let problems = if is_complete { &mut findings.errors } else { &mut findings.notes };
+    for published in &stack.fixed_host_ports {
+        let port = published.port;
+        if !agents.iter().any(|state| state.agent.resources.has_port(port)) {
+            let is_mapped = stack.objects[published.object]
+                .definition
+                .app()
+                .is_none_or(|app| app.require_ports.get() != Some(&true));
+            let otherwise = if is_mapped {
+                "give --dynamic_ports to take any free port"
+            } else {
+                "remove network_mode: host"
+            };
+            problems.push(published.location.problem(format!(
+                "no agent offers the port {port}; add it to an agent's --resources, as in \
+                 'ports:[{port}-{port},31000-32000]', or {otherwise}"
+            )));
+        }
+    }
+    let none_has = |has: &dyn Fn(&AgentState) -> Option<bool>| {
+        !agents.is_empty() && agents.iter().all(|state| has(state) == Some(false))
+    };
+    for object in &stack.objects {
+        for path in host_paths(object).filter(|path| none_has(&|state| state.allows_host_path(path))) {
+            problems.push(object.location.problem(format!(
+                "no agent allows the host path {path}; add it to an agent's --host_path_volume_dirs, or use a named \
+                 volume"
+            )));
+        }
+    }
+    let lacking = agents.iter().find(|state| state.has_dns() == Some(false));
+    if let Some(state) = lacking.filter(|_| checks_dns && stack.needs_dns) {
+        let host = &state.agent.hostname;
+        let problem = Location::default().problem(format!(
+            "services can't resolve each other's names on agents without --dns, such as {host}; start `tepui dns`, and \
+             the agents with --dns=ADDRESS"
+        ));
+        if none_has(&AgentState::has_dns) { problems.push(problem) } else { findings.warnings.push(problem) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use compose::stack::FixedHostPort;
+    use serde_json::json;
+
+    use super::*;
+    use crate::stack::fixtures::{agent, stack};
+
+    #[test]
+    fn missing_ports_paths_and_dns_are_errors() {
+        let mut stack = stack(json!([{"id": "/web", "container": {"volumes": [{"hostPath": "/srv2/x"}]}}]));
+        stack.needs_dns = true;
+        let published = |port| FixedHostPort { port, object: 0, location: Location::default() };
+        stack.fixed_host_ports = vec![published(80), published(31_005)];
+        let errors = |settings| {
+            let agents = [AgentState { settings, ..agent("a1", 256, &[]) }];
+            let mut findings = Findings::default();
+            check_agents(&stack, &agents, true, &mut findings);
+            findings
+                .errors
+                .iter()
+                .map(|error| error.message.split(';').next().unwrap().to_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(errors(None), ["no agent offers the port 80"]);
+        assert_eq!(
+            errors(Some(view(&json!({"dns": "10.0.0.1", "host_path_volume_dirs": "/a, /srv2"})))).len(),
+            1
+        );
+        let all = errors(Some(view(&json!({"host_path_volume_dirs": "/srv"}))));
+        assert_eq!(all[1], "no agent allows the host path /srv2/x");
+        assert!(all[2].contains("without --dns, such as a1"));
+    }
+}

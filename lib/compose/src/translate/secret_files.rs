@@ -1,0 +1,130 @@
+//! Translates `configs` and `secrets`, and turns the files that a service mounts into entries of the secret store.
+
+use std::path::Path;
+
+use api::definition::SecretFile;
+use model::project_files::{Owner, SINGLE_FILE};
+
+use super::files::{Content, FileError};
+use super::mounts::{Builder, Mount, is_name_char, relative_path};
+use super::service::{quoted, scalar};
+use crate::Node;
+use crate::stack::{Reference, SecretEntry};
+
+/// Maximum length of a file's name in that of its secret entry.
+const MAX_ENTRY_NAME: usize = 64;
+
+/// What an item of `secrets` or `configs` says about its files.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Access {
+    mode: Option<u32>,
+    owner: Option<Owner>,
+}
+
+impl Builder<'_> {
+    fn read_access(&self, item: &Node) -> Access {
+        let service = self.service;
+        let mode =
+            item.text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).map(|mode| mode & 0o777);
+        let ids = ["uid", "gid"].map(|key| item.get(key));
+        if !service.is_current() {
+            let Some(id) = ids.into_iter().flatten().find(|id| id.as_str() != Some("0")) else {
+                return Access { mode, owner: None };
+            };
+            service.warn_until_update(id, "a secret's uid or gid");
+            return Access {
+                mode: mode.map(|mode| mode | 0o444 | if mode & 0o111 == 0 { 0 } else { 0o111 }),
+                owner: None,
+            };
+        }
+        let [uid, gid] = ids.map(|id| {
+            let text = scalar(id?);
+            let number = text.trim().parse::<u32>().ok();
+            if number.is_none() {
+                service.refuse(id?, &format!("{} is not a valid uid or gid; use a number", quoted(&text)));
+            }
+            number
+        });
+        // Docker: both default to 0.
+        let owner =
+            uid.or(gid).map(|_| Owner { is_fixed: true, ..Owner::new(uid.unwrap_or(0), gid.unwrap_or(0)) });
+        Access { mode, owner }
+    }
+
+    /// Adds an item of `secrets` or `configs`.
+    pub fn add_secret(&mut self, item: &Node, definition: &Node, target: &str) {
+        let context = self.service.context;
+        let key = item.text("source").unwrap_or_default();
+        let access = self.read_access(item);
+        for (setting, value) in
+            super::keys::others(definition, "name external file content environment labels")
+        {
+            context.warn(value, &format!("{key}: {setting} has no effect"));
+        }
+        if definition.flag("external") {
+            let path = format!("/{}/{}", context.stack, definition.text("name").unwrap_or(key));
+            let reference = Reference { path: path.clone(), location: item.at.clone() };
+            self.storage.external.entry(path.clone()).or_insert(reference);
+            let mode = format!("{:04o}", access.mode.unwrap_or(0o444));
+            self.mounts.owners.extend(access.owner.map(|owner| (target.to_owned(), owner)));
+            self.mounts.files.insert(target.to_owned(), SecretFile { source: path, mode });
+            return;
+        }
+        if let Some(file) = definition.text("file").map(Path::new) {
+            let shown = quoted(&relative_path(file, &context.project.directory));
+            self.add_content(Mount { node: item, target, is_writable: false }, file, &shown, access);
+            return;
+        }
+        let variable = definition.text("environment").unwrap_or_default();
+        let text =
+            definition.text("content").or(context.project.environment.get(variable).map(String::as_str));
+        let Some(text) = text else {
+            return context
+                .refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
+        };
+        let content = self.reader.accept(target, text.as_bytes().to_vec(), false);
+        self.add_files(item, key, content.map(|content| vec![content]), access);
+    }
+
+    pub fn add_files(
+        &mut self,
+        node: &Node,
+        shown: &str,
+        files: Result<Vec<Content>, FileError>,
+        access: Access,
+    ) {
+        let mut files = match files {
+            Ok(files) => files,
+            Err(why) => return self.service.refuse(node, &format!("failed to mount {shown}: {why}")),
+        };
+        files.sort_by(|a, b| a.target.cmp(&b.target));
+        for Content { target, bytes, is_executable, own_access } in files {
+            let name = target
+                .trim_end_matches(SINGLE_FILE)
+                .trim_end_matches('/')
+                .rsplit('/')
+                .next()
+                .unwrap_or_default()
+                .chars()
+                .take(MAX_ENTRY_NAME);
+            let name: String = name.map(|c| if is_name_char(c) { c } else { '_' }).collect();
+            let source = self.storage.add_entry(SecretEntry {
+                prefix: format!("/{}/stack-{name}", self.service.context.stack),
+                content: bytes,
+                users: vec![self.index],
+                location: node.at.clone(),
+            });
+            let own_access = own_access.filter(|_| self.service.is_current() && access.mode.is_none());
+            let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(if is_executable {
+                0o555
+            } else {
+                0o444
+            });
+            let mode = format!("{mode:04o}");
+            self.mounts.owners.extend(
+                access.owner.or(own_access.map(|(_, owner)| owner)).map(|owner| (target.clone(), owner)),
+            );
+            self.mounts.files.insert(target, SecretFile { source, mode });
+        }
+    }
+}
