@@ -437,11 +437,13 @@ impl<'a> Placer<'a> {
             let has = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
             let exists = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
             let own = || demand.members.iter().flat_map(|member| host_paths(member));
+            let shared = || all_paths.iter().map(String::as_str).filter(|_| demand.uses_host);
             let order = [
                 own().filter(has).count(),
                 usize::from(demand.uses_host && self.home == Some(state.agent.hostname.as_str())),
-                if demand.uses_host { all_paths.iter().map(String::as_str).filter(has).count() } else { 0 },
+                shared().filter(has).count(),
                 own().filter(exists).count(),
+                shared().filter(exists).count(),
                 usize::from(demand.mounted.iter().any(|path| state.has_volume(path))),
                 usize::from(has_room),
             ];

@@ -165,8 +165,11 @@ fn services_that_use_their_host_share_the_agent_that_has_their_paths() {
     let apps = json!([{"id": "/a"}, with_path("/b", "RO"), {"id": "/c"}]);
     assert_eq!(on_host(apps.clone(), json!([]), &Hosts::default(), false), "a2 a2 a2");
     let has = |found| [("/srv/x".to_owned(), found)].into();
-    let paths = [("a1".to_owned(), has(HostPath::Present)), ("a2".to_owned(), has(HostPath::Empty))].into();
-    assert_eq!(on_host(apps, json!([]), &Hosts { paths, ..Hosts::default() }, false), "a1 a1 a1");
+    for (first, second) in [(HostPath::Present, HostPath::Empty), (HostPath::Empty, HostPath::Missing)] {
+        let paths = [("a1".to_owned(), has(first)), ("a2".to_owned(), has(second))].into();
+        let hosts = Hosts { paths, ..Hosts::default() };
+        assert_eq!(on_host(apps.clone(), json!([]), &hosts, false), "a1 a1 a1");
+    }
 }
 
 #[test]
