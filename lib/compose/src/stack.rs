@@ -24,7 +24,7 @@ pub struct Stack {
     pub placement_sets: Vec<PlacementSet>,
     /// Indexes of the single instances that rely on their host, and so belong on the stack's home agent.
     pub host_users: Vec<usize>,
-    /// A remark for whoever changes one of these objects, which have no memory limit.
+    /// The warning about memory limits, and the objects that have none. It is printed only if one of them changes.
     pub unlimited: Option<(Problem, Vec<usize>)>,
     /// All named volumes by path, including those with a copy on each agent, which are in no set.
     pub volumes: BTreeMap<String, Volume>,

@@ -1,6 +1,6 @@
 //! Mounts a copy of the command's environment on `/proc/1/environ`, where cron jobs fetch their container's variables.
 //!
-//! The kernel shows the real file only to those who may trace the init, and nobody in the container may. The copy has
+//! Reading the real file requires ptrace access to the init, which no process in the container has. The copy has
 //! the owner and mode that the file would have if the command were PID 1.
 use std::fs::{self, File};
 use std::io::{self, Write as _};

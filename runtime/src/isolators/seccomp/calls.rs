@@ -83,7 +83,7 @@ pub(super) const DENIED: &[&str] = &[
     // Makes race conditions in the kernel easy to exploit.
     "userfaultfd",
     // 32-bit x86: one call for all socket operations, with arguments in memory, so families can't be checked. A
-    // supervisor could emulate it, but whoever holds or replaces its listener can let any call through.
+    // supervisor could emulate it, but a process with the notification descriptor could allow any call.
     "socketcall",
     // The running kernel.
     "create_module", "get_kernel_syms", "kexec_file_load", "kexec_load", "query_module", "swapoff",
