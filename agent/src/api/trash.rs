@@ -1,4 +1,5 @@
-//! `/trash` lists the destroyed volumes that the agent keeps. `POST /api/trash` purges or restores one.
+//! `/trash` lists the destroyed volumes that the agent keeps, and its orphaned directories. `POST /api/trash` purges or
+//! restores a destroyed volume.
 
 use http::{Response, StatusCode};
 use model::named_volumes::VolumePath;
@@ -10,6 +11,7 @@ use wire::query::Query;
 
 use super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required, volumes, with_type};
 use crate::service::named_volumes::NamedVolumes;
+use crate::service::orphans::{self, Orphan};
 use crate::service::trash::{Assignment, Trash, TrashEntry};
 
 async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, ErrorResponse> {
@@ -24,8 +26,20 @@ async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, 
     Ok(entries)
 }
 
+/// The roles of another cluster say nothing about the owners here, so no team sees these.
+async fn visible_orphans(api: &Api, caller: &Caller) -> Result<Vec<Orphan>, ErrorResponse> {
+    let may_see = api.context.policy.now().rights(caller.subject()).may(Action::EditApp, &Object::cluster());
+    if !may_see || api.need_recovered().is_err() {
+        return Ok(Vec::new());
+    }
+    let Some(view) = api.context.reader.view().await else { return Ok(Vec::new()) };
+    let paths = api.context.paths.clone();
+    blocking(move || orphans::list(&paths, &view.total)).await
+}
+
 pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
-    let answer = json!({"volumes": visible_entries(api, caller).await?});
+    let volumes = visible_entries(api, caller).await?;
+    let answer = json!({"volumes": volumes, "orphans": visible_orphans(api, caller).await?});
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 

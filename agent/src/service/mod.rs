@@ -19,6 +19,7 @@ mod isolate;
 mod master_link;
 pub(crate) mod named_volumes;
 pub(crate) mod nested_sandboxes;
+pub(crate) mod orphans;
 pub(crate) mod paths;
 mod persistent_seal;
 mod port;

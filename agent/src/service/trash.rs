@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
 use super::disk::{is_short_of_space, measure};
+use super::orphans::Orphan;
 use super::paths::Paths;
 use super::random::random;
 use super::volume_dirs::{DESTROYED, VolumeDir, rename};
@@ -200,6 +201,29 @@ impl Trash {
         self.store(&entry)?;
         rename(directory, &entry.path)?;
         Ok(entry)
+    }
+
+    /// Adds the copy of an orphaned directory, which is about to be assigned. Returns its id.
+    pub(super) fn add_copy(
+        &self,
+        orphan: &Orphan,
+        role: &str,
+        copy: &Path,
+    ) -> Result<String, CheckpointError> {
+        let _guard = lock(&LOCK);
+        let id = hex::encode(random::<6>());
+        let entry = TrashEntry {
+            path: orphan.root.join(TRASH).join(&id),
+            id,
+            volume: format!("copy-of-{}", orphan.volume),
+            role: role.to_owned(),
+            disk: orphan.disk.clone(),
+            destroyed: now_secs(),
+            assigned_at: now_secs(),
+            ..TrashEntry::default()
+        };
+        self.store(&entry)?;
+        rename(copy, &entry.path).map(|()| entry.id)
     }
 
     /// Moves the data of an entry to a directory that doesn't exist. Returns false if there is no such entry.

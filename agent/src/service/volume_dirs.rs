@@ -22,6 +22,7 @@ use super::paths::Paths;
 
 /// Mode of a new volume. Mesos: 0755.
 pub(super) const VOLUME_MODE: u32 = 0o755;
+pub(super) const ROLES: &str = "volumes/roles";
 pub(super) const DESTROYED: &str = "volumes/destroyed";
 
 /// The place of a persistent volume on the host.
@@ -43,7 +44,7 @@ impl VolumeDir {
         }
         if !volume.is_on_mount_disk() {
             let role = volume.reserved_for().as_str().replace('/', " ");
-            return Ok(VolumeDir { path: root.join("volumes/roles").join(role).join(id), root: Some(root) });
+            return Ok(VolumeDir { path: root.join(ROLES).join(role).join(id), root: Some(root) });
         }
         let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         if real(paths.work_dir()).starts_with(real(&root)) {
@@ -117,7 +118,7 @@ pub(super) fn source_root(disk: &Resource) -> Option<&str> {
 }
 
 /// Mesos: a relative root is in the work directory.
-fn disk_root(paths: &Paths, disk: &Resource) -> PathBuf {
+pub(super) fn disk_root(paths: &Paths, disk: &Resource) -> PathBuf {
     source_root(disk).map_or_else(|| paths.work_dir().to_owned(), |root| paths.work_dir().join(root))
 }
 

@@ -53,6 +53,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             volume.state != VolumeState::Trashed,
             "{name} is in the trash; `tepui volume purge` deletes its data"
         );
+        volume.require_managed()?;
         ensure!(
             volume.kind == Kind::Named,
             "{name} is a persistent volume; use `tepui app wipe` or `tepui reservation release`"
@@ -95,6 +96,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let is_erased = is_forced && {
             let trash = fetch_trash(&master.agent(&volume.agent_id).await?).await?;
             !trash
+                .volumes
                 .iter()
                 .any(|entry| entry.volume == volume.volume && all.iter().all(|old| old.id != entry.id))
         };

@@ -77,7 +77,7 @@ pub(super) async fn plan(
 
 /// The instance whose volumes are replaced: the named one, that of the volume itself, or else the only one. `None` if the
 /// app lacks an instance anyway.
-fn choose_displaced<'a>(
+pub(super) fn choose_displaced<'a>(
     own: &'a AppVolumes,
     count: u64,
     volume: &str,

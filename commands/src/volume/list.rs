@@ -101,7 +101,9 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
     for one in volumes {
         let destroyed = one.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
-        let size = or_dash((one.kind == Kind::Persistent).then(|| print::mebibytes(one.size)));
+        let size = or_dash(
+            (one.kind == Kind::Persistent && !one.is_directory()).then(|| print::mebibytes(one.size)),
+        );
         let state = if one.is_kept { VolumeState::Replaced } else { one.state }.to_string();
         let app = or_dash(one.app);
         if is_wide {

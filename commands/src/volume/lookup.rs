@@ -45,6 +45,16 @@ impl Volume {
         self.record.as_ref().is_none_or(|record| !record.workloads.is_empty())
     }
 
+    pub(super) fn require_managed(&self) -> anyhow::Result<()> {
+        let Some(directory) = &self.directory else { return Ok(()) };
+        bail!(
+            "{} was left by Mesos, which may still need it; to delete it, remove {} on {}",
+            self.reference(),
+            visible(directory),
+            visible(&self.host)
+        )
+    }
+
     pub(super) fn require_present(&self) -> anyhow::Result<()> {
         let name = self.reference();
         ensure!(
@@ -58,10 +68,10 @@ impl Volume {
 }
 
 impl Session<'_> {
-    /// All volumes outside of the trash.
+    /// All volumes outside of the trash, without Mesos' directories.
     pub async fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
         let mut all = Box::pin(fetch_all(&self.master(), &self.marathon)).await?;
-        all.retain(|one| one.state != VolumeState::Trashed);
+        all.retain(|one| one.state != VolumeState::Trashed && !one.is_directory());
         Ok(all)
     }
 
@@ -71,6 +81,12 @@ impl Session<'_> {
         if found.is_err() && wanted.contains('#') {
             let away = Box::pin(fetch_unreachable(&master, &self.marathon, all)).await?;
             away.iter().filter(|one| one.volume == wanted).try_for_each(Volume::require_present)?;
+            let listed = Box::pin(fetch_all(&master, &self.marathon)).await?;
+            ensure!(
+                !listed.iter().any(|one| one.is_directory() && one.volume == wanted),
+                "{} is a directory of Mesos; first give it to an app with `tepui volume restore`",
+                visible(wanted)
+            );
         }
         found.cloned()
     }

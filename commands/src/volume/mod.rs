@@ -1,7 +1,7 @@
 //! `tepui volume …`: manages persistent and named volumes, one file for each command.
 //!
 //! The master knows the named and persistent volumes, and Marathon which of the latter belong to apps. Each agent knows
-//! its trash.
+//! its trash, and the directories that Mesos has left.
 
 mod backup;
 mod backups;
@@ -9,6 +9,7 @@ mod constraints;
 mod create;
 mod delete;
 mod dependents;
+pub(crate) mod directories;
 mod export;
 mod follow;
 mod forget;
@@ -38,7 +39,7 @@ use anyhow::{Context as _, bail};
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use background::JoinSet;
 use clap::{Arg, ArgMatches, Command};
-use client::{AgentClient, Framework, Marathon, Master, Trash, TrashEntry, Volumes, parse};
+use client::{AgentClient, Framework, Marathon, Master, Trash, Volumes, parse};
 use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
@@ -123,7 +124,10 @@ struct Volume {
     record: Option<VolumeRecord>,
     /// When it was destroyed, in seconds since the epoch.
     destroyed: Option<f64>,
-    /// Root of its PATH or MOUNT disk, if it is in the trash.
+    /// The path on its host, if it is a directory of which the agent has no record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    directory: Option<String>,
+    /// Root of its PATH or MOUNT disk, if it is in the trash or such a directory.
     #[serde(skip)]
     disk: Option<String>,
     /// Marathon's id of its reservation, if it exists.
@@ -135,6 +139,10 @@ struct Volume {
 }
 
 impl Volume {
+    fn is_directory(&self) -> bool {
+        self.directory.is_some()
+    }
+
     /// What tells its backups from those of other copies.
     fn copy(&self) -> &String {
         self.record.as_ref().map_or(&self.agent_id, |record| &record.id)
@@ -187,13 +195,13 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
 }
 
 /// The records in an agent's trash. An older agent has none.
-async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Vec<TrashEntry>> {
+async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Trash> {
     let reply = agent.send(&HttpRequest::get("/trash")).await?;
     if reply.status == StatusCode::NOT_FOUND {
-        return Ok(Vec::new());
+        return Ok(Trash::default());
     }
     anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    Ok(parse::<Trash>(&reply.body).context("unexpected response")?.volumes)
+    parse(&reply.body).context("unexpected response")
 }
 
 async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
@@ -243,7 +251,13 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     for host in list.unlisted.values() {
         print::note(visible(&format!("the named volumes of {host} are not known yet")));
     }
-    volumes.extend(fetch_trashed(master, &list).await?);
+    let mut of_agents = fetch_trashed(master, &list).await?;
+    // A volume that is being created or destroyed has no record on its agent for a moment.
+    of_agents.retain(|one| {
+        let is_same = |it: &Volume| it.agent_id == one.agent_id && it.reference() == one.reference();
+        !one.is_directory() || !volumes.iter().any(is_same)
+    });
+    volumes.extend(of_agents);
     volumes.extend(list.volumes.into_iter().map(|row| describe_named(row, &list.down)));
     let backups = list.backups.unwrap_or_default();
     let times = backups.last_backups();
@@ -330,7 +344,17 @@ async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec
 }
 
 async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result<Vec<Volume>> {
-    let entries = fetch_trash(agent).await?.into_iter().filter(|entry| !entry.is_restored);
+    let trash = fetch_trash(agent).await?;
+    let directories = trash.orphans.into_iter().map(|orphan| Volume {
+        id: named::id_of(&place.agent_id, &orphan.path),
+        volume: orphan.volume,
+        state: VolumeState::Orphaned,
+        role: orphan.role,
+        directory: Some(orphan.path),
+        disk: orphan.disk,
+        ..place.clone()
+    });
+    let entries = trash.volumes.into_iter().filter(|entry| !entry.is_restored);
     let volumes = entries.map(|entry| Volume {
         id: entry.id,
         volume: entry.volume,
@@ -343,7 +367,7 @@ async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result
         disk: entry.disk,
         ..place.clone()
     });
-    Ok(volumes.collect())
+    Ok(volumes.chain(directories).collect())
 }
 
 /// Whether a volume is a named one outside of the trash, which can't be restored or purged.

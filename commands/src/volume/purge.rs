@@ -65,13 +65,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
+    volume.require_managed()?;
     let agent = master.agent(&volume.agent_id).await?;
     let name = visible(&volume.volume);
     let id = match (volume.state, &volume.app) {
         (VolumeState::Trashed, _) => volume.id.clone(),
         (VolumeState::Orphaned, _) => {
             release_orphan(master, volume).await?;
-            let entries = fetch_trash(&agent).await?;
+            let entries = fetch_trash(&agent).await?.volumes;
             let entry =
                 entries.iter().rev().find(|entry| entry.volume == volume.volume && !entry.is_restored);
             let entry = entry.with_context(|| {

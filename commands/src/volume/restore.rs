@@ -18,9 +18,10 @@ use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
 use wire::query::encode;
 
+use super::directories::{self, Attachment, Earlier};
 use super::from_backup::{self, Request};
 use super::lookup::{text_of, to_argument};
-use super::session::transfer;
+use super::session::{Session, transfer};
 use super::users::retry;
 use super::{
     Kind, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument, volume_of,
@@ -37,7 +38,7 @@ model::flags! {
         instance: Option<String>,
         /// Restore the latest backups of all missing volumes at or below the path that is given as VOLUME.
         missing: bool,
-        /// Replace the data by that of a backup without asking.
+        /// Replace the data by that of a backup without asking, or copy a directory of Mesos again.
         yes: bool,
         connection: connection::ConnectionFlags,
     }
@@ -72,7 +73,8 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(Arg::new("backup").long("backup").value_name("ID").help("ID from `tepui volume backups`, or `latest`"))
         .arg(to_argument())
         .arg(Arg::new("as").long("as").value_name("NAME").help("Restore a backup as a new named volume, and stop nothing"))
-        .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced.")
+        .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced. A \
+             directory of Mesos is copied; give several of one task as ID1,ID2.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -93,12 +95,22 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
         return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed });
     }
+    let earlier = if own.yes.get()? { Earlier::Replace } else { Earlier::Keep };
+    let mut is_changed = true;
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await;
-        let volume =
-            volume.map_err(|why| anyhow::anyhow!("{why:#}\nTo restore a backup, give --backup=latest."))?;
+        let mut given = Box::pin(directories::find_all(flags, &master, &all, volume_of(matches))).await?;
+        if given.is_empty() {
+            let found = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await;
+            let hint = |why| anyhow::anyhow!("{why:#}\nTo restore a backup, give --backup=latest.");
+            given.push(found.map_err(hint)?);
+        }
+        let volume = given[0];
         match &app {
+            Some(app) if volume.is_directory() => {
+                let attachment = Attachment { session: &Session::open(flags).await?, app, instance, earlier };
+                is_changed = Box::pin(attachment.run(&all, &given)).await?;
+            }
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
                 ensure!(
@@ -123,12 +135,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 {
                     Box::pin(unseal(&master, one)).await;
                 }
-                let restore = Restore { master: &master, marathon: &marathon, app, instance };
-                let restored = restore.run(&all, volume).await;
-                // After a failure this seals the same volume again.
-                let sealed = Box::pin(seal_replaced(restore.master, restore.marathon, restore.app)).await;
-                restored?;
-                sealed.unwrap_or_else(|error| warn_unsealed(&error));
+                Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
             }
             None => {
                 ensure!(
@@ -142,6 +149,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Ok(volume.clone())
     })?;
     let text = match &app {
+        Some(app) if !is_changed => {
+            format!("{app} already has a copy of {}; --yes replaces it", volume.volume)
+        }
         Some(app) => format!("{app}: restored {} on {}", volume.volume, volume.host),
         None if volume.kind == Kind::Named => format!("{} on {}: restored", volume.volume, volume.host),
         None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
@@ -164,7 +174,7 @@ async fn unseal(master: &Master, volume: &Volume) {
 }
 
 /// The name of one of Marathon's volumes, and the uuid of its reservation.
-fn parts(volume: &Volume) -> Option<(&str, &str)> {
+pub(super) fn parts(volume: &Volume) -> Option<(&str, &str)> {
     volume.volume.split_once('#')?.1.rsplit_once('#')
 }
 
@@ -173,11 +183,11 @@ async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -
     change_trash(agent, &format!("action=restore&id={id}&role={role}&volume={volume}")).await
 }
 
-struct Restore<'a> {
-    master: &'a Master,
-    marathon: &'a Marathon,
-    app: &'a PathId,
-    instance: Option<&'a str>,
+pub(super) struct Restore<'a> {
+    pub master: &'a Master,
+    pub marathon: &'a Marathon,
+    pub app: &'a PathId,
+    pub instance: Option<&'a str>,
 }
 
 impl Restore<'_> {
@@ -187,7 +197,17 @@ impl Restore<'_> {
             None if volume.state == VolumeState::Trashed => self.recreate(all, volume).await?,
             None => bail!("{} belongs to another framework", visible(&volume.volume)),
         };
-        self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(&reservation, volume))).await?;
+        self.adopt(&reservation, volume).await
+    }
+
+    /// Gives the app a reservation on the agent of `volume`.
+    pub(super) async fn adopt(&self, reservation: &str, volume: &Volume) -> anyhow::Result<()> {
+        let adopted =
+            self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(reservation, volume))).await;
+        // After a failure this seals the same volume again.
+        let sealed = Box::pin(seal_replaced(self.master, self.marathon, self.app)).await;
+        adopted?;
+        sealed.unwrap_or_else(|error| warn_unsealed(&error));
         Ok(())
     }
 
@@ -224,19 +244,33 @@ impl Restore<'_> {
             visible(&volume.volume)
         );
         let id = super::handover::new_reservation(self.app)?;
+        self.create(&app.role, &id, &entries).await.map(|()| id.name())
+    }
+
+    /// Makes the volumes of a new reservation from entries of one agent's trash, by name.
+    pub(super) async fn create(
+        &self,
+        role: &str,
+        id: &ReservationId,
+        entries: &BTreeMap<&str, &Volume>,
+    ) -> anyhow::Result<()> {
+        let volume = *entries.values().next().context("there is no volume to restore")?;
         let agent = self.master.agent(&volume.agent_id).await?;
-        for (name, entry) in &entries {
-            assign(&agent, entry, &app.role, &id.volume_id(name)).await?;
+        for (name, entry) in entries {
+            assign(&agent, entry, role, &id.volume_id(name)).await?;
         }
         let mut body = self.body(&id.name(), volume);
         let disks = entries.iter().filter_map(|(name, entry)| Some((*name, entry.disk.as_ref()?)));
         body["disks"] = json!(disks.collect_tree::<BTreeMap<_, _>>());
         self.marathon.send(Method::POST, "/v2/volumes", Some(&body)).await?;
-        let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, &id, &entries)).await;
+        let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, id, entries)).await;
         created.with_context(|| {
-            format!("{} has not restored the data from its trash; see its log", visible(&volume.host))
-        })??;
-        Ok(id.name())
+            format!(
+                "{} has not restored the data from its trash; the app's volume must have the same disk type, else see \
+                 the agent's log",
+                visible(&volume.host)
+            )
+        })?
     }
 
     /// Waits until Marathon has seen the new volumes, and the agent has moved the data there.
@@ -252,9 +286,9 @@ impl Restore<'_> {
             let app = self.fetch_app().await?;
             let new = app.volumes.iter().find(|one| one.persistence_id.ends_with(&suffix));
             let new = new.context(
-                "the agent has no free disk of the right type and size, or the leader has changed; the data is still in the trash",
+                "the agent has no free disk of the right type and size, or the leader has changed; the data is unchanged",
             )?;
-            let trash = fetch_trash(agent).await?;
+            let trash = fetch_trash(agent).await?.volumes;
             let is_restored = |entry: &&Volume| trash.iter().any(|one| one.id == entry.id && one.is_restored);
             if new.state != VolumeState::BeingCreated && entries.values().all(is_restored) {
                 return Ok(());

@@ -50,12 +50,7 @@ pub(super) fn with_session<T>(
     let marathon = Connection::new(flags).marathon()?;
     let masters = Connection::new(flags).masters()?;
     block_on(async {
-        let master = masters.leader().await.map_err(failed)?;
-        let list = Records::fetch_complete(&master).await.map_err(failed)?.list;
-        let has_operations = list.operations.is_some();
-        let backups = list.backups.context(OLDER_MASTER).map_err(failed)?;
-        let session =
-            Session { flags, marathon, backups, has_operations, masters, leader: RefCell::new(master) };
+        let session = Session::connect(flags, marathon, masters).await.map_err(failed)?;
         Box::pin(work(&session)).await.map_err(failed)
     })
 }
@@ -123,7 +118,25 @@ impl Drop for Meter {
     }
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
+    pub async fn open(flags: &'a Flags) -> anyhow::Result<Session<'a>> {
+        let convert = |error| match error {
+            CommandError::Usage(bad) => anyhow!("{bad}"),
+            CommandError::Failed(error) => error,
+        };
+        let marathon = Connection::new(flags).marathon().map_err(convert)?;
+        let masters = Connection::new(flags).masters().map_err(convert)?;
+        Box::pin(Session::connect(flags, marathon, masters)).await
+    }
+
+    async fn connect(flags: &'a Flags, marathon: Marathon, masters: Masters) -> anyhow::Result<Session<'a>> {
+        let master = masters.leader().await?;
+        let list = Records::fetch_complete(&master).await?.list;
+        let has_operations = list.operations.is_some();
+        let backups = list.backups.context(OLDER_MASTER)?;
+        Ok(Session { flags, marathon, backups, has_operations, masters, leader: RefCell::new(master) })
+    }
+
     pub fn master(&self) -> Master {
         self.leader.borrow().clone()
     }

@@ -111,7 +111,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/system/stats.json", "load and memory of the host"),
     ("/tasks", "tasks of all frameworks"),
     ("/teardown", "removes a framework"),
-    ("/trash", "[destroyed volumes](../workloads/volumes.md#delete-and-restore) that can be restored"),
+    (
+        "/trash",
+        "[destroyed volumes](../workloads/volumes.md#delete-and-restore) that can be restored, and orphaned directories",
+    ),
     ("/unreserve", "releases reserved resources"),
     ("/version", "versions of tepui and of Mesos' API"),
     (

@@ -1,6 +1,7 @@
 //! Apps and pods with persistent volumes, through crashes of agent, masters and Marathon.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use integration::client::Request;
@@ -294,4 +295,68 @@ fn database_volume_is_resized_and_restored_from_the_trash() {
         fixture.volume(&["purge", &trashed()]);
     }
     assert_eq!(fixture.volume(&["list"]), json!({"volumes": []}));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn directories_of_mesos_are_copied_to_the_instances_of_an_app() {
+    needs!();
+    let fixture = Fixture::start();
+    let old = fixture.cluster.work_dir().join("volumes/roles/old eu");
+    let ids = ["db#data#1", "db#wal#2", "db#data#3", "db#wal#4"];
+    for id in ids {
+        let file = old.join(id).join("origin");
+        fs::create_dir_all(old.join(id)).unwrap();
+        fs::write(&file, id).unwrap();
+        for (path, mode) in [(old.join(id), 0o700), (file, 0o640)] {
+            chown(&path, Some(999), Some(998)).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+        }
+    }
+    let orphans = || {
+        let all = fixture.volume(&["list"])["volumes"].as_array().cloned().unwrap_or_default();
+        all.iter().filter(|one| one["state"] == "orphaned" && one["role"] == "old/eu").count()
+    };
+    assert_eq!(orphans(), 4);
+    let volumes = ["--volume=data,10", "--volume=wal,10"];
+    let create =
+        ["create", "--id=db", "--instances=0", "--cpus=0.1", "--mem=32", "--command=exec sleep 1000"];
+    fixture.app(&[&create[..], &volumes].concat());
+    let marathon = format!("--marathon={}", fixture.marathon.address());
+    let refused = |words: &[&str]| {
+        fixture.cluster.cli(&[&["volume"], words, &[&marathon]].concat()).wait().expect(1).stderr
+    };
+    assert!(refused(&["restore", ids[0], "db"]).contains("ID1,ID2"));
+    assert!(refused(&["purge", ids[0]]).contains("left by Mesos"));
+    for task in ["db#data#1,db#wal#2", "db#data#3,db#wal#4", "db#wal#2,db#data#1"] {
+        fixture.volume(&["restore", task, "db"]);
+    }
+    // Mesos has run the app again.
+    fs::write(old.join(ids[2]).join("origin"), "newer").unwrap();
+    fixture.volume(&["restore", "db#data#3,db#wal#4", "db", "--yes"]);
+
+    fixture.app(&["scale", "db", "2"]);
+    let origin = |volume: &Value| {
+        let directory = fixture.directory(&json!({"localVolumes": [volume]}));
+        for (path, mode) in [(directory.clone(), 0o700), (directory.join("origin"), 0o640)] {
+            let about = fs::metadata(path).unwrap();
+            assert_eq!((about.uid(), about.gid(), about.mode() & 0o7777), (999, 998, mode));
+        }
+        fs::read_to_string(directory.join("origin")).unwrap()
+    };
+    let origins =
+        |task: &Value| Vec::from_iter(task["localVolumes"].as_array().unwrap().iter().map(origin)).join(" ");
+    // The replaced volumes have a task in the list, too.
+    let mut found = eventually("two instances run", || {
+        let tasks = fixture.marathon.app("db")["tasks"].take();
+        let running = tasks.as_array()?.iter().filter(|task| task["state"] == "TASK_RUNNING");
+        Some(Vec::from_iter(running.map(origins))).filter(|found| found.len() == 2)
+    });
+    found.sort();
+    assert_eq!(found, ["db#data#1 db#wal#2", "newer db#wal#4"]);
+
+    fixture.app(&["delete", "db"]);
+    fixture.wait_released();
+    assert_eq!(orphans(), 4);
+    assert_eq!(fs::read_to_string(old.join(ids[0]).join("origin")).unwrap(), ids[0]);
 }

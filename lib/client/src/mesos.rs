@@ -171,7 +171,8 @@ api::responses! {
     struct Chunk { offset: u64, data: String }
 
     /// An agent's `/trash`.
-    struct Trash { volumes: Vec<TrashEntry> }
+    struct Trash { volumes: Vec<TrashEntry>, orphans: Vec<OrphanedDirectory> }
+    struct OrphanedDirectory { volume: String, role: String, path: String, disk: Option<String> }
     struct TrashEntry {
         id: String,
         is_kept: bool,

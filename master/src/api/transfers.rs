@@ -61,6 +61,13 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         Step::Scan | Step::Verify => vec![(Action::ManageServers, Object::cluster())],
         Step::Fetch { from, .. } if !from.is_valid() => return Err(bad_request("The source is invalid")),
         Step::Fetch { from, .. } => to_edit(from).into_iter().chain(to_edit(&volume)).collect(),
+        Step::CopyOrphan { role } if model::Role::new(role.as_str()).is_err() => {
+            return Err(bad_request("The role is invalid"));
+        }
+        // The roles of another cluster say nothing about the owners here.
+        Step::CopyOrphan { .. } => {
+            to_edit(&volume).into_iter().chain([(Action::EditApp, Object::cluster())]).collect()
+        }
         Step::Forget { id: Some(id), .. }
             if id.len() != BACKUP_ID || !id.bytes().all(|it| it.is_ascii_hexdigit()) =>
         {

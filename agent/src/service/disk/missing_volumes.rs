@@ -1,4 +1,5 @@
-//! Reports the persistent volumes whose directories are gone, as when their disk is not mounted.
+//! Reports the persistent volumes whose directories are gone, as when their disk is not mounted, and notices orphaned
+//! directories.
 
 use std::time::Duration;
 
@@ -6,9 +7,9 @@ use background::spawn_blocking;
 use model::Resource;
 use model::problems::{Problem, Subject};
 
-use crate::service::AgentContext;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
+use crate::service::{AgentContext, orphans};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Leaves room for the host's other problems.
@@ -22,6 +23,7 @@ pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
         let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
         let paths = context.paths.clone();
         let check = move || -> Vec<Problem> {
+            orphans::note_presence(&paths, &total);
             total.volumes().filter_map(|volume| check_volume(&paths, volume)).take(MAX_REPORTED).collect()
         };
         let Ok(found) = spawn_blocking(check).await else { return };

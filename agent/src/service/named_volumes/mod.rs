@@ -242,7 +242,8 @@ impl NamedVolumes {
             .into_iter()
             .filter_map(|file| Some(file.file_name()?.to_str()?.to_owned()));
         let paths = trash.iter().filter(|entry| entry.is_named).map(|entry| entry.volume.clone());
-        Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash: !trash.is_empty() })
+        let has_trash = !trash.is_empty() || super::orphans::are_present();
+        Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash })
     }
 
     /// Remembers that a volume was deleted, in place of the oldest ones if there are too many.

@@ -26,6 +26,8 @@ use super::{Result, TransferError, Transfers, gate, refused};
 use crate::logic::View;
 use crate::service::disk::measure_with_inodes;
 use crate::service::named_volumes::{NamedVolumes, project_records};
+use crate::service::orphans;
+use crate::service::trash::Trash;
 use crate::service::volume_dirs::VolumeDir;
 use crate::sync::lock;
 
@@ -305,6 +307,38 @@ impl Transfers {
         check: &dyn Fn() -> Result<()>,
     ) -> Result<()> {
         let Some(data) = self.locate(volume)?.0 else { return Ok(()) };
+        self.copy_directory(job, &data, copy, writers, check)
+    }
+
+    /// Copies an [orphaned directory](orphans) to the trash, and returns the id of the entry.
+    pub(super) fn copy_orphan(&self, job: &Job, volume: &VolumeRef, role: &str) -> Result<String> {
+        let mut all = orphans::list(&self.paths, &self.view()?.total).into_iter();
+        let orphan = all.find(|one| one.role == volume.role && one.volume == volume.name);
+        let orphan = orphan.ok_or_else(|| refused("this agent has no such orphaned directory"))?;
+        let data = fs::canonicalize(&orphan.path)?;
+        let bytes = size_of_tree(&data)?;
+        job.progress.send_modify(|now| now.total = bytes);
+        let staging = Staging::create(&orphan.root, None)?;
+        let spare = self.spare(&orphan.root);
+        let method = match can_reflink(&staging.0) {
+            true => Method::Reflink,
+            false if bytes >= spare => return Err(refused(describe_shortage(bytes, spare))),
+            false => Method::Passes(Sender::default(), Receiver::new(&staging.0)?),
+        };
+        let mut copy = Snapshot { staging, bytes, method, root: orphan.root.clone() };
+        self.copy_directory(job, &data, &mut copy, Writers::Stopped, &|| Ok(()))?;
+        copy.staging.sync()?;
+        Ok(Trash::new(&self.paths).add_copy(&orphan, role, &copy.staging.data())?)
+    }
+
+    fn copy_directory(
+        &self,
+        job: &Job,
+        data: &Path,
+        copy: &mut Snapshot,
+        writers: Writers,
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<()> {
         let checked = Cell::new(Instant::now());
         let check = || {
             if checked.get().elapsed() > ROOM_CHECK_INTERVAL {
@@ -317,10 +351,10 @@ impl Transfers {
         };
         match (&mut copy.method, writers) {
             (Method::Passes(sender, receiver), Writers::Running) if copy.bytes > SMALL_VOLUME => {
-                sender.copy_ahead(&data, &mut |change| Ok(receiver.apply(change)?), &check)
+                sender.copy_ahead(data, &mut |change| Ok(receiver.apply(change)?), &check)
             }
             (Method::Passes(sender, receiver), Writers::Stopped) => {
-                sender.pass(&data, writers, &mut |change| Ok(receiver.apply(change)?), &check).map(drop)
+                sender.pass(data, writers, &mut |change| Ok(receiver.apply(change)?), &check).map(drop)
             }
             (Method::Reflink, Writers::Stopped) => {
                 let mut cp = program("cp")?;

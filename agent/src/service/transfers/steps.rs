@@ -60,6 +60,7 @@ impl Transfers {
             (Step::Install { staged, may_replace }, _) => {
                 return self.install(job, volume, staged, *may_replace);
             }
+            (Step::CopyOrphan { role }, _) => return self.copy_orphan(job, volume, role),
             (Step::Seal, _) => return self.seal(job, volume),
             (Step::CheckRoom { bytes }, _) => self.reserve(job, volume)?.1.check(*bytes)?,
             (Step::Succeed { id, replaces }, Some(path)) => named.succeed(&path, id, replaces)?,

@@ -85,3 +85,34 @@ fn team_workloads_follow_their_named_volumes_and_never_start_empty() {
     user.run("tepui volume forget data");
     assert_eq!(run("shop", "data", "ls /d").expect(0).stdout, "");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn only_an_admin_sees_and_attaches_the_directories_of_mesos() {
+    let site = Site::new();
+    let mut server = site.host(1);
+    let printed = start_first_server(&mut server, "tepui server");
+    let user = &site.user;
+    busybox().write(&user.path("image"));
+    let agent =
+        site.host_with(2, &format!("{} --local_image_dirs={}", printed.agent, user.path("").display()));
+    user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    let old = agent.state_dir().join("agent/volumes/roles/shop/payroll#data#1");
+    std::fs::create_dir_all(&old).unwrap();
+    std::fs::write(old.join("rows"), "precious").unwrap();
+    user.run("tepui team create shop --members=ann --quota=cpus:2,mem:1GiB,disk:1GiB");
+    let token = "tepui token create user --name=ann --role=edit --path=/shop";
+    user.run(&format!("tepui login --join=$({token}) --context=shop && tepui context use default"));
+    user.run(&format!(
+        "tepui app create --context=shop --id=/shop/db --instances=0 --cpus=0.1 --mem=32 --image=oci:{} \
+         --volume=data:/db,10MiB --command='exec sleep 1000'",
+        user.path("image").display()
+    ));
+
+    assert!(!user.run("tepui volume list --context=shop").contains("payroll"));
+    user.try_run("tepui volume restore 'payroll#data#1' /shop/db --context=shop").expect(1);
+    assert!(user.run("tepui volume list").contains("orphaned"));
+    user.run("tepui volume restore 'payroll#data#1' /shop/db && tepui app scale /shop/db 1");
+    assert_eq!(user.run("tepui exec --context=shop /shop/db -- cat /db/rows").trim(), "precious");
+}

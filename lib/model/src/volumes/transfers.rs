@@ -114,6 +114,10 @@ pub enum Step {
         staged: String,
         may_replace: bool,
     },
+    /// Copies a volume's directory of which the agent has no record. Results in an entry of this role in the trash.
+    CopyOrphan {
+        role: String,
+    },
     /// Refuses launches on an unused volume. Results in a token that stays the same until [`Step::Unseal`].
     Seal,
     Unseal,

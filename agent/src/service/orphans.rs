@@ -1,0 +1,119 @@
+//! Orphaned directories: those in `volumes/roles` of which the agent has no record. Mesos leaves them in a reused work
+//! directory or on a PATH disk, and operators copy them there. All calls are blocking.
+//!
+//! The agent never changes or deletes one, since Mesos may return to it. An app gets a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use model::volumes::transfers::VolumeRef;
+use model::{CollectTree as _, Resources};
+use serde::Serialize;
+
+use super::paths::Paths;
+use super::volume_dirs::{ROLES, VolumeDir, disk_root, source_root};
+
+/// Maximum number of directories that are listed.
+const MAX_ORPHANS: usize = 1000;
+
+static ARE_PRESENT: AtomicBool = AtomicBool::new(false);
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Orphan {
+    /// The persistence id.
+    pub(super) volume: String,
+    pub(super) role: String,
+    pub(super) path: PathBuf,
+    /// Root of its PATH disk, as the agent's resources name it.
+    pub(super) disk: Option<String>,
+    /// The directory that contains `volumes`.
+    #[serde(skip)]
+    pub(super) root: PathBuf,
+}
+
+/// The orphaned directories of an agent with these resources.
+pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
+    let known: BTreeSet<PathBuf> =
+        total.volumes().filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).collect_tree();
+    let disks = total.iter().filter(|disk| !disk.is_on_mount_disk());
+    let roots: BTreeMap<PathBuf, Option<&str>> =
+        disks.map(|disk| (disk_root(paths, disk), source_root(disk))).collect_tree();
+    let mut orphans = Vec::new();
+    for (root, disk) in roots {
+        for (role, directory) in subdirectories(&root.join(ROLES)) {
+            // Mesos: a `/` in the role becomes a space.
+            let role = role.replace(' ', "/");
+            for (name, path) in subdirectories(&directory).filter(|(_, path)| !known.contains(path)) {
+                let volume = VolumeRef { role: role.clone(), name };
+                if volume.is_valid() {
+                    let disk = disk.map(str::to_owned);
+                    orphans.push(Orphan {
+                        volume: volume.name,
+                        role: volume.role,
+                        path,
+                        disk,
+                        root: root.clone(),
+                    });
+                }
+                if orphans.len() == MAX_ORPHANS {
+                    return orphans;
+                }
+            }
+        }
+    }
+    orphans
+}
+
+fn subdirectories(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let named = entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
+    named.filter(|(_, path)| path.is_dir())
+}
+
+/// Updates [`are_present`].
+pub(super) fn note_presence(paths: &Paths, total: &Resources) {
+    ARE_PRESENT.store(!list(paths, total).is_empty(), Ordering::Relaxed);
+}
+
+/// Whether there were any at the last check. In a large cluster, clients ask only the agents that report some.
+pub(super) fn are_present() -> bool {
+    ARE_PRESENT.load(Ordering::Relaxed)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_directories_without_a_record_are_orphans() {
+        let work = tempfile::tempdir().unwrap();
+        for directory in ["db/known", "db/a#data#1", "shop eu/known", "-no-role/b"] {
+            fs::create_dir_all(work.path().join(ROLES).join(directory)).unwrap();
+        }
+        fs::write(work.path().join(ROLES).join("db/file"), "").unwrap();
+        fs::create_dir_all(work.path().join("ssd").join(ROLES).join("db/known")).unwrap();
+        let disks = [
+            json!({"persistence": {"id": "known"}}),
+            json!({"source": {"type": "PATH", "path": {"root": "ssd"}}}),
+        ];
+        let resources = disks.map(|disk| {
+            let json = json!({
+                "name": "disk", "type": "SCALAR", "scalar": {"value": 1},
+                "reservations": [{"type": "DYNAMIC", "role": "db"}], "disk": disk,
+            });
+            wire::json::from_slice(json.to_string().as_bytes()).unwrap()
+        });
+        let found = list(&Paths::new(work.path()), &Resources::from_wire(&resources).unwrap());
+        let mut found =
+            Vec::from_iter(found.iter().map(|one| (&*one.role, &*one.volume, one.disk.as_deref())));
+        found.sort_unstable();
+        assert_eq!(
+            found,
+            [("db", "a#data#1", None), ("db", "known", Some("ssd")), ("shop/eu", "known", None)]
+        );
+    }
+}
