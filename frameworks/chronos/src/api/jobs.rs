@@ -79,6 +79,9 @@ impl Api {
         }
         let (given, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
         let name = admission.assign_names(&given, &mut definition.spec);
+        if let Some(old) = view.jobs.get(&name) {
+            definition.spec.keep_deployed_command(&old.spec);
+        }
         // A client that may not make the change learns nothing about the policy there.
         let mut checked = definition.clone();
         if is_dry_run {

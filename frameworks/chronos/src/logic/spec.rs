@@ -77,6 +77,17 @@ impl Spec {
         }
     }
 
+    /// Leaves a stack's job that bypasses the ENTRYPOINT as it was deployed, until its command changes.
+    pub fn keep_deployed_command(&mut self, previous: &Spec) {
+        if self.about.labels.contains_key(model::services::STACK_LABEL)
+            && previous.task.is_docker_program()
+            && previous.task.command == self.task.command
+        {
+            self.task.uses_entrypoint &=
+                previous.task.uses_entrypoint || previous.task.has_entrypoint_option();
+        }
+    }
+
     pub fn parents(&self) -> impl Iterator<Item = &JobName> {
         let parents = match &self.trigger {
             Trigger::Parents(parents) => Some(parents),
@@ -119,6 +130,9 @@ pub struct TaskSpec {
     pub command: String,
     /// Whether the command is run by a shell.
     pub shell: bool,
+    /// Whether a [Docker program](TaskSpec::is_docker_program) is passed to the image's ENTRYPOINT.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub uses_entrypoint: bool,
     /// The arguments of the program, or the text to append to the shell command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub arguments: Vec<String>,
@@ -149,6 +163,17 @@ pub struct TaskSpec {
     /// The agent kills a task that runs for longer.
     #[serde(skip_serializing_if = "Option::is_none", with = "millis")]
     pub max_completion_time: Option<Duration>,
+}
+
+impl TaskSpec {
+    /// Whether it has a command that runs without a shell in a container of type DOCKER.
+    pub fn is_docker_program(&self) -> bool {
+        !self.shell && !self.command.trim().is_empty() && self.container.as_ref().is_some_and(|it| it.docker)
+    }
+
+    pub fn has_entrypoint_option(&self) -> bool {
+        self.container.iter().flat_map(|it| &it.parameters).any(|one| one.key == "entrypoint")
+    }
 }
 
 /// A secret of a job, as it is stored and shown: a variable, a file or the credentials for pulling the image.

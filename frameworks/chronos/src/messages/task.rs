@@ -83,7 +83,13 @@ fn command(launch: &Launch, is_downloaded: bool) -> Command {
     let file = line.rsplit('/').next().and_then(|name| name.split(['?', '#']).next()).unwrap_or_default();
     let program = if is_downloaded { format!("./{file}") } else { task.command.clone() };
     if !task.shell {
-        return Command::Program(std::iter::once(&program).chain(arguments).cloned().collect());
+        let words = std::iter::once(&program).chain(arguments).cloned().collect();
+        // Mesos: `docker run IMAGE command arguments`.
+        return if task.uses_entrypoint && !is_downloaded {
+            Command::Arguments(words)
+        } else {
+            Command::Program(words)
+        };
     }
     if arguments.is_empty() {
         return Command::Shell(program);

@@ -218,6 +218,47 @@ fn exec_and_shell_commands_get_their_arguments() {
 }
 
 #[test]
+fn only_an_explicit_type_docker_passes_the_command_to_the_entrypoint() {
+    let fields = |container: Value| json!({"schedule": "R/2030-01-01T00:00:00Z/P1D", "command": "ls", "shell": false, "arguments": ["-l"], "container": container});
+    for (kind, program) in [(json!("docker"), None), (json!("MESOS"), Some("ls")), (Value::Null, Some("ls"))]
+    {
+        let command = task_info(&launch(fields(json!({"type": kind, "image": "a"})), None)).command.unwrap();
+        assert_eq!(
+            (command.value.as_deref(), command.arguments.join(" ")),
+            (program, "ls -l".to_owned()),
+            "{kind}"
+        );
+    }
+
+    let mut chronos = Scheduler::new();
+    chronos.put("a", fields(json!({"image": "a"})));
+    let shown = chronos.show("a");
+    assert_eq!(shown["container"]["parameters"], json!([{"key": "entrypoint", "value": ""}]));
+    chronos.send(&shown).unwrap();
+    assert_eq!(chronos.show("a"), shown);
+}
+
+#[test]
+fn a_deployed_job_of_a_stack_bypasses_the_entrypoint_until_its_command_changes() {
+    let spec = |command: &str, label: &str| {
+        let container = json!({"type": "DOCKER", "image": "a"});
+        read(&json!({"command": command, "shell": false, "container": container, "labels": {label: "shop"}}))
+            .unwrap()
+            .spec
+    };
+    let stack = model::services::STACK_LABEL;
+    let mut stored = spec("ls", stack);
+    stored.task.uses_entrypoint = false;
+    for (command, label, uses_entrypoint) in
+        [("ls", stack, false), ("df", stack, true), ("ls", "other", true)]
+    {
+        let mut new = spec(command, label);
+        new.keep_deployed_command(&stored);
+        assert_eq!(new.task.uses_entrypoint, uses_entrypoint, "{command} {label}");
+    }
+}
+
+#[test]
 fn external_volumes_become_named_volumes_under_the_job_path() {
     let fields = |name: &str| {
         let external =

@@ -19,7 +19,8 @@ crate::object_names! {
         parents: List(&Text),
         /// A command for the shell, or a URL to download and run. Default: that of the image.
         command: Text,
-        /// Whether `command` is run by a shell instead of being a program. Default: true.
+        /// Whether a shell runs `command`. Default: true. Otherwise it is a program, or with an explicit container
+        /// type `DOCKER` the first argument for the image's entrypoint.
         shell: Flag,
         /// Arguments for the command, or without one for the image's entrypoint.
         arguments: List(&Text),

@@ -8,7 +8,7 @@ use scheduling::json::field_changes;
 use scheduling::milli;
 use serde_json::{Value, json};
 
-use crate::logic::spec::{Container, NetworkMode, TaskSpec};
+use crate::logic::spec::{Container, NetworkMode, Parameter, TaskSpec};
 use crate::logic::{Definition, Job, JobName, JobState, Schedule, Spec, Time, Trigger, View, Zone};
 
 /// A duration in ISO 8601.
@@ -153,7 +153,12 @@ impl View {
             shown["secrets"] = json!(task.secrets);
         }
         if let Some(container) = &task.container {
-            shown["container"] = container_json(container);
+            let mut container = container.clone();
+            // The shown type would pass the command to the ENTRYPOINT when a client sends the job back.
+            if task.is_docker_program() && !task.uses_entrypoint && !task.has_entrypoint_option() {
+                container.parameters.push(Parameter { key: "entrypoint".to_owned(), value: String::new() });
+            }
+            shown["container"] = container_json(&container);
         }
         shown
     }

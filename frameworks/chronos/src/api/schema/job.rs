@@ -164,8 +164,9 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
     let seconds = job.get("maxCompletionTime").whole::<u32>().filter(|seconds| *seconds > 0);
     let cpus = amount("cpus", defaults.cpus);
     let mem = amount("mem", defaults.mem);
-    TaskSpec {
+    let mut task = TaskSpec {
         command,
+        uses_entrypoint: false,
         shell: job.get("shell").boolean().unwrap_or(true),
         arguments: job.get("arguments").texts().unwrap_or_default(),
         cpus,
@@ -179,7 +180,10 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
         constraints: constraints(&job.get("constraints")),
         container,
         max_completion_time: seconds.map(|seconds| Duration::from_secs(seconds.into())),
-    }
+    };
+    // `tepui job create -- PROGRAM` sends no type, and Chronos' own jobs always have one.
+    task.uses_entrypoint = task.is_docker_program() && job.get("container").get("type").is_given();
+    task
 }
 
 /// Names with values, as a list or an object.
