@@ -185,6 +185,8 @@ pub enum LaunchFailureKind {
     User,
     /// Like `Failed`, because an image can't be pulled.
     Pull,
+    /// Like `Pull`, because the registry requires other credentials.
+    Unauthorized,
     /// The task was killed during its launch: TASK_KILLED.
     Killed,
 }

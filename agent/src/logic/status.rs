@@ -108,7 +108,7 @@ pub(super) fn of_failure(failure: &LaunchFailure) -> StatusDraft {
             cause_label: Some(model::user::UNUSABLE_USER_LABEL),
             ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         },
-        LaunchFailureKind::Pull => StatusDraft {
+        LaunchFailureKind::Pull | LaunchFailureKind::Unauthorized => StatusDraft {
             cause_label: Some(PULL_FAILED_LABEL),
             ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         },

@@ -120,6 +120,12 @@ impl PullError {
         matches!(self.outage(), Some(RegistryError::Silent { .. }))
     }
 
+    /// Whether the registry requires other credentials.
+    pub fn is_unauthorized(&self) -> bool {
+        let PullFailure::Source(SourceError::Registry(error)) = &*self.source else { return false };
+        matches!(**error, RegistryError::Unauthorized { .. })
+    }
+
     pub(super) fn outage(&self) -> Option<&RegistryError> {
         let PullFailure::Source(SourceError::Registry(error)) = &*self.source else { return None };
         error.is_outage().then_some(&**error)

@@ -22,6 +22,7 @@ mod dev;
 mod devices;
 mod dns;
 mod docker_commands;
+mod docker_containerizer;
 mod docs;
 mod endpoints_page;
 mod ensemble;

@@ -88,6 +88,9 @@ crate::answers! {
         /// Why the agent doesn't get the image.
         #[serde(skip_serializing_if = "String::is_empty")]
         message: String,
+        /// Whether that is the lack of valid credentials.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        is_unauthorized: bool,
         /// Host of the agent that sent the layers; empty for the registry.
         #[serde(skip_serializing_if = "String::is_empty")]
         source: String,
@@ -192,6 +195,13 @@ pub fn is_tag(name: &str) -> bool {
 /// Whether a name is that of a file on the agent.
 pub fn is_local(name: &str) -> bool {
     ["oci:", "oci-archive:", "docker-archive:"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether a fetched file may put a Docker configuration into the sandbox, by its URI and `output_file`.
+pub fn may_hold_credentials(uri: &str, output_file: Option<&str>) -> bool {
+    const ENDS: [&str; 10] =
+        [".dockercfg", ".docker/config.json", ".tar", ".tgz", ".gz", ".tbz2", ".bz2", ".txz", ".xz", ".zip"];
+    output_file.into_iter().chain([uri]).any(|name| ENDS.iter().any(|end| name.trim().ends_with(end)))
 }
 
 /// A name without its digest.

@@ -4,7 +4,8 @@
 //! ignored; without, `value` is the program and `arguments` all of its arguments; without a value, the ENTRYPOINT is
 //! the program, followed by the task's arguments or else by CMD; without an ENTRYPOINT, CMD, of which only the program
 //! is used when the task has arguments. In containers of type DOCKER, value and arguments together replace the whole CMD,
-//! as with `docker run`, unless the arguments start with the value's own name. The environment of the image comes first and is overridden by that of the agent and of the task.
+//! as with `docker run`, unless the arguments start with the value's own name, and a shell execs an [init](super::init).
+//! The environment of the image comes first and is overridden by that of the agent and of the task.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,7 +35,8 @@ pub(crate) fn merge(
             "The command is empty: a shell command needs a 'value' (or set 'shell' to false to run the \
              image's default command)",
         )?;
-        let argv = ["/bin/sh", "-c", value].map(str::to_owned).to_vec();
+        let with_init = if is_docker { super::init::exec_last(value) } else { None };
+        let argv = ["/bin/sh", "-c", with_init.as_deref().unwrap_or(value)].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }
     if let Some(value) = value.filter(|_| !is_docker || has_argv0(command) || image.is_none()) {
@@ -215,6 +217,7 @@ mod tests {
             (false, "sleep", &["1"], Some("/own"), "/own sleep 1", true),
             (false, "sleep", &["1"], Some(""), "sleep 1", false),
             (true, "ls", &[], Some("/bin/bash"), "/bin/bash -c ls", true),
+            (true, "/sbin/init", &[], None, "/bin/sh -c exec /sbin/init", false),
             (true, "ls", &[], Some(""), "/bin/sh -c ls", false),
         ] {
             let mut command = v1::CommandInfo {

@@ -3,7 +3,7 @@
 //!
 //! HEALTHCHECK and lasting VOLUMEs need a scheduler, so `tepui apply` puts them into the definitions of a stack.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use images::ImageConfig;
 use model::docker::signal;
@@ -12,16 +12,11 @@ use model::user::of_task;
 use runtime::{ContainerKind, ContainerSpec, Network, Volume, VolumeSource};
 use wire::v1;
 
-use super::parameters;
 use super::process::is_docker;
+use super::start::Start;
+use super::{init, parameters};
 use crate::config::Config;
 use crate::logic::Launch;
-
-/// File names of programs that expect to be PID 1.
-const INIT_NAMES: [&str; 8] =
-    ["catatonit", "docker-init", "dumb-init", "my_init", "s6-svscan", "systemd", "tini", "tini-static"];
-/// The same for s6-overlay and the init of a distribution. Elsewhere, `init` is often a setup script.
-const INIT_PATHS: [&str; 4] = ["/init", "/s6-init", "/sbin/init", "/usr/sbin/init"];
 
 /// The user of a container's first process; none for the agent's own user.
 ///
@@ -47,6 +42,18 @@ pub(super) fn first_user(
     Ok((user != "root").then(|| user.to_owned()))
 }
 
+/// The user whose permissions apply while the image's USER is unknown: as in Mesos that of the command or framework, if
+/// the workload may run as that one.
+pub(super) fn user_before_pull(config: &Config, start: &Start) -> Option<String> {
+    let is_allowed = |user: &Option<String>| {
+        !config.switch_user || start.confinement.check_user(user.as_deref().unwrap_or("root")).is_ok()
+    };
+    first_user(config, &start.launch, None)
+        .ok()
+        .filter(is_allowed)
+        .unwrap_or_else(|| Some("nobody".to_owned()))
+}
+
 /// Completes a spec that has its command, host name and volumes.
 pub(super) fn apply(
     config: &Config,
@@ -60,14 +67,17 @@ pub(super) fn apply(
     let options = parameters::options(task)?;
     let declared = volumes(config, task, image);
     let image = image.filter(|_| is_honoured(config, task));
-    let has_init = image.is_some() && spec.program().is_some_and(is_init);
+    let line = task.command.as_ref().filter(|command| command.shell()).map(v1::CommandInfo::value);
+    let ends_in_init =
+        options.entrypoint.as_deref().is_none_or(str::is_empty) && line.and_then(init::exec_last).is_some();
+    let has_init = image.is_some() && (ends_in_init || spec.program().is_some_and(init::is_init));
     spec.own_init = spec.isolation.pid && !options.init.unwrap_or(!has_init);
     spec.volumes.extend(options.anonymous_volumes.iter().map(|path| writable(path.into())));
     let Some(image) = image else { return Ok(()) };
 
     spec.stop_signal = spec.stop_signal.or_else(|| signal(image.stop_signal.as_deref()?.trim()));
     // The shell that Mesos puts around a command passes no signal on.
-    spec.stops_main_process = !task.command.as_ref().is_some_and(v1::CommandInfo::shell);
+    spec.stops_main_process = line.is_none() || ends_in_init;
     for target in declared {
         let around = spec.volumes.iter().filter(|other| target.starts_with(&other.target));
         let needs_mount = match around.max_by_key(|other| other.target.components().count()) {
@@ -99,10 +109,6 @@ fn is_honoured(config: &Config, task: &v1::TaskInfo) -> bool {
 pub(super) fn volumes(config: &Config, task: &v1::TaskInfo, image: Option<&ImageConfig>) -> Vec<PathBuf> {
     let all = image.filter(|_| is_honoured(config, task)).into_iter().flat_map(|image| &image.volumes);
     all.filter_map(|path| mount_point(path)).map(PathBuf::from).collect()
-}
-
-fn is_init(program: &str) -> bool {
-    INIT_PATHS.contains(&program) || INIT_NAMES.iter().any(|name| Path::new(program).ends_with(name))
 }
 
 fn writable(target: PathBuf) -> Volume {
@@ -137,6 +143,23 @@ mod tests {
         let mesos = spec_of("MESOS", "/sbin/tini", "");
         assert!(!mesos.own_init && !mesos.stops_main_process && mesos.stop_signal.is_none());
         assert!(mesos.volumes.is_empty() && mesos.env.is_empty());
+    }
+
+    #[test]
+    fn an_init_in_a_shell_command_is_pid_1_only_in_the_type_docker() {
+        for (kind, line, is_pid_1) in
+            [("DOCKER", "/sbin/init", true), ("DOCKER", "nginx", false), ("MESOS", "/sbin/init", false)]
+        {
+            let json = format!(
+                r#"{{"name":"","task_id":{{"value":"t"}},"agent_id":{{"value":"a"}},"command":{{"value":"{line}"}},
+                    "container":{{"type":"{kind}","docker":{{"image":"a"}}}}}}"#
+            );
+            let task: v1::TaskInfo = wire::json::from_slice(json.as_bytes()).unwrap();
+            let mut spec =
+                ContainerSpec::new(runtime::ContainerId::new("c").unwrap(), vec!["/bin/sh".to_owned()]);
+            apply(&defaults(), &task, Some(&ImageConfig::default()), &mut spec).unwrap();
+            assert_eq!((spec.own_init, spec.stops_main_process), (is_pid_1, is_pid_1), "{kind} {line}");
+        }
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(crate) struct WantedImage {
     pub(crate) force: bool,
     /// The task's own registry credentials, in the format of Docker's `config.json`.
     pub(crate) secret: Option<String>,
+    /// The same from its fetched files, for the registries that `secret` lacks.
+    pub(crate) fetched: Option<String>,
 }
 
 pub(super) struct ImageVolume {
@@ -48,6 +50,12 @@ impl WantedImages {
         Ok(WantedImages { root, volumes })
     }
 
+    pub(super) fn set_fetched(&mut self, credentials: Option<&String>) {
+        for image in self.volumes.iter_mut().map(|volume| &mut volume.image).chain(&mut self.root) {
+            image.fetched = credentials.cloned();
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.root.is_none() && self.volumes.is_empty()
     }
@@ -68,7 +76,7 @@ pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, S
             // `DockerInfo` has no field for this secret, so it is where other containers have it.
             let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()?.docker.as_ref());
             let secret = image.and_then(|image| image.config.as_ref()).map(config_of).transpose()?;
-            Ok(Some(WantedImage { name: docker.image.clone(), force, secret }))
+            Ok(Some(WantedImage { name: docker.image.clone(), force, secret, fetched: None }))
         }
         ContainerType::Mesos => {
             container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()).map(of_message).transpose()
@@ -85,7 +93,7 @@ fn of_message(image: &v1::Image) -> Result<WantedImage, String> {
         return Err("docker.credential is not supported; give a config.json in docker.config".to_owned());
     }
     let secret = docker.config.as_ref().map(config_of).transpose()?;
-    Ok(WantedImage { name: docker.name.clone(), force: !image.cached(), secret })
+    Ok(WantedImage { name: docker.name.clone(), force: !image.cached(), secret, fetched: None })
 }
 
 /// The `config.json` of an image's secret. The master has resolved references.
@@ -114,7 +122,7 @@ mod tests {
         task.container = Some(docker);
         assert_eq!(
             wanted_image(&task),
-            Ok(Some(WantedImage { name: "busybox".to_owned(), force: true, secret: None }))
+            Ok(Some(WantedImage { name: "busybox".to_owned(), force: true, secret: None, fetched: None }))
         );
         let mut mesos = v1::ContainerInfo::default();
         mesos.set_type(ContainerType::Mesos);
@@ -127,7 +135,7 @@ mod tests {
         task.container = Some(mesos.clone());
         assert_eq!(
             wanted_image(&task),
-            Ok(Some(WantedImage { name: "alpine".to_owned(), force: false, secret: None }))
+            Ok(Some(WantedImage { name: "alpine".to_owned(), force: false, secret: None, fetched: None }))
         );
         image.set_type(ImageType::Appc);
         mesos.mesos = Some(v1::container_info::MesosInfo { image: Some(image) });

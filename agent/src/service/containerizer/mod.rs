@@ -16,6 +16,7 @@ mod follow;
 mod gpu_records;
 pub(crate) mod host_paths;
 mod image;
+mod init;
 mod inventory;
 mod join;
 mod keeper;

@@ -16,7 +16,7 @@ use super::outcome::{blocking, failed, invalid};
 use super::provisioner::check_cpu;
 use super::pulls::PullProgress;
 use super::steps::Steps;
-use crate::logic::LaunchFailure;
+use crate::logic::{LaunchFailure, LaunchFailureKind};
 use crate::service::disk::{TeamDisks, bounded_team};
 use crate::service::grants::AgentPolicy;
 use crate::sync::lock;
@@ -69,11 +69,21 @@ impl Prepuller {
             let present = pulled.is_ok();
             let resolution =
                 pulled.as_ref().ok().and_then(|found| serde_json::to_string(found.as_ref()?).ok());
+            let is_unauthorized = pulled.as_ref().is_err_and(|it| it.kind == LaunchFailureKind::Unauthorized);
             let failure = pulled.err().map(|failure| failure.message);
             // If the link has closed, the master asks again on the next one.
             if let Some(outbox) = outbox.upgrade() {
                 let _ = outbox
-                    .send(ImageStatus { present, failure, resolution, ..status(id, &progress) }.into())
+                    .send(
+                        ImageStatus {
+                            present,
+                            failure,
+                            resolution,
+                            is_unauthorized,
+                            ..status(id, &progress)
+                        }
+                        .into(),
+                    )
                     .await;
             }
         });
@@ -92,7 +102,7 @@ async fn pull(
     let secret = config.map(|value| String::from_utf8(value.data.to_vec())).transpose();
     let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
     let fence = fence::of(&steps.network, &confinement).await?;
-    let wanted = WantedImage { name: name.clone(), force, secret };
+    let wanted = WantedImage { name: name.clone(), force, secret, fetched: None };
     if resolve_only {
         return steps.provisioner.resolve(&confinement, &wanted, fence, prefer_stored).await.map(Some);
     }

@@ -147,7 +147,12 @@ impl Provisioner {
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
         image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
             let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
-            LaunchFailure { kind: LaunchFailureKind::Pull, message }
+            let kind = if error.is_unauthorized() {
+                LaunchFailureKind::Unauthorized
+            } else {
+                LaunchFailureKind::Pull
+            };
+            LaunchFailure { kind, message }
         })
     }
 
@@ -182,11 +187,13 @@ impl Provisioner {
         }
         let excluded_dirs = confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
         self.check_local_image(confinement, &name, &excluded_dirs).map_err(invalid)?;
-        let secret = wanted.secret.as_deref().map(DockerConfig::parse).transpose().map_err(|error| {
+        let configs = wanted.secret.iter().chain(&wanted.fetched).map(|text| DockerConfig::parse(text));
+        let configs = configs.collect::<Result<Vec<_>, _>>().map_err(|error| {
             // Not in the task's status: the error may contain a part of the secret.
             tracing::debug!("{}", error_chain(&error));
             invalid("The image's config is not a valid Docker config.json")
         })?;
+        let secret = configs.into_iter().reduce(DockerConfig::or);
         let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs, owner };
         Ok((name, options))
     }

@@ -12,7 +12,7 @@ use model::{ContainerId, error_chain};
 use runtime::Runtime;
 
 use super::devices::{self, DeviceManager};
-use super::fetch::FileFetcher;
+use super::fetch::{self, FileFetcher};
 use super::image::WantedImages;
 use super::keeper::KeeperConnection;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
@@ -29,7 +29,7 @@ use crate::service::transfers::gate;
 use crate::sync::lock;
 
 /// The steps in their order. As in Mesos, the sandbox is created before the image is pulled, so that users find it
-/// while the task is staging.
+/// while the task is staging. The fetch [may come before the image](fetch::precedes_pull).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
     Sandbox,
@@ -84,7 +84,7 @@ impl Steps {
             if start.is_killed() {
                 return Err(killed());
             }
-            last_begun = Some(step);
+            last_begun = last_begun.max(Some(step));
             Ok(())
         };
         let started = self.run_in_order(&start, begin).await;
@@ -133,8 +133,16 @@ impl Steps {
         let request = network::request(&self.config, start);
         self.network.register(&request, start.killed()).await.map_err(network::failure)?;
 
+        let mut wanted = WantedImages::of(&start.task).map_err(invalid)?;
+        let fetches_first = fetch::precedes_pull(start);
+        if fetches_first {
+            begin(Step::Fetch)?;
+            let user = declared::user_before_pull(&self.config, start);
+            let fence = fence::of(&self.network, &start.confinement).await?;
+            wanted.set_fetched(Box::pin(self.fetcher.fetch(start, &sandbox, user, fence)).await?.as_ref());
+        }
+
         begin(Step::Image)?;
-        let wanted = WantedImages::of(&start.task).map_err(invalid)?;
         let Provisioned { root: image, volumes: image_volumes } = if wanted.is_empty() {
             Provisioned::default()
         } else {
@@ -171,7 +179,7 @@ impl Steps {
         }
 
         begin(Step::Fetch)?;
-        if !start.uris().is_empty() {
+        if !fetches_first && !start.uris().is_empty() {
             let image_config = image.as_ref().map(|(config, _)| config);
             let user = declared::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
             self.fetcher

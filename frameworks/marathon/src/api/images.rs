@@ -74,6 +74,12 @@ impl ApiRequest {
         let is_unsupported = resolution.image.is_none() && resolution.message.is_empty();
         let is_unknown = current.is_none();
         let mut choice = resolution.choose(name, current);
+        if let Some(warning) = &mut choice.warning
+            && choice.is_refused
+            && order.image.may_fetch_credentials
+        {
+            warning.push_str("; credentials among the fetched files apply only when a task starts");
+        }
         // What runs may be anything.
         choice.is_moved |= lookup.is_pull && order.image.force && is_unknown && choice.image.is_some();
         if is_unsupported && order.image.force && (lookup.is_pull || !is_unknown) {

@@ -99,7 +99,11 @@ impl ImagePull {
         let holders = Arc::make_mut(self.holders.get_or_insert_default());
         holders.extend(response.holders.into_iter().map(AgentId::new));
         let mut has_changed = false;
-        for status in response.agents {
+        for mut status in response.agents {
+            if status.is_unauthorized && self.image.may_fetch_credentials {
+                // Only a launch can tell.
+                status.state = PullState::Unsupported;
+            }
             let Some(on) = self.agents.get_mut(status.id.as_str()) else { continue };
             has_changed |= on.status.state != status.state;
             if status.state == PullState::Present {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use marathon::logic::{Effect, Event, Launch, PathId, PullOrder};
+use marathon::logic::{CheckEvent, Effect, Event, Launch, PathId, PullOrder};
 use model::TaskState;
 use model::image_pull::PullState::{self, Failed, Present, Pulling, Unreachable};
 use serde_json::{Value, json};
@@ -89,6 +89,24 @@ fn a_misspelt_tag_kills_nothing_and_counts_as_a_failed_launch() {
         view.apps.get(&PathId::new("/web")).unwrap().last_failure.as_ref().unwrap().message,
         "no such tag"
     );
+}
+
+#[test]
+fn an_unauthorized_pull_holds_up_no_app_that_may_fetch_credentials() {
+    for (kind, uri, is_unauthorized, killed) in [
+        ("DOCKER", "file:///etc/docker.tar.gz", true, 1),
+        ("DOCKER", "file:///etc/docker.tar.gz", false, 0),
+        ("DOCKER", "file:///etc/motd", true, 0),
+        ("MESOS", "file:///etc/docker.tar.gz", true, 0),
+    ] {
+        let mut scheduler = deployed(1, json!({}));
+        let container = json!({"type": kind, "docker": {"image": "web:2"}});
+        scheduler.put("/web", json!({"container": container, "fetch": [{"uri": uri}]}));
+        let mut event = pull_response(orders(&scheduler).remove(0), &[], |_| Failed);
+        let Event::Check(CheckEvent::Pull(_, response)) = &mut event else { unreachable!() };
+        response.agents[0].is_unauthorized = is_unauthorized;
+        assert_eq!(kills(&scheduler.step(event)).len(), killed, "{kind} {uri} {is_unauthorized}");
+    }
 }
 
 #[test]

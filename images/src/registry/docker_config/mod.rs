@@ -156,6 +156,13 @@ impl DockerConfig {
         }
     }
 
+    /// Adds the `auths` of another configuration for the keys that this one lacks.
+    #[must_use]
+    pub fn or(mut self, mut other: Self) -> Self {
+        other.auths.append(&mut self.auths);
+        Self { auths: other.auths, ..self }
+    }
+
     /// Drops the helper programs: a configuration that comes with a task must not start programs on this host.
     pub(crate) fn without_helpers(mut self) -> Self {
         (self.helpers, self.store) = (BTreeMap::new(), None);

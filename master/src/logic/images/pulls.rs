@@ -137,6 +137,7 @@ impl Pulls {
         if let Some(why) = &status.failure {
             pull.state = PullState::Failed;
             pull.message.clone_from(why);
+            pull.is_unauthorized = status.is_unauthorized;
         } else if status.present {
             pull.state = PullState::Present;
         }

@@ -70,6 +70,10 @@ impl Job {
         done
     }
 
+    pub(super) async fn find_credentials(&self) -> Result<Option<String>, String> {
+        self.blocking(|work| Ok(super::credentials::find(&work.target.sandbox.safe_path(), &work.log))).await
+    }
+
     async fn fetch_each(&self, uris: &[Uri]) -> Result<(), String> {
         let settings = &self.0.sources.settings;
         let mut items = Vec::new();

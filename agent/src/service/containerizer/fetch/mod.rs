@@ -4,6 +4,7 @@
 //! Mesos: if a file can't be fetched, the launch fails. The sandbox's `stderr` has the fetcher's log, with the reason.
 
 mod cache;
+mod credentials;
 mod item;
 mod job;
 mod local;
@@ -12,9 +13,11 @@ mod log;
 use std::sync::Arc;
 
 use images::{Downloader, Fence, Limits};
+use model::image_pull::may_hold_credentials;
 
 use super::dirs::create_private;
 use super::outcome::{SharedMetrics, blocking, failed};
+use super::process::is_docker;
 use super::sandbox::Sandbox;
 use super::start::Start;
 use crate::config::Config;
@@ -57,14 +60,15 @@ impl FileFetcher {
         self.sources.cache.sizes()
     }
 
-    /// Fetches a container's files into its sandbox, with the permissions of `user`.
+    /// Fetches a container's files into its sandbox, with the permissions of `user`. Returns the registry credentials
+    /// among them, if it [may have some](precedes_pull).
     pub(super) async fn fetch(
         &self,
         start: &Start,
         sandbox: &Sandbox,
         user: Option<String>,
         fence: Option<Fence>,
-    ) -> Result<(), LaunchFailure> {
+    ) -> Result<Option<String>, LaunchFailure> {
         let staging = self.paths.fetch(start.container());
         let target = Target { sandbox: sandbox.clone(), staging, user, fence };
         let prepared = blocking(move || {
@@ -87,8 +91,17 @@ impl FileFetcher {
             Ok(()) => lock(&self.metrics).fetches_succeeded += 1,
             Err(_) => lock(&self.metrics).fetches_failed += 1,
         }
-        outcome.map_err(|why| failed(failure_message(&start.launch, &why)))
+        let failure = |why: String| failed(failure_message(&start.launch, &why));
+        outcome.map_err(failure)?;
+        if precedes_pull(start) { job.find_credentials().await.map_err(failure) } else { Ok(None) }
     }
+}
+
+/// Whether a container's files are fetched before its image is pulled, since they may have the credentials for that.
+/// Mesos: only the Docker containerizer uses these.
+pub(super) fn precedes_pull(start: &Start) -> bool {
+    is_docker(start.task.container.as_ref())
+        && start.uris().iter().any(|uri| may_hold_credentials(&uri.value, uri.output_file.as_deref()))
 }
 
 /// Same message as in Mesos, whose fetcher is a program with an exit status. Only the message of a task has the reason

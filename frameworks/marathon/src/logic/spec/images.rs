@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::CollectTree as _;
-use model::image_pull::{ImageInfo, ResolvedImages, is_local, is_tag};
+use model::image_pull::{ImageInfo, ResolvedImages, is_local, is_tag, may_hold_credentials};
 use model::secrets::{SecretTarget, SecretUse};
+use scheduling::container::ContainerType;
 use serde::{Deserialize, Serialize};
 
 use super::{PodContainer, Spec};
@@ -46,6 +47,8 @@ pub struct WantedImage {
     pub force: bool,
     /// Path of the secret with the registry credentials.
     pub secret: Option<String>,
+    /// Whether tasks may find credentials among their fetched files, which nothing has before a launch.
+    pub may_fetch_credentials: bool,
 }
 
 impl Spec {
@@ -98,10 +101,13 @@ impl Spec {
 
     /// The images of its containers and volumes as it names them, without duplicates.
     pub(crate) fn wanted_images(&self) -> Vec<WantedImage> {
+        let may_fetch_credentials =
+            self.container.as_ref().is_some_and(|it| it.r#type == ContainerType::Docker)
+                && self.fetch.iter().any(|file| may_hold_credentials(&file.uri, file.dest_path.as_deref()));
         let wanted = |name: &str, force: bool, container: Option<&PodContainer>| {
             let is_for_pull = |one: &SecretUse| one.target == SecretTarget::PullConfig;
             let secret = self.secret_uses(container).into_iter().find(is_for_pull).map(|one| one.source);
-            WantedImage { name: name.to_owned(), force, secret }
+            WantedImage { name: name.to_owned(), force, secret, may_fetch_credentials }
         };
         let mut images: Vec<WantedImage> = match &self.pod {
             Some(pod) => {

@@ -1,0 +1,92 @@
+//! Apps and jobs of type DOCKER behave as under Mesos' Docker containerizer, with a real registry.
+
+use integration::files::{FileServer, gzip, tar};
+use integration::images::{Layer, busybox};
+use integration::marathon::ids;
+use integration::registry::{USER, basic};
+use integration::{Chronos, Cluster, Marathon, OrFail, Registry, eventually, needs};
+use serde_json::{Value, json};
+
+fn start_marathon(cluster: &Cluster) -> Marathon {
+    Marathon::start(cluster, &["--ready_delay=0secs", "--drain_delay=0secs"].map(str::to_owned))
+}
+
+fn app(id: &str, cmd: &str, kind: &str, image: &str) -> Value {
+    json!({"id": id, "cmd": cmd, "cpus": 0.1, "mem": 32, "container": {"type": kind, "docker": {"image": image}}})
+}
+
+fn wait_for_output(cluster: &Cluster, marathon: &Marathon, id: &str, expected: &str) {
+    eventually(format!("{id} prints {expected:?}"), || {
+        let task = ids(&json!(marathon.wait_running(id, 1))).remove(0);
+        cluster.cli(&["task", "logs", &task]).wait().stdout.contains(expected).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn fetched_credentials_open_an_image_only_for_their_task() {
+    needs!("docker-registry", "skopeo");
+    let (registry, password) = Registry::with_password();
+    let push = |name: &str| registry.push(name, &busybox().layer(Layer::new().file("build", name))).name;
+    let [first, second] = ["first", "second"].map(push);
+    let auths = json!({registry.address().to_string(): {"auth": basic(USER, &password)}});
+    let config = json!({"auths": auths, "credsStore": "absent"}).to_string();
+    let files = FileServer::start();
+    let archive = files.put("docker.tar.gz", gzip(&tar(&[(".docker/config.json", &config)])));
+    let older = files.put(".dockercfg", auths.to_string());
+    let cluster = Cluster::start();
+    let marathon = start_marathon(&cluster);
+    let put = |id: &str, kind: &str, image: &str, uri: &str| {
+        let mut app = app(id, "cat /build; echo; exec sleep 1000", kind, image);
+        app["uris"] = json!([uri]);
+        let reply = marathon.send("PUT", &format!("/v2/apps/{id}?force=true"), &app);
+        assert!(reply.status < 300, "{}", reply.text());
+    };
+    put("web", "DOCKER", &first, &archive);
+    wait_for_output(&cluster, &marathon, "web", "first");
+    assert_eq!(files.requests("docker.tar.gz"), 1);
+
+    put("other", "DOCKER", &first, &files.put("other.tar", tar(&[("a", "")])));
+    put("mesos", "MESOS", &first, &archive);
+    for id in ["other", "mesos"] {
+        let failure = eventually(format!("{id} fails"), || {
+            marathon.app(id)["lastTaskFailure"]["message"].as_str().map(str::to_owned)
+        });
+        assert!(failure.contains("401"), "{failure}");
+    }
+
+    // The pull ahead of the new task has no credentials.
+    put("web", "DOCKER", &second, &older);
+    wait_for_output(&cluster, &marathon, "web", "second");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn jobs_use_the_entrypoint_and_an_init_in_cmd_is_pid_1() {
+    needs!("docker-registry", "skopeo");
+    let registry = Registry::start();
+    let init = Layer::new().owned("sbin/init", 0o755, 0, "#!/bin/sh\necho pid $$.\nexec sleep 1000\n");
+    let image = busybox().layer(init).config("Entrypoint", json!(["/bin/echo", "got:"]));
+    let image = registry.push("tool", &image).name;
+    let cluster = Cluster::start();
+    let chronos = Chronos::start(&cluster, &[]);
+    for (name, mut container, expected) in [
+        ("docker", json!({"type": "DOCKER"}), "got: echo a\n"),
+        ("untyped", json!({}), "a\n"),
+        ("mesos", json!({"type": "MESOS"}), "a\n"),
+        ("cleared", json!({"type": "DOCKER", "parameters": [{"key": "entrypoint", "value": ""}]}), "a\n"),
+    ] {
+        container["image"] = image.as_str().into();
+        chronos.put(
+            &json!({"name": name, "shell": false, "command": "echo", "arguments": ["a"], "mem": 32, "container": container}),
+        );
+        let run = chronos.wait_for_runs(name, 1, "succeeded").remove(0);
+        let task = run["task"]["id"].as_str().or_fail(format!("a task in {run}"));
+        assert_eq!(cluster.cli(&["task", "logs", task]).wait().expect(0).stdout, expected, "{name}");
+    }
+    let marathon = start_marathon(&cluster);
+    for (id, cmd) in [("plain", "/sbin/init"), ("prepared", "cd / && exec /sbin/init")] {
+        marathon.send("POST", "/v2/apps", &app(id, cmd, "DOCKER", &image)).expect(201);
+        wait_for_output(&cluster, &marathon, id, "pid 1.");
+    }
+}
