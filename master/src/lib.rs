@@ -34,7 +34,7 @@ use tokio::sync::{oneshot, watch};
 
 #[doc(hidden)]
 pub use api::endpoint_stream;
-pub use config::Config;
+pub use config::{Config, refuse_unsupported};
 pub use flags::Flags;
 pub use service::registry_store::RegistryError;
 pub use serving::version::VERSION;
@@ -48,6 +48,12 @@ pub enum MasterError {
         "can't listen on {address}; choose another --ip or --port, or stop the program that listens there"
     )]
     Listen { address: SocketAddr, source: std::io::Error },
+    /// Masters of Mesos hold their election in the path of `--zk`.
+    #[error(
+        "{master} is a candidate in {zk}, and tepui can't share an election with Mesos; give tepui's masters, agents \
+         and schedulers another path, such as --zk={suggestion} for this master"
+    )]
+    MesosElection { master: coordination::MesosMaster, zk: String, suggestion: String },
     /// TLS is enabled, but can't be set up.
     #[error(transparent)]
     Tls(#[from] security::TlsError),

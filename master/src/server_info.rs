@@ -131,3 +131,22 @@ impl ServerInfo {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::flags::{FlagGroup as _, FlagValues};
+
+    use super::*;
+
+    /// Masters of other releases would refuse to lead beside this one.
+    #[tokio::test]
+    async fn own_node_is_not_taken_for_that_of_a_mesos_master() {
+        let mut values = FlagValues::defaults(crate::Flags::table());
+        values.set("registry", "in_memory");
+        let config = Config::from_flags(&values).unwrap();
+        let bound = SocketAddr::from(([127, 0, 0, 1], 5050));
+        let info = ServerInfo::new(config, MasterId::new("m"), bound, Timestamp::default()).await;
+        let node = info.candidate_info().info;
+        assert!(!coordination::is_mesos_master("json.info_0000000001", node.as_bytes()), "{node}");
+    }
+}

@@ -54,6 +54,7 @@ mod maintenance;
 mod manual;
 mod marathon;
 mod marathon_client;
+mod mesos_election;
 mod metrics;
 mod metrics_page;
 mod named_networks;

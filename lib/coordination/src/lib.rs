@@ -16,6 +16,8 @@
 //! 4. `master/src/service/leader_election.rs` contends, leads for one term, then drops the whole state and contends
 //!    again.
 //!
+//! No candidate leads while a master of Mesos is in the same election: see `mesos_masters.rs`.
+//!
 //! # Four fences
 //!
 //! A former leader may not know yet that another master leads. Four fences keep it from doing harm. Each is enough for
@@ -65,6 +67,7 @@ pub mod election;
 pub mod fuzzing;
 pub mod lease;
 mod master_locator;
+mod mesos_masters;
 mod standalone;
 pub mod store;
 mod url;
@@ -77,6 +80,7 @@ use tokio::sync::watch;
 pub use address::{BadAddress, HostPort, Leader, without_login};
 pub use lease::Lease;
 pub use master_locator::{MasterLocator, MasterLocatorError, NoLeaderError};
+pub use mesos_masters::{Eligibility, MesosMaster, is_mesos_master};
 pub use standalone::Standalone;
 pub use store::{FencedStore, FencedStoreError, FileStore, MemoryStore, RecordChange, StoreContents};
 pub use url::{BadUrl, ZooKeeperUrl};
@@ -145,6 +149,11 @@ pub struct CandidateInfo {
 pub trait LeaderContender: Send + Sync {
     /// Joins the election, and joins it again whenever the candidate's node is lost.
     fn contend(&self, own: CandidateInfo) -> watch::Receiver<Leadership>;
+
+    /// Whether a Mesos master keeps this process from leading; the receiver is notified of each change.
+    fn eligibility(&self) -> watch::Receiver<Eligibility> {
+        watch::channel(Eligibility::Eligible).1
+    }
 
     /// Leaves the election, so that another candidate can lead at once. Completes when that is done or has failed.
     fn withdraw(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {

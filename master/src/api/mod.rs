@@ -329,7 +329,10 @@ impl Api {
     fn redirect(&self, to: &str) -> Response<Body> {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
-            return unavailable("No leader elected");
+            return match crate::service::mesos_masters::problem() {
+                Some(problem) => unavailable(&format!("No leader elected: {}", problem.details())),
+                None => unavailable("No leader elected"),
+            };
         };
         if self.about.is(&leader.address) && !to.is_empty() {
             return unavailable("This master is the leader but has not yet recovered");

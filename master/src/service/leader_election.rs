@@ -16,7 +16,7 @@ use super::handle::{EventSources, Handle};
 use super::registrar;
 use super::registry_secrets;
 use super::registry_store::{RegistryError, RegistryStore};
-use super::{random, uuid};
+use super::{mesos_masters, random, uuid};
 use crate::config::{Config, RegistryBackend};
 use crate::logic::{RegistryOperation, RegistryState, Settings, State};
 use crate::server_info::ServerInfo;
@@ -52,15 +52,31 @@ pub async fn open_store(config: &Config) -> Result<Option<RegistryStore>, Master
     Ok(Some(opened.map_err(|_| MasterError::Ended("registry"))??))
 }
 
-/// Contends and leads until the master is stopped or fails.
+/// Contends and leads until the master is stopped, fails, or is refused because the election is that of Mesos masters.
 pub async fn lead(
+    context: LeaderContext,
+    sources: EventSources,
+    stop: oneshot::Receiver<()>,
+) -> Result<(), MasterError> {
+    let coordination = context.coordination.clone();
+    let refusal = mesos_masters::watch(coordination.eligibility(), context.about.config.zk.clone());
+    let result = tokio::select! {
+        result = Box::pin(run_terms(context, sources, stop)) => result,
+        // A refused master has never led, so no term is cut short.
+        error = refusal => Err(error),
+    };
+    coordination.withdraw().await;
+    result
+}
+
+async fn run_terms(
     mut context: LeaderContext,
     mut sources: EventSources,
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), MasterError> {
     let mut leadership = context.coordination.contend(context.about.candidate_info());
     let mut led = false;
-    let result = loop {
+    loop {
         let Some(term) = elected(&mut leadership, &mut sources, &mut stop).await? else { break Ok(()) };
         let id = if std::mem::replace(&mut led, true) { Some(MasterId::new(uuid()?)) } else { None };
         let (end, returned) =
@@ -82,9 +98,7 @@ pub async fn lead(
             }
             leadership = context.coordination.contend(context.about.candidate_info());
         }
-    };
-    context.coordination.withdraw().await;
-    result
+    }
 }
 
 /// Waits until this master is elected. Meanwhile all inputs are dropped. Returns none if the master is stopped.

@@ -10,6 +10,7 @@ mod launch_log;
 mod leader_election;
 mod link_watch;
 mod links;
+pub mod mesos_masters;
 mod older_volumes;
 mod operations;
 mod operator_stream;

@@ -424,7 +424,11 @@ async fn receive_messages(
         Err(status) => {
             let leader =
                 status.metadata().get(link::LEADER).and_then(|leader| leader.to_str().ok()?.parse().ok());
-            return (describe(&status), leader);
+            // A tepui master answers with a status. Mesos speaks no HTTP/2, and closes the connection.
+            let is_unanswered = std::error::Error::source(&status).is_some();
+            let hint =
+                if is_unanswered { " (if that is a Mesos master, give --master one of tepui's)" } else { "" };
+            return (format!("{}{hint}", describe(&status)), leader);
         }
     };
     loop {

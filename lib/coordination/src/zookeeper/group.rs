@@ -9,7 +9,8 @@ use zookeeper_client::{Client, CreateMode, Error, Permission, WatchedEvent};
 use super::{ElectionRequest, LeadershipPublisher, Session};
 use crate::election::{Candidate, Election, ElectionResult, LABEL};
 use crate::lease::{BootInstant, Lease};
-use crate::{CandidateInfo, LeaderTerm, Leadership};
+use crate::mesos_masters::MesosMasters;
+use crate::{CandidateInfo, Eligibility, LeaderTerm, Leadership};
 
 /// Pause after a failed reading.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -36,6 +37,8 @@ pub(super) struct Group<'a> {
     /// Node of the previous session, which the ensemble may keep until that session would have timed out.
     former_node: &'a mut Option<String>,
     election: Election,
+    /// Only known to a candidate.
+    mesos_masters: MesosMasters,
     requests: &'a mut watch::Receiver<ElectionRequest>,
     publisher: &'a LeadershipPublisher,
     watch: Option<NodeWatch>,
@@ -60,6 +63,7 @@ impl<'a> Group<'a> {
             session,
             former_node,
             election: Election::new(timeout),
+            mesos_masters: MesosMasters::default(),
             requests,
             publisher,
             watch: None,
@@ -142,13 +146,7 @@ impl<'a> Group<'a> {
         }
         let result = self.list_candidates().await?;
         match (result, contender) {
-            (ElectionResult::Absent, Some(contender)) => {
-                self.step_down("its znode was deleted");
-                self.join(&contender).await?;
-                let result = self.list_candidates().await?;
-                self.apply_result(result);
-            }
-            (result, Some(_)) => self.apply_result(result),
+            (result, Some(contender)) => self.contend(result, &contender).await?,
             // It withdrew, but the answer to that was lost.
             (ElectionResult::Leads { .. } | ElectionResult::Standby, None) => self.leave().await,
             (ElectionResult::Absent, None) => {}
@@ -157,6 +155,50 @@ impl<'a> Group<'a> {
         self.last_warning = None;
         self.failing_since = None;
         self.failures = 0;
+        Ok(())
+    }
+
+    /// Joins the election if necessary and acts on its result, unless a Mesos master is a candidate.
+    async fn contend(&mut self, mut result: ElectionResult, contender: &CandidateInfo) -> Result<(), Error> {
+        let is_refused = matches!(*self.publisher.eligibility.borrow(), Eligibility::Refused(_));
+        if result == ElectionResult::Absent {
+            self.step_down("its znode was deleted");
+            if !is_refused && self.mesos_masters.first().is_none() {
+                self.join(contender).await?;
+                result = self.list_candidates().await?;
+            }
+        }
+        let mesos = self.mesos_masters.first();
+        let is_behind = mesos.zip(self.election.own()).is_some_and(|(mesos, own)| mesos.is_ahead_of(own));
+        self.publisher.eligibility.send_if_modified(|now| {
+            let before = std::mem::replace(now, now.after(mesos));
+            if let (Eligibility::Unknown, Some(mesos)) = (&before, mesos) {
+                tracing::error!(ensemble = %self.session.url, "{mesos} uses this path; not joining its election");
+            }
+            before != *now
+        });
+        if !self.publisher.is_blocked() {
+            self.apply_result(result);
+            return Ok(());
+        }
+        self.step_down("a Mesos master is a candidate");
+        // Both joined at the same time. This node must not become the first when the Mesos master fails over.
+        if is_behind || matches!(*self.publisher.eligibility.borrow(), Eligibility::Refused(_)) {
+            self.leave().await;
+        }
+        Ok(())
+    }
+
+    /// Reads the nodes of new candidates, to find those of Mesos.
+    async fn read_candidates(&mut self, nodes: &[String]) -> Result<(), Error> {
+        for node in self.mesos_masters.update(nodes) {
+            match self.session.client.get_data(&format!("{}/{node}", self.session.path())).await {
+                Ok((content, _)) => self.mesos_masters.read(node, &content),
+                // Mesos: its nodes are readable for all.
+                Err(Error::NoNode | Error::NoAuth) => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(())
     }
 
@@ -172,6 +214,9 @@ impl<'a> Group<'a> {
                 other => break other?,
             }
         };
+        if matches!(&*self.requests.borrow(), ElectionRequest::Contend(_)) {
+            self.read_candidates(&nodes).await?;
+        }
         Ok(self.election.update(requested, nodes.iter().map(String::as_str)))
     }
 
@@ -258,7 +303,8 @@ impl<'a> Group<'a> {
                 Err(error) => return Err(error),
             }
         }
-        self.publisher.leader(self.election.leader());
+        // A blocked master must redirect its clients neither to Mesos nor to another blocked one.
+        self.publisher.leader(if self.publisher.is_blocked() { None } else { self.election.leader() });
         Ok(())
     }
 

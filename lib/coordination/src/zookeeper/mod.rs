@@ -21,7 +21,7 @@ use zookeeper_client::{Client, Connector, CreateMode, Error};
 
 use crate::lease::BootInstant;
 use crate::url::ZooKeeperUrl;
-use crate::{CandidateInfo, Leader, LeaderContender, LeaderDetector, Leadership};
+use crate::{CandidateInfo, Eligibility, Leader, LeaderContender, LeaderDetector, Leadership};
 use group::Group;
 use status::SessionStatus;
 
@@ -215,7 +215,7 @@ impl ZooKeeper {
     pub fn start(url: ZooKeeperUrl, session_timeout: Duration) -> ZooKeeper {
         let (request, requests) = watch::channel(ElectionRequest::Watch);
         let (leader, leadership) = (watch::Sender::new(None), watch::Sender::new(Leadership::Standby));
-        let publisher = LeadershipPublisher { leader, leadership };
+        let publisher = LeadershipPublisher { leader, leadership, eligibility: watch::Sender::default() };
         let task = background::spawn(run_sessions(url, session_timeout, requests, publisher.clone()));
         ZooKeeper { request, publisher, task }
     }
@@ -239,6 +239,10 @@ impl LeaderContender for ZooKeeper {
         self.publisher.leadership.subscribe()
     }
 
+    fn eligibility(&self) -> watch::Receiver<Eligibility> {
+        self.publisher.eligibility.subscribe()
+    }
+
     fn withdraw(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let done = Arc::new(Notify::new());
         self.request.send_replace(ElectionRequest::Withdraw(done.clone()));
@@ -254,6 +258,7 @@ impl LeaderContender for ZooKeeper {
 struct LeadershipPublisher {
     leader: watch::Sender<Option<Leader>>,
     leadership: watch::Sender<Leadership>,
+    eligibility: watch::Sender<Eligibility>,
 }
 
 impl LeadershipPublisher {
@@ -269,6 +274,11 @@ impl LeadershipPublisher {
             *now = leader.cloned();
             true
         });
+    }
+
+    /// Whether a Mesos master keeps this process from leading.
+    fn is_blocked(&self) -> bool {
+        matches!(*self.eligibility.borrow(), Eligibility::Refused(_) | Eligibility::Suspended(_))
     }
 
     /// Revokes the lease and publishes that this process doesn't lead.

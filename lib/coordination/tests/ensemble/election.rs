@@ -227,13 +227,8 @@ async fn znodes_of_other_masters_are_parsed() {
     client.create("/mesos/json.info_", mesos, &sequential).await.unwrap();
     wait_for_leader(&mut leader, Some(5050)).await;
     assert_eq!(leader.borrow().as_ref().unwrap().address.to_string(), "10.1.2.3:5050");
-    // A candidate of tepui waits behind it, and then leads.
-    let mut ours = Candidate::start(url(&ensemble, "/mesos"), 7);
-    wait_for_leader(&mut ours.zookeeper.leader(), Some(5050)).await;
-    assert!(!ours.is_leading());
     drop(client);
-    ours.wait_until_leading().await;
-    wait_for_leader(&mut leader, Some(7)).await;
+    wait_for_leader(&mut leader, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

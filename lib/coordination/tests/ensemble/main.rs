@@ -3,6 +3,7 @@
 
 mod election;
 mod kit;
+mod mesos_masters;
 mod older;
 mod quorum;
 mod sessions;
