@@ -3,19 +3,25 @@
 use std::ffi::OsString;
 
 use authority::JoinToken;
+use clap::error::ErrorKind;
 use clap::{ArgMatches, Command};
+use command_line::flags::{BadUsage, take_unknown};
 use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::names;
 
 use crate::table::{Entry, GROUPS, entries};
 use crate::{docker_syntax, tips};
 
+/// The commands that take over configurations of Mesos and its schedulers. Each begins by reading its flags.
+const DAEMONS: [&str; 4] = ["master", "agent", "marathon", "chronos"];
+
 /// Parses the command line and runs the command.
 pub fn run(invocation: &Invocation) -> CommandResult {
     refuse_stray_token(&invocation.arguments)?;
     let mut invocation = invocation.clone();
     docker_syntax::rewrite(&mut invocation.arguments);
-    let mut matches = read(&invocation)?;
+    let mut matches =
+        read(&invocation).map_err(|error| all_refused_flags(&invocation, &error).unwrap_or(error.into()))?;
     if let Some(restored) = invocation.with_last_as_typed(count_argv(&matches)) {
         matches = read(&restored)?;
         invocation = restored;
@@ -23,6 +29,24 @@ pub fn run(invocation: &Invocation) -> CommandResult {
     let (name, matches) = matches.subcommand().expect("clap asks for a subcommand");
     let entry = entries().find(|entry| entry.name == name).expect("clap knows only these");
     (entry.run)(&invocation, matches)
+}
+
+/// The error about all unknown and unsupported flags of a daemon, if there are several. clap stops at the first.
+fn all_refused_flags(invocation: &Invocation, error: &clap::Error) -> Option<CommandError> {
+    let name = invocation.arguments.get(1)?.to_str()?;
+    if error.kind() != ErrorKind::UnknownArgument || !DAEMONS.contains(&name) {
+        return None;
+    }
+    let mut rest = invocation.clone();
+    rest.unknown_flags =
+        take_unknown(tepui_for(&invocation.arguments).find_subcommand(name)?, &mut rest.arguments);
+    let matches = read(&rest).ok()?;
+    let matches = matches.subcommand_matches(name)?;
+    if rest.unknown_flags.is_empty() || matches.subcommand().is_some() {
+        return None;
+    }
+    let error = (entries().find(|entry| entry.name == name)?.run)(&rest, matches).err()?;
+    matches!(&error, CommandError::Usage(BadUsage::Refused(all)) if all.len() > 1).then_some(error)
 }
 
 /// Refuses a token that is not the value of `--join`, before a message about a bad argument can repeat it.

@@ -1,5 +1,7 @@
 //! Parsing of an agent's flags.
 
+use model::flags::FlagGroup as _;
+
 use super::*;
 
 pub(crate) fn with(pairs: &[(&str, &str)]) -> Result<Config, BadFlag> {

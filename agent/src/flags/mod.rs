@@ -29,7 +29,8 @@ model::flags! {
         advertise_ip: Option<IpAddr>,
         /// Port to advertise to the master, if not --port.
         advertise_port: Option<u16>,
-        /// Host name to advertise to the master and schedulers.
+        /// Host name to advertise to the master and schedulers. On a Mesos configuration, the default is Mesos': the name
+        /// that the address resolves to.
         hostname: Option<String>,
         hostname_lookup: shared::HostnameLookup,
         /// Allow --ip without authentication: anyone who can connect can then read the files of all tasks, kill the
@@ -287,6 +288,12 @@ model::flags! {
         allowed_devices: Option<String>,
         /// Refused: not supported yet.
         default_container_info: Option<String>,
+        /// Refused: tepui runs images without an external containerizer such as Deimos.
+        containerizer_path: Option<String>,
+        /// Refused: each task names its own image.
+        default_container_image: Option<String>,
+        /// Refused: images come from a registry or an OCI layout.
+        docker_local_archives_dir: Option<String>,
         secret_resolver: shared::RefusedModule,
         modules: shared::RefusedModule,
         modules_dir: shared::RefusedModule,

@@ -56,6 +56,14 @@ pub struct ServiceDefaults {
     pub records: &'static str,
 }
 
+impl ServiceFlags<'_> {
+    /// Refuses `--ssl_keystore_path`.
+    pub fn refuse_key_store(&self) -> Result<(), BadFlag> {
+        self.ssl_keystore_path
+            .refuse("Java key stores are not supported; give --ssl_cert_file and --ssl_key_file")
+    }
+}
+
 impl ServiceConfig {
     /// Reads the flags. `client` connects to the masters, with the credentials of `principal` if there is one. The
     /// error names the invalid flag.
@@ -65,8 +73,7 @@ impl ServiceConfig {
         principal: Option<String>,
         defaults: ServiceDefaults,
     ) -> Result<ServiceConfig, BadFlag> {
-        let key_store = "Java key stores are not supported; give --ssl_cert_file and --ssl_key_file";
-        flags.ssl_keystore_path.refuse(key_store)?;
+        flags.refuse_key_store()?;
         let work_dir = flags.work_dir.path();
         let audit = AuditSettings::from_flags(flags.audit, work_dir.as_deref(), defaults.realm)?;
         let http = HttpSettings {

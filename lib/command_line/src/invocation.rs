@@ -55,6 +55,8 @@ pub struct Invocation {
     pub legacy: Option<Legacy>,
     /// Arguments for Java or for the start script of another program, which are ignored.
     not_flags: Vec<String>,
+    /// Unknown flags that were taken out of the arguments. [`Invocation::flags`] fails, and names them with all others.
+    pub unknown_flags: Vec<String>,
 }
 
 /// The name of Mesos or its schedulers by which the program was called. It decides which of their files in /etc are
@@ -109,7 +111,7 @@ impl Invocation {
             arguments.extend(flags);
             not_flags = others;
         }
-        Invocation { arguments, typed, legacy, not_flags }
+        Invocation { arguments, typed, legacy, not_flags, unknown_flags: Vec::new() }
     }
 
     /// The same call without the files of Mesos' packages.
@@ -156,9 +158,10 @@ impl Invocation {
                 .or_else(|| (flag == "HTTP_CREDENTIALS").then(|| given("MESOSPHERE_HTTP_CREDENTIALS"))?),
             _ => variable_in_any_case(name),
         };
-        let mut flags = table.resolve(
+        let mut flags = table.resolve_with(
             matches,
             &FlagSources { variable: &variable, directories: &directories, files: &files },
+            &self.unknown_flags,
         )?;
         logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();

@@ -1,6 +1,7 @@
 //! Configuration of a master, parsed from flags.
 
 mod sharing;
+mod unsupported;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,9 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{BadUrl, FileStore, ZooKeeperUrl};
-use model::flags::{
-    BadFlag, FlagGroup as _, FlagValue, FlagValues, Setting, invalid_flag, refuse_all, unsupported,
-};
+use model::flags::{BadFlag, FlagValue, FlagValues, Setting};
 use model::networks::Subnet;
 use model::{CollectTree as _, MasterId};
 use security::access::Acls;
@@ -23,7 +22,8 @@ use serving::audit::AuditSettings;
 use serving::client_limits;
 use serving::server::ServerLimits;
 
-use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
+pub use self::unsupported::refuse_unsupported;
+use crate::flags::Flags;
 use crate::logic::{ImageSharing, Settings, check_subnet};
 use crate::rate_limits::RateLimits;
 use crate::service::{LINK_LIMITS, Limits, STREAM_LIMITS, WATCH_LIMITS, server_limits};
@@ -131,13 +131,7 @@ pub struct Config {
 impl Config {
     /// Parses and validates the flags of [`Flags`]. An error names the invalid flag and a valid value.
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
-        let refuse =
-            |name: &str, value: &str| invalid_flag(name, value, "not supported yet; leave the flag out");
-        refuse_all(unsupported(
-            values,
-            &[UnsupportedSwitches::table(), UnsupportedFlags::table()].concat(),
-            refuse,
-        )?)?;
+        refuse_unsupported(values)?;
         let flags = &Flags::from(values);
         warn_of_gaps(flags)?;
         let tls = flags.tls.settings()?;
@@ -392,6 +386,8 @@ fn at_least_one<T: FlagValue<Value = T> + PartialEq + From<u8>>(flag: &Setting<T
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagGroup as _;
+
     use super::*;
     use crate::flags::IGNORED;
 

@@ -18,7 +18,9 @@ model::flags! {
     }
 }
 
-const TABLE: FlagSet = FlagSet::of::<ChronosFlags>().ignoring(&[chronos::IGNORED, LOGGING, tls::IGNORED]);
+const TABLE: FlagSet = FlagSet::of::<ChronosFlags>()
+    .ignoring(&[chronos::IGNORED, LOGGING, tls::IGNORED])
+    .refusing(|values| chronos::Flags::from(values).service().refuse_key_store());
 
 pub fn describe(command: Command) -> Command {
     let about = "Start a Chronos-compatible scheduler: it runs jobs when they are due, and has Chronos' API";

@@ -18,8 +18,9 @@ model::flags! {
     }
 }
 
-const TABLE: FlagSet =
-    FlagSet::of::<MasterFlags>().ignoring(&[master::flags::IGNORED, LOGGING, tls::IGNORED]);
+const TABLE: FlagSet = FlagSet::of::<MasterFlags>()
+    .ignoring(&[master::flags::IGNORED, LOGGING, tls::IGNORED])
+    .refusing(master::refuse_unsupported);
 
 pub fn describe(command: Command) -> Command {
     TABLE

@@ -86,7 +86,8 @@ pub const DERIVED: &[Derived] = &[
         "the server sets it, because its gateway and service discovery depend on the value",
     ),
     Derived(
-        "allowed_devices cgroups_limit_swap csi_plugin_config_dir default_container_info enforce_container_ports hooks
+        "allowed_devices cgroups_limit_swap containerizer_path csi_plugin_config_dir default_container_image
+         default_container_info docker_local_archives_dir enforce_container_ports hooks
          master_contender master_detector modules modules_dir plugin_conf plugin_dir registry_strict
          resource_provider_config_dir seccomp_profile_name secret_resolver whitelist xfs_kill_containers",
         "tepui doesn't support it; leave the flag out",

@@ -32,6 +32,16 @@ pub struct Config {
     pub gateway: Arc<OnceLock<SocketAddr>>,
 }
 
+impl Flags {
+    /// Names all unsupported flags at once.
+    pub fn refuse_unsupported(&self) -> Result<(), BadFlag> {
+        let why = "plugins are not supported; leave the flag out";
+        let all =
+            [self.plugin_dir.refuse(why), self.plugin_conf.refuse(why), self.service().refuse_key_store()];
+        model::flags::refuse_all(all.into_iter().filter_map(Result::err))
+    }
+}
+
 impl Config {
     /// Adds a web console, which does its own authentication.
     #[must_use]
@@ -48,9 +58,7 @@ impl Config {
         client: HttpClient,
         principal: Option<String>,
     ) -> Result<Config, BadFlag> {
-        for flag in [&flags.plugin_dir, &flags.plugin_conf] {
-            flag.refuse("plugins are not supported; leave the flag out")?;
-        }
+        flags.refuse_unsupported()?;
         let service = ServiceConfig::from_flags(&flags.service(), client, principal, DEFAULTS)?;
         let settings = Settings {
             role: service.role.clone(),

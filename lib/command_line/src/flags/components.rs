@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use model::flags::Flag;
 
-use super::{BadUsage, FlagSet, negated};
+use super::{FlagSet, negated};
 
 #[derive(Debug)]
 pub struct ComponentFlags {
@@ -71,11 +71,10 @@ impl FlagSet {
             )
     }
 
-    pub(super) fn check_refused(&self, matches: &ArgMatches) -> Result<(), BadUsage> {
-        match self.refused().find(|(name, _)| matches.contains_id(name)) {
-            Some((name, why)) => Err(BadUsage::Other(format!("--{name} {why}"))),
-            None => Ok(()),
-        }
+    /// The messages about the refused flags in a command line.
+    pub(super) fn refused_in(&self, matches: &ArgMatches) -> Vec<String> {
+        let given = self.refused().filter(|(name, _)| matches.contains_id(name));
+        given.map(|(name, why)| format!("--{name} {why}")).collect()
     }
 
     pub(super) fn refusal(&self, name: &str) -> Option<&'static String> {

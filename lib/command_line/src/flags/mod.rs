@@ -6,6 +6,7 @@
 mod components;
 mod directory;
 mod spelling;
+mod unknown;
 mod value_names;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +18,6 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use client::context::ClusterContext;
 use model::CollectTree as _;
 use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
-use model::text::nearest;
 use security::tls::flags::TlsFlags;
 
 use crate::context::ContextFlag;
@@ -25,6 +25,7 @@ use crate::local_server::LocalServer;
 
 pub use components::{ComponentFlag, ComponentFlags};
 pub use spelling::normalise;
+pub use unknown::take_unknown;
 
 model::flags! {
     /// Flags of all commands.
@@ -70,6 +71,7 @@ pub struct FlagSet {
     /// Mesos flags that are accepted without effect.
     ignored: &'static [&'static [&'static str]],
     components: Option<fn() -> &'static ComponentFlags>,
+    refuse_unsupported: unknown::RefuseUnsupported,
 }
 
 /// Unusable arguments, which stop a command before it starts. Displays as the whole message.
@@ -85,6 +87,9 @@ pub enum BadUsage {
     NotText(String),
     #[error(transparent)]
     Value(#[from] BadFlag),
+    /// One line for each flag that is unknown or not supported.
+    #[error("{}", .0.join("\n"))]
+    Refused(Vec<String>),
     #[error("{0}")]
     Other(String),
 }
@@ -98,6 +103,8 @@ pub struct Flags {
     /// The cluster that the command reaches through its gateways.
     pub context: Option<ClusterContext>,
     pub local_server: Option<LocalServer>,
+    /// The flags that come from Mesos' variables and files, and those that only Mesos has.
+    pub from_mesos: BTreeSet<String>,
 }
 
 /// A note about the flags for the log.
@@ -138,7 +145,7 @@ impl Flags {
 impl FlagSet {
     /// The flags of the group `G`.
     pub const fn of<G: FlagGroup>() -> FlagSet {
-        FlagSet { table: G::table, ignored: &[], components: None }
+        FlagSet { table: G::table, ignored: &[], components: None, refuse_unsupported: |_| Ok(()) }
     }
 
     /// Also accepts these flags of Mesos, which have no effect.
@@ -200,21 +207,35 @@ impl FlagSet {
 
     /// Reads all sources in the order of their precedence.
     pub fn resolve(&self, matches: &ArgMatches, sources: &FlagSources<'_>) -> Result<Flags, BadUsage> {
-        self.check_refused(matches)?;
-        let mut found = FoundValues::default();
+        self.resolve_with(matches, sources, &[])
+    }
+
+    /// The same for a command line that also had the flags in `unknown`, which are an error.
+    pub(crate) fn resolve_with(
+        &self,
+        matches: &ArgMatches,
+        sources: &FlagSources<'_>,
+        unknown: &[String],
+    ) -> Result<Flags, BadUsage> {
+        let mut found = FoundValues { refused: self.refused_in(matches), ..FoundValues::default() };
+        found.refused.extend(unknown.iter().map(|name| self.unknown(&format!("--{name}"), name)));
         self.command_line(matches, &mut found);
         self.environment(sources, &mut found)?;
         let mut notes = Vec::new();
         for (directory, wanted) in self.directories(&found, sources) {
             let entries = directory::read(&directory, wanted)?;
-            self.directory(&entries, &mut found)?;
+            found.is_reading_mesos = directory.to_string_lossy().starts_with("/etc/mesos");
+            self.directory(&entries, &mut found);
             notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
             notes.extend(directory::warnings(&directory).into_iter().map(Note::Ignored));
         }
+        found.is_reading_mesos = true;
         self.single_files(sources, &mut found, &mut notes);
+        self.check_refused(&found)?;
         notes.retain(|note| *note != Note::Read(Vec::new()));
         let mut flags = self.values(&found)?;
         flags.notes.splice(0..0, notes);
+        flags.from_mesos = found.from_mesos;
         // Mesos: /flags and /state show all given flags.
         found.ignored.iter().for_each(|(name, value)| flags.values.set(name, value.as_str()));
         flags.notes.extend(found.ignored.keys().map(|name| {
@@ -252,6 +273,7 @@ impl FlagSet {
         let of_old = (sources.variable)("SSL_ENABLED").map(|_| ("", "ssl_"));
         let prefixes = [("TEPUI_", ""), ("MESOS_", ""), (security::tls::flags::PREFIX, "ssl_")];
         for (prefix, of) in prefixes.into_iter().chain(of_old) {
+            found.is_reading_mesos = prefix != "TEPUI_";
             let read = |name: &str| {
                 if !name.starts_with(of) || prefix == "MESOS_" && !self.reads_mesos_variable(name) {
                     return None;
@@ -289,7 +311,7 @@ impl FlagSet {
         }
     }
 
-    fn directory(&self, entries: &[directory::Entry], found: &mut FoundValues) -> Result<(), BadUsage> {
+    fn directory(&self, entries: &[directory::Entry], found: &mut FoundValues) {
         for entry in entries {
             let name = spelling::underscored(&entry.name);
             // Mesos' packages also accept a file `no-name` without the mark '?'.
@@ -305,19 +327,9 @@ impl FlagSet {
             } else if let Some(name) = switched_off.filter(|name| self.ignored().contains(name)) {
                 found.ignore(name, "false");
             } else {
-                return Err(self.unknown(&name, &entry.path));
+                found.refused.push(self.unknown(&entry.path.display().to_string(), &name));
             }
         }
-        Ok(())
-    }
-
-    fn unknown(&self, name: &str, path: &Path) -> BadUsage {
-        if let Some(why) = self.refusal(name) {
-            return BadUsage::Other(format!("{}: --{name} {why}", path.display()));
-        }
-        let near = nearest(name, self.names());
-        let near = near.map_or_else(String::new, |near| format!("; did you mean '{near}'?"));
-        BadUsage::Other(format!("{}: there is no flag '{name}'{near}", path.display()))
     }
 
     /// Single files that Mesos' packages use, such as `/etc/mesos/zk`.
@@ -373,16 +385,25 @@ struct FoundValues {
     files: BTreeMap<String, PathBuf>,
     /// Flags without effect, with their texts.
     ignored: BTreeMap<String, String>,
+    /// The messages about names that are not flags of the command.
+    refused: Vec<String>,
+    /// Whether the current source is one of Mesos.
+    is_reading_mesos: bool,
+    from_mesos: BTreeSet<String>,
 }
 
 impl FoundValues {
     fn ignore(&mut self, name: &str, value: &str) {
         // A boolean flag without a value is switched on.
         let value = if value.is_empty() { "true" } else { value };
+        self.from_mesos.insert(name.to_owned());
         self.ignored.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
 
     fn value(&mut self, flag: &str, name: &str, value: &str) {
+        if self.is_reading_mesos && !self.values.contains_key(flag) {
+            self.from_mesos.insert(flag.to_owned());
+        }
         self.values.entry(flag.to_owned()).or_insert_with(|| (name.to_owned(), value.to_owned()));
     }
 

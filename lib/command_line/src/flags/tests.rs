@@ -284,3 +284,28 @@ fn json_flag_accepts_a_file_path() {
     let missing = Case::arguments(&["--domain=/nonexistent"]).resolve().unwrap_err().to_string();
     assert!(missing.starts_with("--domain=/nonexistent: can't be read"), "{missing}");
 }
+
+#[test]
+fn unknown_and_unsupported_flags_of_all_sources_are_named_together() {
+    let table = TABLE.refusing(|values| TestFlags::from(values).domain.refuse("not supported"));
+    let command = table.add_to(Command::new("agent").no_binary_name(true));
+    let line = ["--prot", "1", "--no_strict", "--password=secret", "--quorum=1", "--xyzzy"];
+    let mut arguments = line.map(OsString::from).to_vec();
+    let unknown = take_unknown(&command, &mut arguments);
+    assert_eq!(arguments, ["--no_strict", "--quorum=1"]);
+    let files = directory(&[("first", "1"), ("port", "1"), ("second", "1")]);
+    let variable = |name: &str| (name == "MESOS_DOMAIN").then(|| "{}".into());
+    let sources = FlagSources { variable: &variable, directories: &[files.path().to_owned()], files: &[] };
+    let error = table.resolve_with(&command.get_matches_from(arguments), &sources, &unknown).unwrap_err();
+    let text = error.to_string().replace(files.path().to_str().unwrap(), "");
+    let named: Vec<_> = text.lines().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(named, ["--prot", "--password", "--xyzzy", "/first", "/second", "--domain={}"]);
+    assert!(text.contains("did you mean 'port'?") && !text.contains("secret"), "{text}");
+}
+
+#[test]
+fn flags_from_sources_of_mesos_are_recorded() {
+    let environment = [("MESOS_PORT", "1"), ("MESOS_MASTER", "a:1"), ("TEPUI_WORK_DIR", "/w")].into();
+    let case = Case { environment, ..Case::arguments(&["--port=2", "--quorum=1"]) };
+    assert_eq!(Vec::from_iter(case.resolve().unwrap().from_mesos), ["master", "quorum"]);
+}

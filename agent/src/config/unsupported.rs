@@ -1,0 +1,45 @@
+//! Refuses the flags of Mesos' agent that would be unsafe to ignore, each with advice.
+
+use model::flags::{BadFlag, FlagGroup as _, FlagValues, invalid_flag, refuse_all, unsupported};
+
+use super::disk_space;
+use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
+use crate::isolation;
+
+/// Names all unsupported flags and values at once.
+pub fn refuse_unsupported(values: &FlagValues) -> Result<(), BadFlag> {
+    let flags = &Flags::from(values);
+    let table = [UnsupportedSwitches::table(), UnsupportedFlags::table()].concat();
+    // A value may be a secret, so it isn't shown.
+    let mut wrong = unsupported(values, &table, |name, value| invalid_flag(name, "…", advice(name, value)))?;
+    wrong.extend(flags.isolation.parse(isolation::parse).err());
+    wrong.extend(disk_space::logger(flags).err());
+    refuse_all(wrong)
+}
+
+fn advice(name: &str, value: &str) -> &'static str {
+    match name {
+        _ if value.contains("LogrotateContainerLogger") => {
+            "modules are not supported; leave the flag out and give --container_logger=logrotate with \
+             --max_stdout_size, --max_stderr_size, --logrotate_stdout_options and --logrotate_stderr_options"
+        }
+        "containerizer_path" => {
+            "external containerizers such as Deimos are not supported; leave the flag out, since tepui runs Docker \
+             images itself, and name each app's image in container.docker.image"
+        }
+        "default_container_image" | "default_container_info" => {
+            "not supported; leave the flag out and give each task its own container"
+        }
+        "docker_local_archives_dir" => {
+            "not supported; leave the flag out, and push the images to a registry or name them as oci:/dir:tag"
+        }
+        "seccomp_profile_name" => "not supported; leave the flag out to use the built-in profile",
+        "allowed_devices" => "not supported; leave the flag out and see docs/workloads/gpus.md for devices",
+        "secret_resolver" => "modules are not supported; leave the flag out and use `tepui secret set`",
+        "master_detector" => "modules are not supported; leave the flag out and give --master",
+        "resource_provider_config_dir" | "csi_plugin_config_dir" => {
+            "resource providers and CSI are not supported; leave the flag out and list local disks in --resources"
+        }
+        _ => "modules are not supported; leave the flag out",
+    }
+}
