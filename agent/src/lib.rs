@@ -25,6 +25,7 @@ mod cdi;
 mod config;
 mod containerizer;
 mod flags;
+mod hostname;
 mod isolation;
 mod joined;
 pub mod logic;
@@ -45,13 +46,15 @@ use wire::v1;
 
 pub use config::{
     Config, ConfiguredResources, Devices, DiskQuota, Fetcher, HostVolumes, ImageCollection, Images, Logger,
-    Overhead, Privileges, Recover,
+    Overhead, Privileges, Recover, refuse_unsupported,
 };
 pub use containerizer::{
     ContainerMetrics, Containerizer, EventSink, ImageCache, ImagePull, KillRequest, Pending,
 };
 pub use flags::{Flags, IGNORED};
+pub use hostname::MesosNaming;
 pub use joined::{InputEnd, JoinError, Joined, JoinedProcess};
+pub use service::mesos_work_dir::{OWN_STATE_DIR, has_registered};
 pub use service::removal::stop_containers;
 pub use service::transfers::other_data::run_restic;
 pub use service::{cgroups_roots, host_check_result, lock_runtime_dir};
@@ -93,6 +96,11 @@ pub enum AgentError {
         /// The link in the runtime directory that names the work directory.
         link: PathBuf,
     },
+    /// The runtime directory is that of a Mesos agent that has left containers behind.
+    #[error(
+        "{0} holds the containers of a Mesos agent; give this agent another --runtime_dir, or leave the flag out"
+    )]
+    MesosContainers(PathBuf),
     #[error("this host can't run containers")]
     Host(#[from] runtime::ProbeError),
     #[error("this host doesn't support the requested --isolation: {0}")]

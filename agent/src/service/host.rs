@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock, statfs};
 use rustix::io::Errno;
 
+use super::mesos_work_dir::{OWN_STATE_DIR, has_mesos_checkpoints};
+use super::paths::Paths;
 use crate::AgentError;
 
 /// Mode of the work directory: tasks of all users pass through it to their sandboxes, but only root can list it.
@@ -25,10 +27,20 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Age
 
 /// Creates the work directory and locks it until the file is dropped.
 pub(super) fn lock_work_dir(work_dir: &Path) -> Result<File, AgentError> {
-    let meta = work_dir.join("meta");
     make(work_dir, WORK_DIR_MODE)?;
+    if has_mesos_checkpoints(work_dir) {
+        make(&work_dir.join(OWN_STATE_DIR), WORK_DIR_MODE)?;
+    }
+    let paths = Paths::new(work_dir);
+    let meta = paths.meta();
+    if paths.is_shared_with_mesos() {
+        tracing::info!(
+            "--work_dir has the files of a Mesos agent, which stay as they are; this agent's checkpoints are in {}",
+            meta.display()
+        );
+    }
     make(&meta, 0o700)?;
-    make(&work_dir.join("provisioner"), 0o700)?;
+    make(&paths.provisioner_root(), 0o700)?;
     let path = meta.join("lock");
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
     take(file.map_err(failed("open", &path))?, work_dir, "work_dir")
@@ -90,7 +102,10 @@ pub(super) fn own_runtime_dir(
             return Err(AgentError::ForeignContainers { runtime_dir: runtime_dir.to_owned(), owner, link });
         }
         Ok(_) => fs::remove_file(&link).map_err(failed("remove", &link))?,
-        // Earlier versions created no link.
+        // Earlier versions created no link, but they didn't share a work directory either.
+        Err(_) if has_containers && Paths::new(&work_dir).is_shared_with_mesos() => {
+            return Err(AgentError::MesosContainers(runtime_dir.to_owned()));
+        }
         Err(_) => {}
     }
     symlink(&work_dir, &link).map_err(failed("create", &link))

@@ -24,6 +24,8 @@
 //! A command task's run has no `executor.info`. Nested containers have their sandbox in their parent's, see
 //! `nested_sandboxes`.
 //!
+//! In a work directory of Mesos, `containers`, `meta` and `provisioner` are in a subdirectory, see `mesos_work_dir`.
+//!
 //! Characters of ids that a file name can't contain are percent-encoded, see `names`.
 
 use std::path::{Path, PathBuf};
@@ -33,6 +35,7 @@ use model::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
 use crate::logic::RunId;
 use crate::service::host::OWNER_LINK;
+use crate::service::mesos_work_dir::OWN_STATE_DIR;
 
 /// Directory for nested sandboxes in an executor's sandbox, and for API containers in the work directory.
 pub(crate) const CONTAINERS: &str = "containers";
@@ -45,11 +48,25 @@ const RUN_DEPTH: usize = 7;
 #[derive(Clone, Debug)]
 pub struct Paths {
     work_dir: PathBuf,
+    /// The work directory, or tepui's own part of one that it shares with Mesos.
+    state_dir: PathBuf,
 }
 
 impl Paths {
     pub fn new(work_dir: impl Into<PathBuf>) -> Paths {
-        Paths { work_dir: work_dir.into() }
+        let work_dir = work_dir.into();
+        let own = work_dir.join(OWN_STATE_DIR);
+        Paths { state_dir: if own.is_dir() { own } else { work_dir.clone() }, work_dir }
+    }
+
+    /// Whether the work directory also has the files of a Mesos agent.
+    pub(crate) fn is_shared_with_mesos(&self) -> bool {
+        self.state_dir != self.work_dir
+    }
+
+    /// The parent of everything that concerns root filesystems.
+    pub(crate) fn provisioner_root(&self) -> PathBuf {
+        self.state_dir.join("provisioner")
     }
 
     pub fn work_dir(&self) -> &Path {
@@ -58,7 +75,7 @@ impl Paths {
 
     /// Checkpoints.
     pub fn meta(&self) -> PathBuf {
-        self.work_dir.join("meta")
+        self.state_dir.join("meta")
     }
 
     /// Sandboxes of this agent, and of earlier agent ids.
@@ -70,12 +87,12 @@ impl Paths {
     pub fn client_sandboxes(&self) -> PathBuf {
         // If this is the runtime directory as well, that has a directory of this name.
         let is_runtime_dir = self.work_dir.join(OWNER_LINK).is_symlink();
-        self.work_dir.join(if is_runtime_dir { "client_containers" } else { CONTAINERS })
+        self.state_dir.join(if is_runtime_dir { "client_containers" } else { CONTAINERS })
     }
 
     /// Root filesystems of containers.
     pub fn provisioner(&self) -> PathBuf {
-        self.work_dir.join("provisioner").join("containers")
+        self.provisioner_root().join("containers")
     }
 
     /// Root filesystem of one container.

@@ -10,7 +10,6 @@ use coordination::LeaderDetector;
 use futures_util::future::BoxFuture;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
 use model::random::{uuid_text, uuid_v4};
-use serving::address;
 use serving::clock::Clock;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -43,7 +42,7 @@ use crate::api::ServerInfo;
 use crate::config::{Config, Recover};
 use crate::containerizer::{Containerizer, EventSink, ImageCache};
 use crate::logic::{Event, Recovered, Settings, State};
-use crate::{AgentError, Running, VERSION};
+use crate::{AgentError, Running, VERSION, hostname};
 
 /// Capabilities of Mesos' agents that this one has. RESOURCE_PROVIDER is not supported yet.
 const CAPABILITIES: [&str; 7] = [
@@ -210,9 +209,7 @@ async fn begin(
         network.report_needs(move |needs| sink.send(Event::NetworksNeeded(Box::new(needs))));
     }
     recovery.send_replace(Some(since.elapsed()));
-    // After a reboot of the host no earlier task runs.
-    let before = recovered.agent.as_ref().filter(|_| !recovered.rebooted);
-    let settings = settings(&config, before).await;
+    let settings = settings(&config, &recovered).await;
     let (shut_down, shut_down_out) = mpsc::channel(1);
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
@@ -378,16 +375,11 @@ fn docker_config(given: Option<&str>) -> Result<Option<DockerConfig>, AgentError
     read.map(Some).map_err(AgentError::Credentials)
 }
 
-async fn settings(config: &Config, before: Option<&v1::AgentInfo>) -> Settings {
+async fn settings(config: &Config, recovered: &Recovered) -> Settings {
+    let hostname = hostname::choose(config, recovered.agent.as_ref().map(|info| &*info.hostname)).await;
+    // After a reboot of the host no earlier task runs.
+    let before = recovered.agent.as_ref().filter(|_| !recovered.rebooted);
     let endpoint = config.endpoint();
-    let hostname = match (&config.hostname, config.host_ip) {
-        (Some(name), _) => name.clone(),
-        (None, Some(ip)) => ip.to_string(),
-        (None, None) if config.hostname_lookup => {
-            address::name_of(endpoint.ip()).await.unwrap_or_else(|| endpoint.ip().to_string())
-        }
-        (None, None) => endpoint.ip().to_string(),
-    };
     let total = crate::resources::complete_as(before, &config.resources, &config.work_dir);
     let info = v1::AgentInfo {
         hostname,

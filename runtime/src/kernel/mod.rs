@@ -17,6 +17,7 @@ pub mod priority;
 pub(crate) mod probe;
 #[cfg(test)]
 pub(crate) mod recording;
+pub mod resolver;
 
 pub(crate) use open::{O_DIRECTORY, O_PATH, chown, file_type, find, open_dir, openat2};
 

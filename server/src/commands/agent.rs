@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use agent::{Config, Recover};
+use agent::{Config, MesosNaming, Recover};
 use anyhow::anyhow;
 use clap::{ArgMatches, Command};
 use cluster::{AGENT_DIR, ClusterError, Follower, Layout, Membership};
@@ -36,7 +36,9 @@ model::flags! {
     }
 }
 
-const TABLE: FlagSet = FlagSet::of::<AgentFlags>().ignoring(&[agent::IGNORED, LOGGING, tls::IGNORED]);
+const TABLE: FlagSet = FlagSet::of::<AgentFlags>()
+    .ignoring(&[agent::IGNORED, LOGGING, tls::IGNORED])
+    .refusing(agent::refuse_unsupported);
 
 pub fn describe(command: Command) -> Command {
     TABLE
@@ -70,14 +72,30 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     raise_open_files();
     command_line::process::forbid_core_files();
     let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
-    let has_joined =
-        || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
+    // Before the host joins a cluster or installs a service.
+    agent::refuse_unsupported(&flags.values)?;
+    let has_mesos_configuration = invocation.legacy.is_some() || !flags.from_mesos.is_empty();
+    let naming = MesosNaming::from_flags(&flags.typed(), has_mesos_configuration)?;
+    let has_mesos_master = flags.from_mesos.contains(master.name());
+    let has_joined = || {
+        (master.text().is_none() || has_mesos_master)
+            && Membership::read(&layout).is_ok_and(|member| member.is_some())
+    };
     if token.is_some() && work_dir.path().is_none() && !layout.root().join("meta").exists() {
         refuse_beside_server_volumes()?;
     }
     if token.is_some() || has_joined() {
+        if has_mesos_master {
+            tracing::info!(
+                "ignoring the master in Mesos' configuration: the cluster's servers provide the masters"
+            );
+            flags.values.unset(master.name());
+        }
+        if has_mesos_configuration && flags.typed::<InstallFlag>().install.get()? {
+            keep_mesos_name(&mut flags.values, naming, &layout);
+        }
         let installer = Installer::from_flags(Unit::Agent, &TABLE, &mut flags, matches, layout.root())?;
-        block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;
+        block_on(serve_joined(flags.values, &layout, token.as_deref(), installer, naming))?;
         return Ok(ExitCode::SUCCESS);
     }
     if flags.typed::<InstallFlag>().install.get()? {
@@ -95,7 +113,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if master.text().is_none() && !work_dir.is_given() {
         return Err(no_master());
     }
-    let config = Config::from_flags(&flags.values)?;
+    let mut config = Config::from_flags(&flags.values)?;
+    config.mesos_naming = naming;
     let master = config.master.clone().ok_or_else(no_master)?;
     block_on(async {
         let detector = master.detector(config.zk_session_timeout);
@@ -104,12 +123,24 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The installed service reads no Mesos configuration, so a new agent's name is stored with its flags.
+fn keep_mesos_name(values: &mut FlagValues, naming: MesosNaming, layout: &Layout) {
+    let hostname = agent::Flags::from(&*values).hostname;
+    if !hostname.is_given()
+        && !agent::has_registered(layout.root())
+        && let Some(name) = naming.look_up()
+    {
+        values.set(hostname.name(), name);
+    }
+}
+
 /// Runs an agent that gets its certificate, the masters and the DNS servers from the cluster service.
 async fn serve_joined(
     mut values: FlagValues,
     layout: &Layout,
     token: Option<&str>,
     installer: Option<Installer>,
+    naming: MesosNaming,
 ) -> Result<(), CommandError> {
     let flags = agent::Flags::from(&values);
     let why = "can't be combined with --join, which provides the masters, the address and the certificate";
@@ -134,7 +165,8 @@ async fn serve_joined(
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
-    let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
+    let mut config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
+    config.mesos_naming = naming;
     let member = membership.clone();
     let checked = background::spawn_blocking(move || warn_of_blocked_masters(&member));
     if let Some(installer) = installer {

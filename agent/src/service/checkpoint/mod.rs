@@ -16,6 +16,7 @@ use crate::logic::{Recovered, RunId, Ticket, Write};
 
 pub(crate) use disk::{Directories, failed, remove_if_present, remove_run, remove_tree, replace_bytes};
 pub use file::FileStore;
+pub(super) use file::has_mesos_info;
 pub use memory::MemoryStore;
 
 /// Stores checkpoints. Calls block, and come from one thread in the order of their tickets.

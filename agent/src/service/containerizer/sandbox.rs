@@ -177,6 +177,10 @@ fn make_way(directory: &Path, mode: u32) -> io::Result<()> {
 /// Removes local users' access to sandboxes of earlier versions. Running tasks without an image may need that access,
 /// so their sandboxes are skipped.
 pub(crate) fn close_earlier_sandboxes(paths: &Paths, recovered: &Recovered) {
+    // No earlier version ran there, and the tasks of Mesos need the access.
+    if paths.is_shared_with_mesos() {
+        return;
+    }
     let runs = recovered.frameworks.values().flat_map(|framework| &framework.runs);
     let needed = runs
         .filter(|run| run.tasks.iter().any(|task| matches!(wanted_image(&task.info), Ok(None))))

@@ -108,6 +108,12 @@ impl FlagValues {
         self.older.remove(name);
     }
 
+    /// Removes the value of a flag that has no default.
+    pub fn unset(&mut self, name: &str) {
+        self.texts.remove(name);
+        self.older.remove(name);
+    }
+
     /// Sets a flag that was given under an older name.
     pub fn set_under(&mut self, name: &str, older: &str, value: impl Into<String>) {
         self.set(name, value);

@@ -9,6 +9,8 @@ use cluster::Layout;
 // In these lists a final `*` matches any text. The entry by which a directory is recognized is removed last.
 const SERVER_ENTRIES: &str = "ensemble gateway keys pushed-images reserve stores";
 const AGENT_ENTRIES: &str = "audit.log* containers fetcher gpus images provisioner slaves volumes meta";
+/// The same in a work directory of Mesos, whose checkpoints, sandboxes and volumes stay.
+const SHARED_AGENT_ENTRIES: &str = "audit.log* fetcher gpus images";
 const MEMBER_ENTRIES: &str = "executors.key fenced former-* host.json tls cluster.json";
 /// The entries of a runtime directory by which a repeated `uninstall` finds the cgroups.
 pub(super) const CGROUP_ENTRIES: &str = "cgroups_roots work_dir";
@@ -26,7 +28,16 @@ pub(super) fn is_work_dir(dir: &Path) -> bool {
 pub(super) fn remove_work_dir(dir: &Path) -> anyhow::Result<()> {
     let layout = Layout::new(dir);
     for dir in [layout.agent().as_path(), dir].into_iter().filter(|dir| has_agent(dir)) {
-        remove_entries(dir, AGENT_ENTRIES)?;
+        if dir.join(agent::OWN_STATE_DIR).exists() {
+            remove_entries(&dir.join("volumes"), "deleted named users")?;
+            // The emptied directory stays, so that a repeated purge spares the files of Mesos too.
+            for entry in fs::read_dir(dir.join(agent::OWN_STATE_DIR))? {
+                remove(&entry?.path())?;
+            }
+            remove_entries(dir, SHARED_AGENT_ENTRIES)?;
+        } else {
+            remove_entries(dir, AGENT_ENTRIES)?;
+        }
     }
     if layout.store("cluster").exists() {
         remove_entries(dir, SERVER_ENTRIES)?;
@@ -58,6 +69,19 @@ pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_of_mesos_stay_in_a_shared_work_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let of_mesos = ["meta/slaves/M-S0", "slaves/M-S0", "volumes/roles/a/b", "provisioner/containers"];
+        let own = ["tepui-state/meta", "images", "volumes/named"];
+        of_mesos.iter().chain(&own).for_each(|path| fs::create_dir_all(dir.path().join(path)).unwrap());
+        for _ in 0..2 {
+            remove_work_dir(dir.path()).unwrap();
+            assert!(of_mesos.iter().all(|path| dir.path().join(path).exists()));
+            assert!(!own.iter().any(|path| dir.path().join(path).exists()));
+        }
+    }
 
     #[test]
     fn other_files_in_a_work_directory_are_kept() {

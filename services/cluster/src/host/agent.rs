@@ -14,6 +14,8 @@ use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, 
 
 /// The link to the checkpoints of the agent's current id, below its work directory.
 const AGENT_ID_LINK: &str = "meta/slaves/latest";
+/// The directory that has this link instead, if the agent shares its work directory with Mesos.
+const OWN_STATE_DIR: &str = "tepui-state";
 pub(crate) const STOPPED_PATH: &str = "/stopped";
 const REPORT_TIME: Duration = Duration::from_secs(20);
 const REPORT_PAUSE: Duration = Duration::from_millis(500);
@@ -105,8 +107,11 @@ async fn join_as_agent(
     let former_key = read_key();
     let admission = join(layout, token, address, HostKind::Agent).await;
     // The key of a removed host is replaced. Its agent was marked gone, so it needs a new id too. Volumes stay.
-    let link = layout.root().join(AGENT_ID_LINK);
-    if former_key.is_some() && former_key != read_key() && link.is_symlink() {
+    let own = layout.root().join(OWN_STATE_DIR);
+    let link = if own.is_dir() { &own } else { layout.root() }.join(AGENT_ID_LINK);
+    // Mesos: its link is absolute.
+    let is_own_link = link.read_link().is_ok_and(|target| target.is_relative());
+    if former_key.is_some() && former_key != read_key() && is_own_link {
         files::remove(&link)?;
     }
     let admission = admission?;

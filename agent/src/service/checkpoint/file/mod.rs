@@ -28,6 +28,11 @@ use crate::service::paths::{Paths, run_of};
 const BOOT_ID: &str = "boot_id";
 const SLAVE_INFO: &str = "slave.info";
 
+/// Whether Mesos has written the checkpoints in this directory of an agent.
+pub(crate) fn has_mesos_info(directory: &Path) -> bool {
+    read_file::<record::MesosAgent>(&directory.join(SLAVE_INFO)).is_ok_and(|info| info.checkpoint.is_some())
+}
+
 /// Checkpoints on disk.
 #[derive(Debug)]
 pub struct FileStore {
@@ -80,8 +85,8 @@ impl FileStore {
             other => other.map_err(|e| failed("read the link", &link, e))?,
         };
         let name = target.file_name().and_then(|name| name.to_str());
-        // Mesos writes an absolute path.
-        if target.is_absolute() || name.is_some_and(|name| self.is_of_mesos(name)) {
+        // Mesos ran here after an earlier release. It writes an absolute path.
+        if target.is_absolute() || name.is_some_and(|name| has_mesos_info(&link.with_file_name(name))) {
             warn(format!(
                 "{} points to a Mesos agent, whose checkpoints are not read: this agent registers as a new \
                  one. The files of the Mesos agent stay; delete them when you no longer need to roll back",
@@ -113,8 +118,9 @@ impl FileStore {
 
     /// Whether this directory belongs to an agent of Mesos. Its files are kept, so that the operator can go back to Mesos.
     fn is_of_mesos(&self, agent: &str) -> bool {
-        let file = self.paths.meta().join("slaves").join(agent).join(SLAVE_INFO);
-        read_file::<record::MesosAgent>(&file).is_ok_and(|info| info.checkpoint.is_some())
+        let checkpoints = self.paths.meta().join("slaves").join(agent);
+        // Mesos may have collected an agent's checkpoints before its sandboxes.
+        self.paths.is_shared_with_mesos() && !checkpoints.exists() || has_mesos_info(&checkpoints)
     }
 
     fn load_framework(
@@ -193,7 +199,8 @@ impl FileStore {
         let waiting: BTreeSet<String> =
             recovered.strays.iter().map(|(_, run)| encode(run.agent.as_str())).collect_tree();
         let meta = self.paths.meta().join("slaves");
-        for root in [&meta, &self.paths.sandboxes()] {
+        // Sandboxes first, since the checkpoints show whose they are.
+        for root in [&self.paths.sandboxes(), &meta] {
             for name in file_names(root)? {
                 let former = current.as_ref() != Some(&name) && !waiting.contains(&name);
                 // Directories whose name is not an encoded id don't belong to the agent.

@@ -276,6 +276,34 @@ fn mesos_agent(work_dir: &Path, id: &str) -> [PathBuf; 2] {
 }
 
 #[test]
+fn a_work_directory_of_mesos_gets_separate_checkpoints() {
+    for has_link in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let [checkpoints, sandbox] = mesos_agent(dir.path(), "M-S1");
+        let [collected, old_sandbox] = mesos_agent(dir.path(), "M-S0");
+        fs::remove_dir_all(collected).unwrap();
+        fs::create_dir_all(dir.path().join("containers/standalone")).unwrap();
+        fs::write(dir.path().join("meta/boot_id"), "boot-0").unwrap();
+        let latest = dir.path().join("meta/slaves").join(LATEST);
+        if has_link {
+            std::os::unix::fs::symlink(&checkpoints, &latest).unwrap();
+        }
+        assert!(!crate::has_registered(dir.path()));
+        for registered in [None, Some(agent())] {
+            let _lock = crate::service::host::lock_work_dir(dir.path()).unwrap();
+            let mut store = FileStore::new(Paths::new(dir.path()), true, "boot-1");
+            let recovered = store.load(&mut |text| panic!("{text}")).unwrap();
+            assert_eq!((recovered.agent, recovered.strays.len(), recovered.rebooted), (registered, 0, false));
+            store.save_boot_id().unwrap();
+            store.write(&Write::Agent(Box::new(agent()))).unwrap();
+        }
+        assert!(crate::has_registered(dir.path()) && sandbox.exists() && old_sandbox.exists());
+        assert_eq!(fs::read_link(&latest).ok(), has_link.then_some(checkpoints));
+        assert_eq!(fs::read_to_string(dir.path().join("meta/boot_id")).unwrap(), "boot-0");
+    }
+}
+
+#[test]
 fn checkpoints_of_a_mesos_agent_are_neither_read_nor_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = FileStore::new(Paths::new(dir.path()), true, "boot-1");
@@ -297,6 +325,8 @@ fn checkpoints_of_a_mesos_agent_are_neither_read_nor_removed() {
     store.write(&Write::Agent(Box::new(agent()))).unwrap();
     let recovered = store.load(&mut |text| panic!("{text}")).unwrap();
     assert_eq!((recovered.agent, recovered.strays.len()), (Some(agent()), 0));
+    // Earlier releases left such directories, whose agents keep their ids.
+    assert!(!crate::service::mesos_work_dir::has_mesos_checkpoints(dir.path()));
     assert!(last.join(SLAVE_INFO).exists() && earlier.join(SLAVE_INFO).exists() && sandbox.exists());
 }
 
