@@ -86,10 +86,8 @@ impl State {
         if let (Source::Executor, Some(check)) = (status.source(), &task.info.check) {
             status.check_status.get_or_insert_with(|| checks::status_info(check, None));
         }
-        // Mesos: the master writes the updates of a removed agent, and knows no executor of a command task.
-        if status.reason() != v1::task_status::Reason::AgentRemoved
-            || run.executor.as_str() != task.info.task_id.value
-        {
+        // Mesos: the master writes the statuses of a removed agent's tasks, without an executor.
+        if status.reason() != v1::task_status::Reason::AgentRemoved {
             status.executor_id = Some((&run.executor).into());
         }
         status.container_status = container_status;

@@ -406,3 +406,19 @@ fn recovering_a_finished_executor_keeps_the_frameworks_other_executors() {
     let log = world.take_log();
     assert!(log.contains("destroy x\n") && log.contains("reattach y\n"), "{log}");
 }
+
+#[test]
+fn tasks_lost_with_a_leaving_agent_name_no_executor() {
+    for is_reported_by_executor in [false, true] {
+        let mut world = subscribed();
+        world.acknowledge_all();
+        world.step(Event::ShutdownRequested);
+        if is_reported_by_executor {
+            world.update("x", "t", v1::TaskState::TaskKilled);
+        }
+        world.end("x", signal(9, true));
+        world.acknowledge_all();
+        let status = world.sent.last().unwrap().status.as_ref().unwrap();
+        assert_eq!((status.state(), &status.executor_id), (v1::TaskState::TaskLost, &None));
+    }
+}
