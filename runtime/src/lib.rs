@@ -83,10 +83,12 @@ pub use descriptors::receive as receive_with_descriptors;
 pub use file_copy as copy;
 pub use host::{Host, Missing, ProbeError};
 pub use host_user::HostUser;
+pub use isolators::rlimits::check_rlimits;
 pub use keeper::output_times::OUTPUT_TIMES;
 pub use keeper::supervise_main;
 pub use kernel::heap::disable_delayed_purge;
 pub use kernel::priority::set_realtime_priority;
+pub use kernel::resolver::reverse_lookup;
 pub use launch::{KeeperHandle, LaunchError, Runtime, Started};
 #[doc(hidden)]
 pub use liveness::mark_starting as announce_start;

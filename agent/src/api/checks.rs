@@ -50,6 +50,7 @@ impl Route {
             Route::ChangeTrash | Route::ChangeVolumes => {
                 Check::Objects(&[Action::DestroyVolume, Action::CreateVolume])
             }
+            Route::Admission => Check::Objects(&[Action::EditApp]),
             Route::Forward => Check::Objects(FORWARD_ACTIONS),
             Route::Network { takes_name } => Check::Objects(network_actions(takes_name)),
         }

@@ -7,6 +7,7 @@ mod client;
 mod clusterd;
 mod containers;
 mod drivers;
+mod dry_run;
 mod executor;
 mod images;
 mod launch;
@@ -51,7 +52,6 @@ use crate::AgentError;
 use crate::config::{Config, READONLY, READWRITE};
 use crate::containerizer::ImagePull;
 use crate::logic::View;
-use crate::service::host_paths::HostDirs;
 use crate::service::{AgentContext, AgentPolicy};
 use client::{ClientPages, ClientView};
 use drivers::Drivers;
@@ -123,7 +123,7 @@ pub(crate) struct Api {
     audit: AuditLog,
     limits: ClientLimits,
     drivers: Drivers,
-    host_dirs: HostDirs,
+    config: Arc<Config>,
 }
 
 impl Api {
@@ -150,7 +150,7 @@ impl Api {
             audit: AuditLog::open(&config.audit)?,
             limits: ClientLimits::new(config.rate_limits),
             drivers: Drivers::load(config)?,
-            host_dirs: HostDirs::of(config),
+            config: Arc::new(config.clone()),
         })
     }
 
@@ -225,6 +225,10 @@ impl Api {
             Route::Forward => {
                 need_post(request.method())?;
                 process_io::forward(self, &caller, &query, request.into_body(), connection).await
+            }
+            Route::Admission => {
+                need_post(request.method())?;
+                dry_run::check(self, &caller, &self.bodies.read(request).await?).await
             }
             Route::Trash => trash::list(self, &caller).await,
             Route::ChangeTrash => {

@@ -13,6 +13,8 @@ pub(super) enum Route {
     Executor,
     /// An unsupported route of Mesos below a supported one.
     Absent,
+    /// `/api/admission`
+    Admission,
     /// `/audit`
     Audit,
     /// `/health`
@@ -68,7 +70,7 @@ impl Route {
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
             Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
-            Route::Images | Route::Ports => false,
+            Route::Admission | Route::Images | Route::Ports => false,
         }
     }
 
@@ -85,6 +87,7 @@ impl Route {
             Route::Operator
             | Route::Process(ProcessPage::Logging)
             // The master recognises such requests by `api` in their path.
+            | Route::Admission
             | Route::Forward
             | Route::ChangeTrash
             | Route::ChangeVolumes
@@ -100,6 +103,7 @@ pub(super) const PROCESS: &str = "slave(1)";
 
 pub(super) const ROUTES: &[(&str, Route)] = &[
     ("__processes__", Route::Process(ProcessPage::Processes)),
+    ("api/admission", Route::Admission),
     ("api/forward", Route::Forward),
     ("api/network", Route::Network { takes_name: true }),
     ("api/trash", Route::ChangeTrash),

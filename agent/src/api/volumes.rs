@@ -97,7 +97,7 @@ pub(super) async fn locate(
     serving::audit::set_summary(format!("look for the host paths of the stack {stack}"));
     let object = Object::role(stack);
     let policy = api.context.policy.now();
-    let dirs = api.host_dirs.allowed(policy.grants.restrictions_at(&object.path)).to_vec();
+    let dirs = host_paths::allowed(&api.config, policy.grants.restrictions_at(&object.path));
     api.permit(caller, vec![(Action::CreateVolume, object)])?;
     let paths: Vec<String> = serde_json::from_slice(body).map_err(bad_request)?;
     if paths.len() > MAX_LOCATED_PATHS {

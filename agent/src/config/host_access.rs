@@ -16,6 +16,25 @@ pub enum HostAccess {
 }
 
 impl HostAccess {
+    pub(crate) const ALL: [HostAccess; 5] = [
+        HostAccess::Paths,
+        HostAccess::Capabilities,
+        HostAccess::Privileged,
+        HostAccess::Devices,
+        HostAccess::Namespaces,
+    ];
+
+    /// The flag that grants this to all workloads.
+    pub(crate) fn flag(self) -> &'static str {
+        match self {
+            HostAccess::Paths => "host_path_volume_dirs",
+            HostAccess::Capabilities => "bounding_capabilities",
+            HostAccess::Privileged => "allow_privileged",
+            HostAccess::Devices => "task_devices",
+            HostAccess::Namespaces => "no-disallow_sharing_agent_pid_namespace",
+        }
+    }
+
     pub(super) fn read(flags: &Flags) -> Result<Vec<HostAccess>, BadFlag> {
         let text = flags.host_access.text().unwrap_or_default().to_ascii_lowercase();
         let parse = |word: &str| match word {

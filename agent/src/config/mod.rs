@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{MasterLocator, MasterLocatorError};
-use model::flags::{
-    BadFlag, FlagGroup as _, FlagValue as _, FlagValues, Setting, invalid_flag, refuse_all, unsupported,
-};
+use model::flags::{BadFlag, FlagValue as _, FlagValues, Setting};
 use model::size::parse_bytes;
 use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
@@ -19,7 +17,9 @@ use serving::audit::AuditSettings;
 use serving::client_limits::RateLimits;
 use wire::v1;
 
-use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
+pub use self::unsupported::refuse_unsupported;
+use crate::flags::Flags;
+use crate::hostname::MesosNaming;
 use crate::isolation;
 use crate::logic::Reconfiguration;
 
@@ -34,6 +34,7 @@ mod images;
 mod networks;
 mod privileges;
 mod resources;
+mod unsupported;
 
 use container_limits::FlagLimits;
 pub use container_limits::Overhead;
@@ -42,6 +43,7 @@ pub use dirs::HostVolumes;
 pub use disk_space::{DiskQuota, Logger, MinFreeDisk};
 pub use executors::Executors;
 pub use fetcher::Fetcher;
+pub use host_access::HostAccess;
 pub use images::{ImageCollection, Images};
 pub use privileges::Privileges;
 pub use resources::ConfiguredResources;
@@ -72,6 +74,7 @@ pub struct Config {
     pub hostname: Option<String>,
     /// Look up the host name if none is given.
     pub hostname_lookup: bool,
+    pub mesos_naming: MesosNaming,
     /// Address of tasks in the host's network, if not the one listened on. `tepui dev` sets it: its agents listen on
     /// loopback addresses, at which containers don't reach their host.
     pub host_ip: Option<IpAddr>,
@@ -138,7 +141,7 @@ pub struct Config {
     /// Files and directories of the host that tasks may mount.
     pub host_volumes: HostVolumes,
     /// What workloads that may run as root on the host get beyond the other settings.
-    pub host_access: Vec<host_access::HostAccess>,
+    pub host_access: Vec<HostAccess>,
     pub devices: Devices,
     pub networks: network::NetworkSettings,
     /// Path of the sandbox in containers with an image.
@@ -204,14 +207,10 @@ impl Config {
     /// Reads and checks the flags of [`Flags`].
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
         let flags = &Flags::from(values);
+        refuse_unsupported(values)?;
         let cgroups_root = cgroups_root(flags)?;
-        refuse_unsupported(values, flags)?;
         let isolators = flags.isolation.parse(isolation::parse)?;
-        for name in &isolators.without_effect {
-            tracing::warn!(
-                "--isolation: {name} is ignored: tasks that need it are refused, and others are unaffected"
-            );
-        }
+        warn_of_ignored(&isolators.without_effect);
         let user_ids = container_limits::user_ids(flags)?;
         let networks = networks::networks(flags)?;
         if isolators.cni && networks.cni.is_none() {
@@ -238,6 +237,7 @@ impl Config {
             advertise_port: flags.advertise_port.get()?,
             hostname: hostname_flag(&flags.hostname, "a1.example.com")?,
             hostname_lookup: flags.hostname_lookup.get()?,
+            mesos_naming: MesosNaming::from_flags(flags, false)?,
             host_ip: None,
             local_registry: None,
             tls,
@@ -277,7 +277,7 @@ impl Config {
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,
             host_volumes: dirs::host_volumes(flags)?,
-            host_access: host_access::HostAccess::read(flags)?,
+            host_access: HostAccess::read(flags)?,
             devices: devices::devices(flags, isolators.gpus)?,
             networks,
             sandbox_directory: seen_by_tasks(&flags.sandbox_directory)?,
@@ -304,14 +304,12 @@ impl Config {
     }
 }
 
-/// Names all unsupported flags and values at once.
-fn refuse_unsupported(values: &FlagValues, flags: &Flags) -> Result<(), BadFlag> {
-    let mut wrong =
-        unsupported(values, &[UnsupportedSwitches::table(), UnsupportedFlags::table()].concat(), refuse)?;
-    wrong.extend(
-        flags.isolation.parse(isolation::parse).err().into_iter().chain(disk_space::logger(flags).err()),
-    );
-    refuse_all(wrong)
+fn warn_of_ignored(isolators: &[&str]) {
+    for name in isolators {
+        tracing::warn!(
+            "--isolation: {name} is ignored: tasks that need it are refused, and others are unaffected"
+        );
+    }
 }
 
 /// The flags as the API shows them: with the actual cgroup root, without the password of a ZooKeeper URL, and without
@@ -331,17 +329,6 @@ fn displayed_flags(values: &FlagValues, flags: &Flags, cgroups_root: &str) -> Ve
     }
     shown.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
-
-/// The error for a flag in [`UnsupportedFlags`]. The value may be a secret, so it isn't shown.
-fn refuse(name: &str, value: &str) -> BadFlag {
-    let is_logger = value.contains("LogrotateContainerLogger");
-    let why = if is_logger { LOGROTATE_ADVICE } else { "not supported yet; leave the flag out" };
-    invalid_flag(name, "…", why)
-}
-
-/// Names the flags that replace the parameters of Mesos' module.
-const LOGROTATE_ADVICE: &str = "modules are not supported; leave the flag out and give --container_logger=logrotate \
-    with --max_stdout_size, --max_stderr_size, --logrotate_stdout_options and --logrotate_stderr_options";
 
 fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
     GuardSettings::from_flags(GuardFlags {

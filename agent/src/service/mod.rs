@@ -17,6 +17,7 @@ mod host_check;
 mod image_sharing;
 mod isolate;
 mod master_link;
+pub(crate) mod mesos_work_dir;
 pub(crate) mod named_volumes;
 pub(crate) mod nested_sandboxes;
 pub(crate) mod orphans;
@@ -35,6 +36,7 @@ mod waiters;
 
 pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore};
 pub(crate) use confinement::Confinement;
+pub(crate) use containerizer::admission::refusals;
 pub(crate) use containerizer::host_paths;
 pub(crate) use containerizer::join_request;
 pub(crate) use context::AgentContext;

@@ -38,6 +38,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/__processes__", "for tools that expect libprocess"),
     ("/access", "[grants, teams, workload policies and tokens](../security/teams.md)"),
     ("/acme/challenges", "recent ACME challenges of the [gateways](../networking/ingress.md#https)"),
+    ("/api/admission", "why the agent would refuse workloads, for dry runs"),
     ("/api/forward", "a TCP connection to a port of a container, for `tepui port-forward`"),
     ("/api/network", "as `/network`, and probes a server that the client names"),
     ("/api/trash", "restores and purges [destroyed volumes](../workloads/volumes.md#delete-and-restore)"),

@@ -5,6 +5,7 @@
 // `responses!` names this crate in an attribute, where `$crate` is unavailable.
 extern crate self as api;
 
+pub mod admission;
 mod body;
 pub mod constraints;
 mod count;

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod agent;
 mod chronos;
 pub mod context;

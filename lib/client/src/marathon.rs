@@ -59,7 +59,16 @@ impl Marathon {
 
     /// The changes that sending all definitions of `body` would make, or the reasons why they would be refused.
     pub async fn dry_run_all(&self, body: &Value, force: bool) -> Result<Result<StackDiff, Vec<Rejected>>> {
-        let path = format!("/v2/apps?dryRun=true&partialUpdate=false&force={force}");
+        self.plan(body, &format!("force={force}")).await
+    }
+
+    /// Like [`Marathon::dry_run_all`], and fills in each [`Diff::blocker`].
+    pub async fn dry_run_start(&self, body: &Value) -> Result<Result<StackDiff, Vec<Rejected>>> {
+        self.plan(body, "force=true&embed=blocker").await
+    }
+
+    async fn plan(&self, body: &Value, query: &str) -> Result<Result<StackDiff, Vec<Rejected>>> {
+        let path = format!("/v2/apps?dryRun=true&partialUpdate=false&{query}");
         let response = self.0.send(Method::POST, &path, Some(body)).await?;
         if !is_rejection(response.status) {
             return self.read(&response).map(Ok);

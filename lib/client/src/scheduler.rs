@@ -123,6 +123,13 @@ impl SchedulerClient {
         SchedulerClient { http, locator, last_address: Mutex::default(), name, warning, warn }
     }
 
+    /// For callers that take the warnings from a dry run, where they can name the workload.
+    #[must_use]
+    pub fn without_warnings(self) -> SchedulerClient {
+        self.warning.iter().for_each(|warning| (self.warn)(warning));
+        SchedulerClient { warn: |_| (), ..self }
+    }
+
     /// Sends a request, and prints the warnings in its response.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<HttpResponse> {
         let request = body.map_or_else(|| HttpRequest::get(path), |body| json_request(path, body));

@@ -67,6 +67,9 @@ crate::answers! {
         is_outage: bool,
         /// Whether the time for the lookup ran out. A pull waits longer.
         is_timeout: bool,
+        /// Whether the registry wants other credentials.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        is_unauthorized: bool,
     }
 
     /// The state of the pull at the time of the request.

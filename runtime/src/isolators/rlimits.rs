@@ -3,6 +3,7 @@
 //! `execve`, so that a low limit doesn't hinder the start.
 use std::io;
 
+use caps::{CapSet, Capability};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::outcome::{Failure, Stage};
@@ -89,6 +90,29 @@ pub(crate) fn raise(spec: &ContainerSpec) -> Result<Vec<ParsedRlimit>, Failure> 
         }
     }
     Ok(all)
+}
+
+/// Checks that a container of this process could get these limits, without changing any.
+///
+/// # Errors
+/// The failure that its start would have.
+pub fn check_rlimits(all: &[spec::Rlimit]) -> Result<(), Failure> {
+    let may_raise = caps::has_cap(None, CapSet::Effective, Capability::CAP_SYS_RESOURCE).unwrap_or(true);
+    let nr_open =
+        std::fs::read_to_string("/proc/sys/fs/nr_open").ok().and_then(|text| text.trim().parse().ok());
+    for limit in all {
+        let one = parse_rlimit(limit)?;
+        let own = getrlimit(one.resource).maximum;
+        let most = match one.resource {
+            _ if !may_raise => own,
+            Resource::Nofile => nr_open,
+            _ => None,
+        };
+        if most.is_some_and(|most| limit.hard > most) {
+            return Err(not_taken(&one, own, rustix::io::Errno::PERM));
+        }
+    }
+    Ok(())
 }
 
 /// Sets the limits of the calling process, whose hard limits [`raise`] has raised before.

@@ -43,14 +43,20 @@ fn gpu_count(resources: &Resources) -> usize {
 }
 
 /// Refuses devices that the agent doesn't allow. Does no I/O.
-pub(super) fn check(config: &Devices, start: &Start) -> Result<(), String> {
-    let options = parameters::options(&start.task)?;
-    if let Some(device) = options.devices.iter().find(|device| !config.allows(device)) {
+pub(super) fn check_named(config: &Devices, task: &wire::v1::TaskInfo) -> Result<(), String> {
+    if let Some(device) = parameters::options(task)?.devices.iter().find(|device| !config.allows(device)) {
         let device = device.source();
         return Err(format!(
             "The task asks for the device {device}, which is not in this agent's --task_devices"
         ));
     }
+    Ok(())
+}
+
+/// Also refuses GPUs that the agent can't assign.
+pub(super) fn check(config: &Devices, start: &Start) -> Result<(), String> {
+    check_named(config, &start.task)?;
+    let options = parameters::options(&start.task)?;
     let has_gpus = gpu_count(&start.launch.resources) > 0;
     let why = match start.launch.program {
         Program::Client { .. } if has_gpus => {

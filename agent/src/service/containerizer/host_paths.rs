@@ -34,29 +34,17 @@ pub(super) fn find(path: &Path, dirs: &[PathBuf]) -> Result<OwnedFd, HostPathErr
     }
 }
 
-/// The directories of the host that tasks may mount.
-pub(crate) struct HostDirs {
-    named: Vec<PathBuf>,
-    /// With those of `--host_access`.
-    widened: Vec<PathBuf>,
-}
-
-impl HostDirs {
-    pub(crate) fn of(config: &Config) -> HostDirs {
-        let mut widened = config.clone();
-        if config.user_namespace.is_none() {
-            config.host_access.iter().for_each(|access| access.allow(&mut widened));
+/// The directories of the host that tasks under this policy may mount.
+pub(crate) fn allowed(config: &Config, policy: Option<Restrictions<'_>>) -> Vec<PathBuf> {
+    let mut config = config.clone();
+    match policy {
+        None if config.user_namespace.is_none() => {
+            config.host_access.clone().iter().for_each(|access| access.allow(&mut config));
         }
-        HostDirs { named: config.host_volumes.dirs.clone(), widened: widened.host_volumes.dirs }
+        Some(policy) if !policy.allows(Rule::HostPaths) => return Vec::new(),
+        _ => {}
     }
-
-    pub(crate) fn allowed(&self, policy: Option<Restrictions<'_>>) -> &[PathBuf] {
-        match policy {
-            None => &self.widened,
-            Some(policy) if policy.allows(Rule::HostPaths) => &self.named,
-            Some(_) => &[],
-        }
-    }
+    config.host_volumes.dirs
 }
 
 /// What is at a path; `None` if tasks may not mount it.

@@ -3,6 +3,7 @@
 //! Each container has one async task, which runs the [`steps`] and then [`follow`]s the keeper. The modules here form
 //! no import cycle: each takes what it needs as parameters, and none imports this one.
 
+pub(super) mod admission;
 mod checks;
 mod command;
 mod container;

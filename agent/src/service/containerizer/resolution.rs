@@ -29,6 +29,7 @@ pub(super) fn of(name: &str, outcome: Result<Resolved, PullError>) -> Resolution
         image,
         message: failure.as_ref().and_then(|error| Some(error_chain(error.source()?))).unwrap_or_default(),
         is_timeout: failure.as_ref().is_some_and(PullError::is_timeout),
+        is_unauthorized: failure.as_ref().is_some_and(PullError::is_unauthorized),
         is_outage: failure.is_some_and(|error| error.is_outage()),
     }
 }

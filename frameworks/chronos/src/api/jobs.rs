@@ -78,6 +78,7 @@ impl Api {
             body["group"] = group.into();
         }
         let (given, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
+        definition.resumes = request.parameters.get("resume") == Some("true");
         let name = admission.assign_names(&given, &mut definition.spec);
         if let Some(old) = view.jobs.get(&name) {
             definition.spec.keep_deployed_command(&old.spec);

@@ -26,6 +26,9 @@ pub enum Request {
 pub struct Definition {
     pub spec: Spec,
     pub disabled: bool,
+    /// Whether a disabled job takes over from another scheduler. Its schedule then counts as that of a new job, so a run
+    /// that became due during the handover still starts.
+    pub resumes: bool,
     /// Counters that clients may set; missing ones keep their values.
     pub counters: GivenCounters,
 }

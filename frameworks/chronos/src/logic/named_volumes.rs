@@ -43,8 +43,12 @@ impl State {
                 }
             }
             if spec != *job.spec {
-                let definition =
-                    Definition { spec, disabled: job.record.disabled, counters: Default::default() };
+                let definition = Definition {
+                    spec,
+                    disabled: job.record.disabled,
+                    resumes: false,
+                    counters: Default::default(),
+                };
                 self.put_job(now, name, definition, out);
             }
         }

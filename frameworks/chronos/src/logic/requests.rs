@@ -69,7 +69,7 @@ impl State {
         definition: Definition,
         out: &mut Vec<Effect>,
     ) {
-        let Definition { mut spec, disabled, counters } = definition;
+        let Definition { mut spec, disabled, resumes, counters } = definition;
         let previous = self.jobs.get(name).map(|job| (**job).clone());
         let old_spec = previous.as_ref().map(|job| job.spec.clone());
         let is_new = previous.is_none();
@@ -78,13 +78,14 @@ impl State {
             spec: Arc::new(spec.clone()),
             older: Arc::default(),
         });
-        if !is_new {
+        let starts_over = is_new || resumes && job.record.disabled;
+        if !starts_over {
             spec.continue_schedule(&job.spec);
         }
-        if !is_new && job.spec.trigger == spec.trigger {
+        if !starts_over && job.spec.trigger == spec.trigger {
             self.continue_series(now, &mut job, spec, disabled);
         } else {
-            self.begin_series(now, &mut job, spec, disabled, is_new);
+            self.begin_series(now, &mut job, spec, disabled, starts_over);
         }
         if is_new || !self.is_held(name, &job) {
             self.confirm(&mut job);
@@ -177,7 +178,7 @@ impl State {
                 }
             }
             let (disabled, counters) = (job.record.disabled, GivenCounters::default());
-            self.put_job(now, &child, Definition { spec, disabled, counters }, out);
+            self.put_job(now, &child, Definition { spec, disabled, resumes: false, counters }, out);
         }
         self.jobs.remove(name);
         self.update_children(name, Some(&deleted.spec), None);

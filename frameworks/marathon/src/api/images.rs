@@ -68,6 +68,7 @@ impl ApiRequest {
             message: "no response in time".to_owned(),
             is_outage: true,
             is_timeout: true,
+            is_unauthorized: false,
         };
         let resolution = timeout_at(deadline, ask).await.unwrap_or_else(late);
         let name = &order.image.name;

@@ -262,6 +262,22 @@ impl Api {
         Ok(())
     }
 
+    /// Why not all instances of an app could start, in the state after a dry run.
+    pub(super) async fn find_blocker(
+        &self,
+        request: &ApiRequest,
+        after: &View,
+        id: &PathId,
+    ) -> Option<String> {
+        let spec = &after.run_spec(id)?.1.spec;
+        if !spec.secrets.is_empty()
+            && let Some(why) = secret_obstacle(id, spec, &self.fetch_from_master("/secrets").await?, &[])
+        {
+            return Some(why);
+        }
+        after.start_obstacle(request.now, id)
+    }
+
     async fn first_refusal(&self, agents: BTreeSet<AgentId>) -> Option<String> {
         for id in agents {
             if let Some(why) = self.fetch_agent(&id).await.ok()?.and_then(|agent| agent.refusal()) {

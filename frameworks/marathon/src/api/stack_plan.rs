@@ -1,5 +1,7 @@
 //! `POST /v2/apps?dryRun=true`: the dry run of many apps and pods at once, which is the plan of `tepui apply`.
 
+use std::collections::BTreeMap;
+
 use axum::response::Response;
 use model::networks::Subnet;
 use model::overview::OverlayNetwork;
@@ -127,6 +129,12 @@ impl Api {
         let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
         let ids: Vec<PathId> = stack.apps.iter().chain(&stack.pods).filter_map(id_of).collect();
         let about_claims = warnings_by_app(&dry_run.after, &ids);
+        let mut blockers = BTreeMap::new();
+        if request.parameters.all("embed").any(|part| part == "blocker") {
+            for id in &ids {
+                blockers.insert(id, self.find_blocker(request, &dry_run.after, id).await);
+            }
+        }
         let describe = |names: &'static ObjectNames, definition: &Value| {
             let id = id_of(definition)?;
             let mut ignored =
@@ -135,6 +143,9 @@ impl Api {
             ignored.extend(request.image_warnings_of(&id));
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
             item["isNew"] = view.run_spec(&id).is_none().into();
+            if let Some(blocker) = blockers.get(&id) {
+                item["blocker"] = json!(blocker);
+            }
             item["id"] = json!(id);
             Some(item)
         };

@@ -33,8 +33,12 @@ fn submit(scheduler: &mut Scheduler, body: &Value, pull: bool, pushed: Option<&s
     };
     for lookup in lookups(&view, &mut change, pull).unwrap() {
         let message = pushed.map_or("down", |_| "").to_owned();
-        let resolution =
-            Resolution { image: pushed.map(info), message, is_outage: pushed.is_none(), is_timeout: false };
+        let resolution = Resolution {
+            image: pushed.map(info),
+            message,
+            is_outage: pushed.is_none(),
+            ..Resolution::default()
+        };
         lookup.apply(resolution.choose("web", lookup.current.clone()), &mut change).unwrap();
     }
     scheduler.request(Request::Change(Change { force: true, ..change })).0.unwrap();

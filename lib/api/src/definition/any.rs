@@ -201,6 +201,12 @@ impl Definition {
             .map_or("", |one| one.docker.get().map_or(&one.image, |docker| &docker.image).as_str())
     }
 
+    /// Whether an app or a job has a container of type DOCKER, which is the default for one with an image.
+    pub fn is_docker(&self) -> bool {
+        let is_mesos = self.container().is_some_and(|one| one.kind.as_str().eq_ignore_ascii_case("MESOS"));
+        !self.image().is_empty() && !is_mesos
+    }
+
     pub fn forces_pull(&self) -> bool {
         let field = |one: &Container| {
             one.docker.get().map_or(&one.force_pull_image, |docker| &docker.force_pull_image).get().copied()

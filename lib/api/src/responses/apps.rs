@@ -146,6 +146,8 @@ crate::responses! {
         warnings: Vec<String>,
         /// The reason why the new instances fit on no agent.
         obstacle: Option<String>,
+        /// Only with `embed=blocker`: the reason why not all instances can start.
+        blocker: Option<String>,
     }
 
     /// The dry run of many apps and pods, in the order of the request.

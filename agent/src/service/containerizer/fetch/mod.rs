@@ -12,6 +12,7 @@ mod log;
 
 use std::sync::Arc;
 
+use ::api::admission::Refusal;
 use images::{Downloader, Fence, Limits};
 use model::image_pull::may_hold_credentials;
 
@@ -30,6 +31,23 @@ use log::Log;
 
 /// Retries of a download without progress.
 const RETRIES: u32 = 5;
+
+/// The files of a task that can't be fetched, as far as that is known without a download. Blocks.
+pub(super) fn refused_uris(config: &Config, task: &wire::v1::TaskInfo) -> Vec<Refusal> {
+    let settings = &config.fetcher;
+    let dirs = [&settings.local_dirs[..], settings.frameworks_home.as_slice()].concat();
+    let refuse = |uri| match item::Item::read(uri, settings.frameworks_home.as_deref()).map(|one| one.source)
+    {
+        Err(why) => Some(Refusal { text: format!("Can't fetch {why}"), flag: String::new() }),
+        Ok(item::Source::Url(_)) => None,
+        Ok(item::Source::File(path)) => {
+            let text = local::open(&path, &dirs, None).err()?;
+            let is_allowed = dirs.iter().any(|dir| path.starts_with(dir));
+            Some(Refusal { text, flag: if is_allowed { "" } else { "fetcher_local_dirs" }.to_owned() })
+        }
+    };
+    task.command.iter().flat_map(|command| &command.uris).filter_map(refuse).collect()
+}
 
 pub(super) struct FileFetcher {
     sources: Arc<Sources>,

@@ -190,7 +190,7 @@ fn linux_info(task: &v1::TaskInfo) -> Option<&v1::LinuxInfo> {
 }
 
 /// The isolation of all containers, without the namespaces that the task shares with the host.
-fn isolation(config: &Config, task: &v1::TaskInfo) -> Result<Isolation, String> {
+pub(super) fn isolation(config: &Config, task: &v1::TaskInfo) -> Result<Isolation, String> {
     let mut isolation = config.isolation.clone();
     let Some(linux) = linux_info(task) else { return Ok(isolation) };
     if linux.share_pid_namespace() {

@@ -11,11 +11,13 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
+use ::api::admission::Refusal;
 use images::host_files::real_path;
 use images::open_dir_below;
 use runtime::VolumeSource;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
+use wire::v1::TaskInfo;
 
 use super::host_paths::{HostPathError, find};
 use super::outcome::{failed, invalid};
@@ -66,9 +68,7 @@ pub(super) fn resolve(
     let launch = &start.launch;
     let persistent = PersistentVolumes::find(config, paths, launch, has_image)?;
     let allowed = &policy::config_for(config, &start.confinement).host_volumes;
-    // `docker run -v` creates missing directories.
-    let created_in =
-        if is_docker(start.task.container.as_ref()) { &allowed.dirs } else { &allowed.created_in };
+    let created_in = created_in(allowed, &start.task);
     let parent = launch.parent();
     let mut mounts = Mounts::default();
     for wanted in parse::volumes(&start.task).map_err(invalid)? {
@@ -87,16 +87,9 @@ pub(super) fn resolve(
                 mounts.managed.push(directory.clone());
                 volume.source = VolumeSource::Host(directory);
             }
-            // Many Compose files mount these. A directory in their place would break programs of the host.
-            (VolumeSource::Host(path), _)
-                if matches!(path.to_str(), Some("/etc/localtime" | "/etc/timezone"))
-                    && is_docker(start.task.container.as_ref())
-                    && !path.exists() =>
-            {
-                continue;
-            }
+            (VolumeSource::Host(path), _) if is_skipped(path, &start.task) => continue,
             (VolumeSource::Host(path), _) => {
-                *path = own_path(path, allowed, created_in).map_err(|error| refusal(path, error, launch))?;
+                *path = own_path(path, allowed, created_in).map_err(|error| refusal(path, &error, launch))?;
             }
             _ => {}
         }
@@ -104,6 +97,35 @@ pub(super) fn resolve(
     }
     persistent.add_own(&mut mounts);
     Ok(mounts)
+}
+
+/// The directories in which missing host paths are created. `docker run -v` creates them anywhere.
+fn created_in<'a>(allowed: &'a HostVolumes, task: &TaskInfo) -> &'a [PathBuf] {
+    if is_docker(task.container.as_ref()) { &allowed.dirs } else { &allowed.created_in }
+}
+
+/// Many Compose files mount these. A directory in their place would break programs of the host.
+fn is_skipped(path: &Path, task: &TaskInfo) -> bool {
+    matches!(path.to_str(), Some("/etc/localtime" | "/etc/timezone"))
+        && is_docker(task.container.as_ref())
+        && !path.exists()
+}
+
+/// The host paths for which [`resolve`] would fail. Creates nothing, and blocks.
+pub(super) fn refused_host_paths(config: &Config, task: &TaskInfo) -> Vec<Refusal> {
+    let allowed = &config.host_volumes;
+    let refuse = |wanted: WantedVolume| {
+        let VolumeSource::Host(path) = wanted.volume.source else { return None };
+        let error = find(&path, &allowed.dirs).err().filter(|_| !is_skipped(&path, task))?;
+        let flag = match &error {
+            HostPathError::Forbidden => "host_path_volume_dirs",
+            HostPathError::Failed(error) if error.kind() != io::ErrorKind::NotFound => "",
+            _ if created_in(allowed, task).iter().any(|dir| path.starts_with(dir)) => return None,
+            _ => "host_path_volume_force_creation",
+        };
+        Some(Refusal { text: describe_refusal(&path, &error), flag: flag.to_owned() })
+    };
+    parse::volumes(task).into_iter().flatten().filter_map(refuse).collect()
 }
 
 /// Opens a directory in a container's sandbox for its nested containers, and creates it if it is missing. Tasks may
@@ -174,30 +196,33 @@ fn make(path: &Path, dirs: &[PathBuf]) -> Result<bool, HostPathError> {
     Ok(true)
 }
 
-fn refusal(path: &Path, error: HostPathError, launch: &Launch) -> LaunchFailure {
+fn refusal(path: &Path, error: &HostPathError, launch: &Launch) -> LaunchFailure {
+    let HostPathError::Forbidden = error else { return failed(describe_refusal(path, error)) };
+    let run = &launch.run;
+    let framework = &launch.framework;
+    tracing::warn!(
+        task = %run.task,
+        framework = %run.framework,
+        principal = framework.principal(),
+        user = framework.user.as_str(),
+        path = %path.display(),
+        "refused a volume outside of --host_path_volume_dirs"
+    );
+    invalid(describe_refusal(path, error))
+}
+
+fn describe_refusal(path: &Path, error: &HostPathError) -> String {
     let path = path.display();
     match error {
-        HostPathError::Forbidden => {
-            let run = &launch.run;
-            let framework = &launch.framework;
-            tracing::warn!(
-                task = %run.task,
-                framework = %run.framework,
-                principal = framework.principal(),
-                user = framework.user.as_str(),
-                %path,
-                "refused a volume outside of --host_path_volume_dirs"
-            );
-            invalid(format!(
-                "{path} is outside the directories that tasks may mount; add its directory to \
-                 --host_path_volume_dirs"
-            ))
-        }
-        HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound => failed(format!(
+        HostPathError::Forbidden => format!(
+            "{path} is outside the directories that tasks may mount; add its directory to \
+             --host_path_volume_dirs"
+        ),
+        HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound => format!(
             "Can't mount {path}: it does not exist on the agent's host; create it, or have agents create \
              it with --host_path_volume_force_creation"
-        )),
-        HostPathError::Failed(error) => failed(format!("Can't mount {path} of the agent's host: {error}")),
+        ),
+        HostPathError::Failed(error) => format!("Can't mount {path} of the agent's host: {error}"),
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
         last_success: time(&job.get("lastSuccess")),
         last_error: time(&job.get("lastError")),
     };
-    Some((name?, Definition { spec, disabled: flag("disabled"), counters }))
+    Some((name?, Definition { spec, disabled: flag("disabled"), resumes: false, counters }))
 }
 
 fn refuse_unsupported(job: &Field<'_>) {

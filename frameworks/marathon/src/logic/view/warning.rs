@@ -17,6 +17,15 @@ impl View {
     /// Why the known agents can't run all instances of an app, or can't replace them. Tasks that run there now don't
     /// matter.
     pub fn placement_warning(&self, now: Timestamp, id: &PathId) -> Option<String> {
+        self.find_obstacle(now, id, true)
+    }
+
+    /// The same, without the obstacles to a later update.
+    pub fn start_obstacle(&self, now: Timestamp, id: &PathId) -> Option<String> {
+        self.find_obstacle(now, id, false)
+    }
+
+    fn find_obstacle(&self, now: Timestamp, id: &PathId, includes_updates: bool) -> Option<String> {
         let (_, goal) = self.run_spec(id)?;
         let (spec, empty) = (&*goal.spec, Spread::empty(goal));
         let count = goal.count.number().unwrap_or(1);
@@ -57,7 +66,7 @@ impl View {
         }
         let is_stuck =
             count == places && floor == count && !spec.has_chosen_addresses() && !spec.has_exclusive_volume();
-        (is_stuck && has_fixed_ports).then(|| {
+        (includes_updates && is_stuck && has_fixed_ports).then(|| {
             "Its instances can't be replaced: there is one on each agent that has its ports, and minimumHealthCapacity lets \
              none stop before another one runs"
                 .to_owned()

@@ -1,0 +1,156 @@
+//! Applies the checks of a launch to a workload that doesn't run yet. It reads the host's files, and changes nothing.
+
+use ::api::admission::{Needs, Refusal};
+use runtime::{ContainerId, ContainerSpec, HostUser};
+use wire::v1;
+use wire::v1::container_info::{DockerInfo, MesosInfo, Type};
+
+use super::{devices, fetch, limits, parameters, policy, privileges, spec, volumes};
+use crate::config::{Config, HostAccess};
+use crate::service::Confinement;
+
+/// Why a launch of the workload would fail. Blocks.
+pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs) -> Vec<Refusal> {
+    let final_refusal = |text: String| Refusal { text, flag: String::new() };
+    let task = task_of(needs);
+    if let Some(policy) = confinement.restrictions()
+        && let Err(why) = policy.check_container(task.container.as_ref(), task.command.as_ref())
+    {
+        return vec![final_refusal(policy::refusal(&why))];
+    }
+    let config = policy::config_for(config, confinement);
+    let mut all = refused_privileges(&config, &task);
+    let rlimits = parameters::apply(&task).and_then(|task| limits::rlimits(&task)).unwrap_or_default();
+    all.extend(runtime::check_rlimits(&rlimits).err().map(|failure| final_refusal(failure.message)));
+    all.extend(volumes::refused_host_paths(&config, &task));
+    all.extend(fetch::refused_uris(&config, &task));
+    if needs.image.is_empty() && !needs.user.is_empty() && HostUser::find(&needs.user).is_none() {
+        all.push(final_refusal(format!("The host has no user '{}'; create it", needs.user.escape_debug())));
+    }
+    all
+}
+
+/// A launch stops at its first refusal. This goes on as if the operator had lifted each, to name all of them.
+fn refused_privileges(config: &Config, task: &v1::TaskInfo) -> Vec<Refusal> {
+    let mut config = config.clone();
+    let mut all = Vec::new();
+    while let Err(text) = check_privileges(&config, task) {
+        let lift = |access: HostAccess| {
+            let mut wider = config.clone();
+            access.allow(&mut wider);
+            (check_privileges(&wider, task).err().as_ref() != Some(&text)).then_some((access, wider))
+        };
+        let Some((access, wider)) = HostAccess::ALL.into_iter().find_map(lift) else {
+            all.push(Refusal { text, flag: String::new() });
+            break;
+        };
+        all.push(Refusal { text, flag: access.flag().to_owned() });
+        config = wider;
+    }
+    all
+}
+
+fn check_privileges(config: &Config, task: &v1::TaskInfo) -> Result<(), String> {
+    let task = &parameters::apply(task)?;
+    devices::check_named(&config.devices, task)?;
+    let id = ContainerId::new("admission").map_err(|error| error.to_string())?;
+    let mut container = ContainerSpec::new(id, Vec::new());
+    container.isolation = spec::isolation(config, task)?;
+    privileges::grant(config, task, &mut container)
+}
+
+/// A task as the schedulers would launch it, as far as the checks read it.
+fn task_of(needs: &Needs) -> v1::TaskInfo {
+    let parameter =
+        |(key, value): &(String, String)| v1::Parameter { key: key.clone(), value: value.clone() };
+    let volume = |path: &String| v1::Volume {
+        host_path: Some(path.clone()),
+        container_path: path.clone(),
+        mode: v1::volume::Mode::Ro.into(),
+        ..Default::default()
+    };
+    let mut container =
+        v1::ContainerInfo { volumes: needs.host_paths.iter().map(volume).collect(), ..Default::default() };
+    if needs.is_docker {
+        container.set_type(Type::Docker);
+        container.docker = Some(DockerInfo {
+            image: needs.image.clone(),
+            privileged: Some(needs.privileged),
+            parameters: needs.parameters.iter().map(parameter).collect(),
+            ..Default::default()
+        });
+    } else {
+        let image = (!needs.image.is_empty()).then(|| v1::Image {
+            r#type: v1::image::Type::Docker.into(),
+            docker: Some(v1::image::Docker { name: needs.image.clone(), ..Default::default() }),
+            ..Default::default()
+        });
+        container.set_type(Type::Mesos);
+        container.mesos = Some(MesosInfo { image });
+    }
+    let uri = |value: &String| v1::command_info::Uri { value: value.clone(), ..Default::default() };
+    let command = v1::CommandInfo { uris: needs.uris.iter().map(uri).collect(), ..Default::default() };
+    v1::TaskInfo { container: Some(container), command: Some(command), ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::spec::tests::defaults;
+    use super::*;
+
+    fn flags(config: &Config, needs: &Needs) -> Vec<String> {
+        let confinement = Confinement::new(Arc::default(), [], &[], None);
+        refusals(config, &confinement, needs).into_iter().map(|one| one.flag).collect()
+    }
+
+    #[test]
+    fn every_refusal_is_named_with_the_flag_that_lifts_it() {
+        let mut config = defaults();
+        config.shares_pid = false;
+        let pairs = [("cap-add", "SYS_ADMIN"), ("device", "/dev/fuse"), ("pid", "host")];
+        let needs = Needs {
+            image: "busybox".to_owned(),
+            is_docker: true,
+            parameters: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            host_paths: vec!["/etc".to_owned()],
+            uris: ["s3://bucket/a.tgz", "file:///etc/passwd", "http://files/a.tgz"].map(str::to_owned).into(),
+            ..Needs::default()
+        };
+        let fetch = ["", "fetcher_local_dirs"];
+        let privileges = ["task_devices", "no-disallow_sharing_agent_pid_namespace", "bounding_capabilities"];
+        assert_eq!(flags(&config, &needs), [&privileges[..], &["host_path_volume_dirs"], &fetch].concat());
+        config.host_access = HostAccess::ALL.into();
+        assert_eq!(flags(&config, &needs), fetch);
+    }
+
+    #[test]
+    fn a_limit_beyond_the_kernels_is_refused() {
+        let needs = |value: &str| Needs {
+            image: "busybox".to_owned(),
+            is_docker: true,
+            parameters: vec![("ulimit".to_owned(), value.to_owned())],
+            ..Needs::default()
+        };
+        assert_eq!(flags(&defaults(), &needs("nofile=4000000000")), [""]);
+        assert!(flags(&defaults(), &needs("nofile=64")).is_empty());
+    }
+
+    #[test]
+    fn missing_paths_and_users_matter_only_without_docker() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = defaults();
+        config.host_volumes.dirs = vec![dir.path().canonicalize().unwrap()];
+        let missing = config.host_volumes.dirs[0].join("data");
+        let needs = Needs {
+            host_paths: vec![missing.display().to_string()],
+            user: "no-such-user".to_owned(),
+            ..Needs::default()
+        };
+        assert_eq!(flags(&config, &needs), ["host_path_volume_force_creation", ""]);
+        let docker = Needs { image: "busybox".to_owned(), is_docker: true, ..needs };
+        assert!(flags(&config, &docker).is_empty());
+        assert!(!missing.exists());
+    }
+}
