@@ -85,6 +85,7 @@ pub const GROUPS: &[Group] = &[
             client!("reservation", reservation),
             client!("frameworks", frameworks),
             client!("explain", explain),
+            client!("migrate", migrate),
         ],
     },
     Group {

@@ -20,6 +20,7 @@ pub mod job;
 pub mod key;
 pub mod login;
 mod logs;
+pub mod migrate;
 pub mod network;
 pub mod policy;
 pub mod port_forward;

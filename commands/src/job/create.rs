@@ -1,6 +1,5 @@
 //! `tepui job create`: creates jobs from a file, or one from flags.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use api::JobName;
@@ -13,13 +12,13 @@ use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print::{self, visible};
 use http::Method;
-use model::CollectTree as _;
 use model::flags::invalid_flag;
 use model::time::parse_duration;
 use serde_json::{Value, json};
 
 use super::container;
 use crate::app::status;
+use crate::migrate::import_jobs::{self, DockerDefaultsFlag};
 use crate::run::options::{CommandFlag, ImageFlag};
 use crate::scheduler::definition::{
     amount, file_argument, program_arguments, read_file, refuse_unknown, variables,
@@ -56,6 +55,9 @@ model::flags! {
         /// Names of the networks that each run joins, separated by commas; `tepui network list` shows them. Also host,
         /// or bridge for a network of its own.
         network | networks: Option<String>,
+        /// Only check each job, also against the agents; create nothing.
+        dry_run: bool,
+        docker_defaults: DockerDefaultsFlag,
         connection: connection::ConnectionFlags,
     }
 }
@@ -78,44 +80,76 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let chronos = Connection::new(flags).chronos()?;
+    let mut chronos = Connection::new(flags).chronos()?;
+    let own: CreateFlags = flags.typed();
     let as_json = flags.json()?;
-    let jobs = read(flags, matches)?;
+    let is_dry = own.dry_run.get()?;
+    let (mut jobs, is_list) = match read(flags, matches)? {
+        Value::Array(jobs) => (jobs, true),
+        job => (vec![job], false),
+    };
+    let adds_defaults = is_list && own.docker_defaults.docker_defaults.get()?;
+    if is_list {
+        chronos = Chronos(chronos.0.without_warnings());
+    }
     let mut created = Vec::new();
+    let mut refused = Vec::new();
     let work = async {
-        for job in &jobs {
-            let Job { name, parents, .. } = view(job);
-            let is_dependent = !parents.is_empty();
-            let path = if is_dependent { "/dependency" } else { "/iso8601" };
-            let replacement = describe_replacement(&chronos, &name, path, job).await;
-            chronos.send(Method::POST, path, Some(job)).await.map_err(|error| match &jobs[..] {
-                [_] => error.into(),
-                _ => anyhow::Error::new(error).context(format!("job '{name}'")),
-            })?;
-            replacement.iter().for_each(print::note);
-            let Ok(name) = JobName::new(&name) else { continue };
-            let history = chronos.history(&name).await?;
-            if as_json {
-                created.push(history.json);
-                continue;
-            }
-            let outlook = match history.next.as_str() {
-                "" if is_dependent => "runs after its parents".to_owned(),
-                _ if job.get("schedule").is_none() => "runs once, now".to_owned(),
-                "" => "has no next run".to_owned(),
-                next => format!("next run at {next}"),
-            };
-            print::line(&format!("{name}: {outlook}"))?;
+        if is_dry {
+            return Box::pin(import_jobs::dry_run(&chronos, jobs, adds_defaults, as_json)).await;
         }
-        anyhow::Ok(())
+        if is_list {
+            jobs = Box::pin(import_jobs::prepare(&chronos, jobs, adds_defaults)).await?;
+        }
+        for job in &jobs {
+            match create(&chronos, job, as_json).await {
+                Ok(history) => created.extend(history),
+                Err(error)
+                    if is_list && matches!(error.downcast_ref(), Some(client::Error::Refused { .. })) =>
+                {
+                    let name = view::<Job>(job).name;
+                    print::note(format_args!("tepui: job '{}': {error:#}", visible(&name)));
+                    refused.push(json!({"name": name, "reason": error.to_string()}));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        anyhow::ensure!(refused.is_empty(), "{} of {} jobs were refused", refused.len(), jobs.len());
+        Ok(())
     };
     let done = block_on(async { work.await.map_err(failed) });
-    if as_json {
-        // Also printed if a later job was refused.
-        print::json(&json!({ "jobs": created })).map_err(failed)?;
+    if as_json && !is_dry {
+        let mut result = json!({ "jobs": created });
+        if !refused.is_empty() {
+            result["refused"] = refused.into();
+        }
+        print::json(&result).map_err(failed)?;
     }
     done?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints when the job will run, or returns its history if the output is JSON.
+async fn create(chronos: &Chronos, job: &Value, as_json: bool) -> anyhow::Result<Option<Value>> {
+    let Job { name, parents, .. } = view(job);
+    let is_dependent = !parents.is_empty();
+    let path = if is_dependent { "/dependency" } else { "/iso8601" };
+    let replacement = describe_replacement(chronos, &name, path, job).await;
+    chronos.send(Method::POST, path, Some(job)).await?;
+    replacement.iter().for_each(print::note);
+    let Ok(name) = JobName::new(&name) else { return Ok(None) };
+    let history = chronos.history(&name).await?;
+    if as_json {
+        return Ok(Some(history.json));
+    }
+    let outlook = match history.next.as_str() {
+        "" if is_dependent => "runs after its parents".to_owned(),
+        _ if job.get("schedule").is_none() => "runs once, now".to_owned(),
+        "" => "has no next run".to_owned(),
+        next => format!("next run at {next}"),
+    };
+    print::line(&format!("{name}: {outlook}"))?;
+    Ok(None)
 }
 
 /// Says what a POST of `job` to `path` changes in the existing job of its name; `None` if there is none.
@@ -134,8 +168,8 @@ async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &V
     })
 }
 
-/// The jobs to create, parents first.
-fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError> {
+/// The job to create, or a list of jobs.
+fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
     let given = read_file(matches)?;
     given.iter().try_for_each(|given| refuse_unknown(given, &JOB))?;
     let has_file = given.is_some();
@@ -159,14 +193,20 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
     let mut job = match given {
         None => JobDefinition::default(),
         Some(job @ Value::Object(_)) => JobDefinition::from_json(&job),
-        Some(Value::Array(jobs)) if !has_flags => return Ok(in_order(jobs)),
+        Some(list @ Value::Array(_)) if !has_flags => return Ok(list),
         Some(Value::Array(_)) => {
             return Err(usage("FILE has a list of jobs, to which flags such as --name don't apply"));
         }
         // Chronos reports the error in anything else.
-        Some(other) => return Ok(vec![other]),
+        Some(other) => return Ok(other),
     };
     job.overwrite(&changes);
+    let is_docker =
+        job.container.get().is_some_and(|it| it.kind.as_str().trim().eq_ignore_ascii_case("DOCKER"));
+    if is_docker && !all_values(matches, "argv").is_empty() {
+        // DOCKER is the default, and only the explicit type passes the program to the image's entrypoint.
+        job.container.edit().kind.clear();
+    }
     if !has_file {
         if !job.command.is_set() && !job.container.is_set() {
             return Err(usage(
@@ -181,7 +221,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
         }
     }
     container::apply(&mut job, networks, &mounts)?;
-    Ok(vec![job.to_json()])
+    Ok(job.to_json())
 }
 
 /// The fields of a job that flags set.
@@ -234,44 +274,9 @@ fn period(text: &str) -> Result<String, CommandError> {
     Ok(format!("PT{}S", time.as_secs_f64()))
 }
 
-/// Sorts jobs so that each comes after its parents.
-fn in_order(jobs: Vec<Value>) -> Vec<Value> {
-    let name = |job: &Value| view::<Job>(job).name;
-    let mut missing: BTreeSet<String> = jobs.iter().map(name).collect_tree();
-    let (mut ordered, mut left) = (Vec::new(), jobs);
-    while !left.is_empty() {
-        let is_free = |job: &Value| !view::<Job>(job).parents.iter().any(|parent| missing.contains(parent));
-        let (free, bound): (Vec<Value>, Vec<Value>) = left.into_iter().partition(is_free);
-        if free.is_empty() {
-            // These jobs depend on each other. Chronos refuses them with a reason.
-            ordered.extend(bound);
-            break;
-        }
-        for job in &free {
-            missing.remove(&name(job));
-        }
-        ordered.extend(free);
-        left = bound;
-    }
-    ordered
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parent_jobs_are_created_first() {
-        let jobs = json!([
-            {"name": "c", "parents": ["b", "elsewhere"]}, {"name": "b", "parents": ["a"]}, {"name": "a"},
-        ]);
-        let Value::Array(jobs) = jobs else { panic!("{jobs}") };
-        let names = |jobs: &[Value]| jobs.iter().map(|job| view::<Job>(job).name).collect::<Vec<_>>();
-        assert_eq!(names(&in_order(jobs.clone())), ["a", "b", "c"]);
-        assert_eq!(names(&in_order(jobs[..2].to_vec())), ["b", "c"]);
-        let ring = json!([{"name": "a", "parents": ["b"]}, {"name": "b", "parents": ["a"]}]);
-        assert_eq!(in_order(ring.as_array().unwrap().clone()).len(), 2);
-    }
 
     #[test]
     fn windows_are_accepted_in_both_formats() {

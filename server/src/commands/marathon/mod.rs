@@ -1,13 +1,11 @@
 //! `tepui marathon`: starts a scheduler that keeps apps running. `tepui marathon import` copies the apps of another
 //! Marathon.
 
-mod exported;
-mod import;
-
 use clap::{ArgMatches, Command};
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, Legacy, provide_tls};
 use command_line::logging::Level;
+use commands::migrate::import;
 use marathon::Config;
 use security::tls::flags as tls;
 
@@ -22,7 +20,9 @@ model::flags! {
     }
 }
 
-const TABLE: FlagSet = FlagSet::of::<MarathonFlags>().ignoring(&[marathon::IGNORED, LOGGING, tls::IGNORED]);
+const TABLE: FlagSet = FlagSet::of::<MarathonFlags>()
+    .ignoring(&[marathon::IGNORED, LOGGING, tls::IGNORED])
+    .refusing(|values| marathon::Flags::from(values).refuse_unsupported());
 
 pub fn describe(command: Command) -> Command {
     let about = "Start a Marathon-compatible scheduler: it keeps apps running, and has Marathon's HTTP API";

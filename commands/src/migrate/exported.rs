@@ -3,18 +3,52 @@
 
 use std::collections::BTreeMap;
 
-use api::definition::APP_STATUS_KEYS;
-use api::read_values;
-use marathon::logic::PathId;
+use api::definition::{APP_STATUS_KEYS, Definition, PodDefinition};
+use api::{PathId, read_values};
+use client::view;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+
+api::responses! {
+    /// A task of an app, or an instance of a pod.
+    #[serde(rename_all = "camelCase")]
+    struct OldTask { host: String, agent_hostname: String, state: String, status: String, local_volumes: Vec<LocalVolume> }
+    #[serde(rename_all = "camelCase")]
+    struct LocalVolume { persistence_id: String }
+}
+
+/// The persistent volumes of one instance.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct VolumeSet {
+    pub host: String,
+    pub ids: Vec<String>,
+}
+
+/// An app or a pod.
+#[derive(Debug)]
+pub(super) struct Workload {
+    pub definition: Definition,
+    /// Those of running instances come first. Empty if the response has no tasks.
+    pub volumes: Vec<VolumeSet>,
+    /// Whether it comes from a Marathon, and not from a file that someone wrote.
+    pub has_run: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ExportedGroup {
+    pub id: PathId,
+    pub dependencies: Vec<PathId>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    enforce_role: bool,
+}
 
 /// Definitions that can be sent to a Marathon.
 #[derive(Debug, Default)]
-pub struct Exported {
+pub(super) struct Exported {
     /// Groups that are empty or have settings of their own. Marathon creates all others with their apps.
-    pub groups: BTreeMap<PathId, Value>,
-    pub apps: BTreeMap<PathId, Value>,
-    pub pods: BTreeMap<PathId, Value>,
+    pub groups: BTreeMap<PathId, ExportedGroup>,
+    pub workloads: BTreeMap<PathId, Workload>,
     /// Entries that can't be sent, and the reasons.
     pub refused: Vec<(String, String)>,
 }
@@ -27,6 +61,12 @@ impl Exported {
             found.add(value);
         }
         Ok(found)
+    }
+
+    pub fn of(response: Value) -> Exported {
+        let mut found = Exported::default();
+        found.add(response);
+        found
     }
 
     /// Adds an answer of any kind.
@@ -56,14 +96,10 @@ impl Exported {
         let (apps, groups, pods) =
             (take(&mut group, "apps"), take(&mut group, "groups"), take(&mut group, "pods"));
         let dependencies = absolute(group.get("dependencies"), &id);
-        let mut definition = json!({"id": id, "dependencies": dependencies});
-        let enforces_role = group.get("enforceRole") == Some(&Value::Bool(true));
-        if enforces_role {
-            definition["enforceRole"] = true.into();
-        }
+        let enforce_role = group.get("enforceRole") == Some(&Value::Bool(true));
         let is_empty = apps.is_empty() && groups.is_empty();
-        if !id.is_root() && (is_empty || enforces_role || !dependencies.is_empty()) {
-            self.groups.insert(id.clone(), definition);
+        if !id.is_root() && (is_empty || enforce_role || !dependencies.is_empty()) {
+            self.groups.insert(id.clone(), ExportedGroup { id: id.clone(), dependencies, enforce_role });
         }
         apps.into_iter().for_each(|app| self.add_app(app, &id));
         groups.into_iter().for_each(|group| self.add_group(group, &id));
@@ -84,17 +120,21 @@ impl Exported {
     /// Adds a pod by its definition or its status, which contains that.
     fn add_pod(&mut self, mut pod: Map<String, Value>, group: &PathId) {
         let Some(id) = self.id_of(&pod, group) else { return };
+        let volumes = volume_sets(pod.get("instances"));
         let mut definition = match pod.remove("spec") {
             Some(Value::Object(definition)) => definition,
             _ => pod,
         };
-        definition.remove("version");
+        let has_run = definition.remove("version").is_some() || !volumes.is_empty();
         definition.insert("id".to_owned(), json!(id));
-        self.pods.insert(id, Value::Object(definition));
+        let definition = Definition::Pod(PodDefinition::from_json(&definition.into()).into());
+        self.workloads.insert(id, Workload { definition, volumes, has_run });
     }
 
     fn add_app(&mut self, mut app: Map<String, Value>, group: &PathId) {
         let Some(id) = self.id_of(&app, group) else { return };
+        let volumes = volume_sets(app.get("tasks"));
+        let has_run = app.contains_key("version") || !volumes.is_empty();
         APP_STATUS_KEYS.iter().for_each(|key| drop(app.remove(*key)));
         // Marathon before 1.5 returned the old and the new format together, but accepts only one.
         let is_used =
@@ -110,7 +150,28 @@ impl Exported {
         let dependencies = absolute(app.get("dependencies"), group);
         app.insert("dependencies".to_owned(), json!(dependencies));
         app.insert("id".to_owned(), json!(id));
-        self.apps.insert(id, Value::Object(app));
+        self.workloads.insert(id, Workload { definition: Definition::of_app(&app.into()), volumes, has_run });
+    }
+}
+
+fn volume_sets(tasks: Option<&Value>) -> Vec<VolumeSet> {
+    let mut tasks: Vec<OldTask> = tasks.map(view).unwrap_or_default();
+    tasks.retain(|task| !task.local_volumes.is_empty());
+    tasks.sort_by_key(|task| task.state != "TASK_RUNNING" && task.status != "STABLE");
+    let set = |task: OldTask| VolumeSet {
+        host: if task.host.is_empty() { task.agent_hostname } else { task.host },
+        ids: task.local_volumes.into_iter().map(|volume| volume.persistence_id).collect(),
+    };
+    tasks.into_iter().map(set).collect()
+}
+
+pub(super) fn has_persistent_volumes(definition: &Definition) -> bool {
+    match definition {
+        Definition::Pod(pod) => {
+            let mut other_keys = pod.volumes.items().iter().filter_map(|volume| volume.unknown.as_ref());
+            other_keys.any(|keys| keys["persistent"].is_object())
+        }
+        _ => definition.volumes().iter().any(|volume| volume.persistent_name().is_some()),
     }
 }
 
@@ -154,23 +215,32 @@ mod tests {
         // With the byte order mark and line ends of Windows.
         let text = format!("\u{feff}{group:#}\n").replace('\n', "\r\n");
         let found = read(&text);
-        let groups: Vec<&Value> = found.groups.values().collect();
+        let groups: Vec<Value> = found.groups.values().map(|group| json!(group)).collect();
         let prod = json!({"id": "/prod", "dependencies": ["/base"]});
-        assert_eq!(groups, [&json!({"id": "/empty", "dependencies": []}), &prod]);
+        assert_eq!(groups, [json!({"id": "/empty", "dependencies": []}), prod]);
         let expected = json!({
             "id": "/prod/web", "cmd": "run", "instances": 2, "fetch": [{"uri": "http://a/b.tgz"}],
             "portDefinitions": [{"port": 10_000}], "dependencies": ["/prod/db"]
         });
-        assert_eq!(found.apps.values().collect::<Vec<_>>(), [&expected]);
-        assert_eq!(found.pods.values().collect::<Vec<_>>(), [&json!({"id": "/pod", "containers": []})]);
+        let definitions: Vec<Value> = found.workloads.values().map(|one| one.definition.to_json()).collect();
+        assert_eq!(definitions, [json!({"id": "/pod", "containers": []}), expected]);
         assert!(found.refused.is_empty());
+    }
+
+    #[test]
+    fn volumes_of_running_tasks_come_first() {
+        let task = |host: &str, state: &str| json!({"host": host, "state": state, "localVolumes": [{"persistenceId": host}]});
+        let app = json!({"id": "/db", "tasks": [task("a1", "TASK_KILLED"), {"host": "a3"}, task("a2", "TASK_RUNNING")]});
+        let found = Exported::of(app).workloads.pop_first().unwrap().1;
+        assert_eq!(found.volumes.iter().map(|set| set.ids.concat()).collect::<Vec<_>>(), ["a2", "a1"]);
+        assert!(found.has_run);
     }
 
     #[test]
     fn every_marathon_response_shape_is_accepted() {
         let ids = |text: &str| {
             let found = read(text);
-            let ids: Vec<&str> = found.apps.keys().map(PathId::as_str).collect();
+            let ids: Vec<&str> = found.workloads.keys().map(PathId::as_str).collect();
             format!("{} {}", ids.join(" "), found.refused.len())
         };
         assert_eq!(ids(r#"{"apps": [{"id": "/a"}, {"id": "/b"}]}"#), "/a /b 0");

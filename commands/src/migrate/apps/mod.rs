@@ -1,0 +1,367 @@
+//! Moves one app or pod between two Marathons, by carrying out the decisions of [`steps`].
+
+mod status;
+mod steps;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use api::PathId;
+use api::definition::Definition;
+use client::{Marathon, Outage, app_path, parse, pod_path};
+use command_line::flags::Flags;
+use command_line::print::{self, visible};
+use http::{Method, StatusCode};
+use model::text::shell_word;
+use sdk::http::HttpResponse;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::exported::{VolumeSet, has_persistent_volumes};
+use super::inspect::set_count;
+use super::old::{Server, successful};
+use super::{POLL_INTERVAL, Pace, Side};
+use crate::volume::directories::{self, Earlier};
+use status::Status;
+use steps::{Data, Handover, Record, Step};
+
+/// The label of a moved app with its [`Record`].
+pub(super) const RECORD_LABEL: &str = "tepui.migration";
+/// The number of failed tasks after which a start has failed. Apps often crash once while they wait for others.
+const MAX_FAILURES: u32 = 3;
+
+pub(super) enum MarathonApi<'a> {
+    Old(&'a Server),
+    New(&'a Marathon),
+}
+
+/// An app or a pod on both clusters.
+pub(super) struct AppPair<'a> {
+    pub id: &'a PathId,
+    pub is_pod: bool,
+    pub old: MarathonApi<'a>,
+    pub new: MarathonApi<'a>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Options<'a> {
+    pub flags: &'a Flags,
+    pub pace: Pace,
+    pub starts_empty: bool,
+}
+
+/// Why [`AppPair::drive`] has returned.
+enum Outcome {
+    Done,
+    NeedsCopy,
+    NeedsAttach,
+    /// The target doesn't become ready. `had_source` says that this command has found the source running, or has
+    /// started the target.
+    Failed {
+        why: String,
+        had_source: bool,
+    },
+}
+
+impl AppPair<'_> {
+    async fn send(
+        &self,
+        side: Side,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> anyhow::Result<HttpResponse> {
+        match if side == Side::Old { &self.old } else { &self.new } {
+            MarathonApi::Old(server) => server.send(method, path, body).await,
+            MarathonApi::New(marathon) => Ok(marathon.0.send(method, path, body).await?),
+        }
+    }
+
+    fn path(&self) -> String {
+        if self.is_pod { pod_path(self.id) } else { app_path(self.id) }
+    }
+
+    pub async fn find(&self, side: Side) -> anyhow::Result<Option<Status>> {
+        let path = self.path() + if self.is_pod { "::status" } else { "" };
+        let response = self.send(side, Method::GET, &path, None).await?;
+        if response.status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let status = parse(&successful(response)?.body).ok().and_then(|json| Status::read(self.id, &json));
+        status.map(Some).with_context(|| format!("{} gives an unexpected response to {path}", side.name()))
+    }
+
+    async fn status(&self, side: Side) -> anyhow::Result<Status> {
+        self.find(side).await?.with_context(|| format!("it no longer exists on {}", side.name()))
+    }
+
+    /// Sends the changed `fields` of an app. Marathon: a pod has no partial updates.
+    async fn update(
+        &self,
+        side: Side,
+        definition: &Definition,
+        field: &str,
+        force: bool,
+    ) -> anyhow::Result<()> {
+        let whole = definition.to_json();
+        let body = if self.is_pod { whole } else { json!({field: whole[field]}) };
+        let path = format!("{}?force={force}", self.path());
+        successful(self.send(side, Method::PUT, &path, Some(&body)).await?).map(drop)
+    }
+
+    async fn write_record(&self, record: &Record) -> anyhow::Result<()> {
+        let mut definition = self.status(Side::New).await?.definition;
+        definition.set_label(RECORD_LABEL, &json!(record).to_string());
+        self.update(Side::New, &definition, "labels", true).await
+    }
+
+    /// `definition` is created unless tepui has the app already.
+    pub async fn move_here(&self, definition: Definition, options: Options<'_>) -> anyhow::Result<()> {
+        let mut record = self.prepare(definition, options).await?;
+        loop {
+            let handover = Handover {
+                to: Side::New,
+                instances: record.instances,
+                stop_first: record.stop_first || options.pace.stop_first,
+                data: record.data,
+            };
+            match self.drive(handover, options.pace).await? {
+                Outcome::Done => return Ok(print::line(&format!("{}: moved to tepui", self.id))?),
+                Outcome::NeedsCopy if !options.starts_empty => {
+                    print::note(self.copy_request(&record.volumes));
+                    self.write_record(&Record { data: Data::Requested, ..record }).await?;
+                    bail!("it is stopped until its data is copied; then repeat this command");
+                }
+                Outcome::NeedsCopy | Outcome::NeedsAttach => {
+                    if !options.starts_empty {
+                        Box::pin(self.attach(&record.volumes, options.flags)).await?;
+                    }
+                    record.data = Data::Attached;
+                    self.write_record(&record).await?;
+                }
+                // The new instances may have written, and an app that has run here for weeks must not return by itself.
+                Outcome::Failed { why, had_source } if !had_source || !record.volumes.is_empty() => {
+                    bail!(
+                        "it isn't healthy on tepui: {why}; fix it here, or return it with `tepui migrate back`"
+                    )
+                }
+                Outcome::Failed { why, .. } => return Err(self.undo(handover, options.pace, &why).await),
+            }
+        }
+    }
+
+    /// Makes sure that tepui has the app with a current record, before anything is scaled.
+    async fn prepare(&self, mut definition: Definition, options: Options<'_>) -> anyhow::Result<Record> {
+        let old = self.status(Side::Old).await?;
+        let new = self.find(Side::New).await?;
+        let known = new.as_ref().and_then(Status::record);
+        if let Some(new) = &new {
+            match known.clone() {
+                Some(record) if old.state.count == 0 || new.state.count > 0 => return Ok(record),
+                _ => ensure!(
+                    new.state.count == 0,
+                    "it runs on tepui already, but not by a move; scale it to 0 there first"
+                ),
+            }
+        }
+        ensure!(
+            !old.is_deploying || old.state.count == 0 || options.pace.is_forced,
+            "a deployment on the old cluster is changing it; wait for that, or cancel it with --force"
+        );
+        let record = new_record(&old, options)?;
+        if new.is_none() {
+            set_count(&mut definition, 0);
+            definition.set_label(RECORD_LABEL, &json!(record).to_string());
+            let list = if self.is_pod { "/v2/pods" } else { "/v2/apps" };
+            successful(self.send(Side::New, Method::POST, list, Some(&definition.to_json())).await?)?;
+            print::note(format_args!("{}: created on tepui, stopped", self.id));
+        } else if known.as_ref() != Some(&record) {
+            self.write_record(&record).await?;
+        }
+        Ok(record)
+    }
+
+    pub async fn move_back(&self, record: Record, pace: Pace) -> anyhow::Result<()> {
+        let stop_first = record.stop_first || pace.stop_first;
+        let handover =
+            Handover { to: Side::Old, instances: record.instances, stop_first, data: Data::Attached };
+        match self.drive(handover, pace).await? {
+            // tepui must not start an app whose data it never got.
+            Outcome::Failed { why, had_source } if !had_source || !record.is_attached() => {
+                bail!("it isn't healthy on the old cluster: {why}")
+            }
+            Outcome::Failed { why, .. } => return Err(self.undo(handover, pace, &why).await),
+            _ if record.volumes.is_empty() => {}
+            _ => self.write_record(&Record { data: Data::Old, ..record }).await?,
+        }
+        Ok(print::line(&format!("{}: back on the old cluster", self.id))?)
+    }
+
+    /// Returns the error that ends the command.
+    async fn undo(&self, handover: Handover, pace: Pace, why: &str) -> anyhow::Error {
+        let failure = format!("it failed on {}: {why}", handover.to.name());
+        print::note(format_args!("{}: {failure}", self.id));
+        let source = handover.to.other().name();
+        // The failed deployment is still in progress.
+        let stopped = async {
+            self.scale(handover.to, self.status(handover.to).await?.definition, 0, true).await?;
+            self.drive(handover.reversed(), pace).await
+        };
+        match stopped.await {
+            Ok(Outcome::Failed { why, .. }) => {
+                anyhow!("{failure}; and it isn't healthy on {source} either: {why}")
+            }
+            Ok(_) => anyhow!("{failure}; it runs on {source} as before"),
+            Err(error) => anyhow!("{failure}; and it could not be returned to {source}: {error:#}"),
+        }
+    }
+
+    async fn scale(
+        &self,
+        side: Side,
+        mut definition: Definition,
+        count: u32,
+        force: bool,
+    ) -> anyhow::Result<()> {
+        set_count(&mut definition, count);
+        self.update(side, &definition, "instances", force).await?;
+        print::note(format_args!("{}: scaled to {count} on {}", self.id, side.name()));
+        Ok(())
+    }
+
+    /// Takes steps until the handover is complete, has failed, or needs the app's data.
+    async fn drive(&self, handover: Handover, pace: Pace) -> anyhow::Result<Outcome> {
+        let mut outage = Outage::default();
+        let mut watch: Option<Watch> = None;
+        let mut deadline = Instant::now() + pace.timeout;
+        let mut had_source = false;
+        loop {
+            let both = async {
+                anyhow::Ok((self.status(handover.to.other()).await?, self.status(handover.to).await?))
+            };
+            let Some((source, target)) = outage.tolerate(both.await)? else {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            };
+            had_source |= source.state.count > 0 || target.state.count == 0;
+            let watch = watch.get_or_insert_with(|| Watch::new(&target));
+            watch.update(&target);
+            let has_settled =
+                !had_source || watch.ready_since.is_some_and(|since| since.elapsed() >= pace.settle);
+            let is_late = Instant::now() >= deadline;
+            match handover.next(source.state, target.state, has_settled) {
+                Step::Scale(side, count) => {
+                    let definition = if side == handover.to { target.definition } else { source.definition };
+                    // Deployments on the old cluster may be other people's.
+                    self.scale(side, definition, count, side == Side::New || pace.is_forced).await?;
+                    deadline = Instant::now() + pace.timeout;
+                    continue;
+                }
+                Step::AwaitStop(side) => ensure!(
+                    !is_late,
+                    "its tasks on {} have not stopped within --timeout, or are unreachable; repeat this command once \
+                     they are gone",
+                    side.name()
+                ),
+                Step::AwaitReady if watch.failures >= MAX_FAILURES || is_late && !target.state.is_ready => {
+                    let last = target.last_failure.filter(|_| watch.failures > 0);
+                    let why = last
+                        .map_or_else(|| "not healthy within --timeout".to_owned(), |one| visible(&one.text));
+                    return Ok(Outcome::Failed { why, had_source });
+                }
+                Step::AwaitReady => {}
+                Step::RequestCopy => return Ok(Outcome::NeedsCopy),
+                Step::Attach => return Ok(Outcome::NeedsAttach),
+                Step::Done => return Ok(Outcome::Done),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn copy_request(&self, sets: &[VolumeSet]) -> String {
+        let mut lines = vec![format!(
+            "{}: copy its data now. On a tepui agent, as root, with the work directories of Mesos and of that agent:",
+            self.id
+        )];
+        for VolumeSet { host, ids } in sets {
+            // With -R, the part after the dot is created below the destination, and --delete stays within it.
+            let source = |id| visible(&shell_word(&format!("{host}:/var/lib/mesos/./volumes/roles/*/{id}")));
+            let command =
+                |id| format!("  rsync -aHAXR --numeric-ids --delete {} /var/lib/tepui/agent/", source(id));
+            lines.extend(ids.iter().map(command));
+        }
+        lines.join("\n")
+    }
+
+    /// Attaches nothing unless all directories are there.
+    async fn attach(&self, sets: &[VolumeSet], flags: &Flags) -> anyhow::Result<()> {
+        for set in sets {
+            if !Box::pin(directories::exist(flags, &set.ids)).await? {
+                print::note(self.copy_request(sets));
+                bail!(
+                    "no agent has {}, so it stays stopped; copy that, or return it with `tepui migrate back`",
+                    visible(&set.ids.join(" and "))
+                );
+            }
+        }
+        for set in sets {
+            // A copy from an earlier move is outdated.
+            Box::pin(directories::attach(flags, self.id, &set.ids, Earlier::Replace)).await?;
+        }
+        print::note(format_args!("{}: its data is attached", self.id));
+        Ok(())
+    }
+}
+
+/// The record for an app that has not started on tepui.
+fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
+    let instances = old.state.count;
+    let strategy = old.definition.app().and_then(|app| app.upgrade_strategy.get());
+    let json = old.definition.to_json();
+    let over_capacity = match strategy {
+        Some(strategy) => strategy.maximum_over_capacity.get().and_then(serde_json::Number::as_f64),
+        None => json.pointer("/scheduling/upgrade/maximumOverCapacity").and_then(Value::as_f64),
+    };
+    let is_resident = has_persistent_volumes(&old.definition);
+    let has_volumes = is_resident || !old.definition.named_volumes().is_empty();
+    let stop_first = options.pace.stop_first || has_volumes || over_capacity == Some(0.0);
+    let mut volumes = if options.starts_empty { Vec::new() } else { old.volumes.clone() };
+    if is_resident && !options.starts_empty {
+        let found = volumes.len();
+        ensure!(
+            found >= instances as usize,
+            "the old Marathon lists volumes for only {found} of its {instances} instances; scale it down there, or give \
+             --empty"
+        );
+        // The others belong to instances that were scaled down, and could be started in place of the current ones.
+        if instances > 0 {
+            volumes.truncate(instances as usize);
+        }
+    }
+    let data = if volumes.is_empty() { Data::Attached } else { Data::Old };
+    Ok(Record { instances, stop_first, volumes, data })
+}
+
+/// Follows the health of the target.
+struct Watch {
+    last_failure: Option<status::Failure>,
+    failures: u32,
+    ready_since: Option<Instant>,
+}
+
+impl Watch {
+    fn new(target: &Status) -> Watch {
+        Watch { last_failure: target.last_failure.clone(), failures: 0, ready_since: None }
+    }
+
+    fn update(&mut self, target: &Status) {
+        let has_failed = target.last_failure.is_some() && target.last_failure != self.last_failure;
+        if has_failed {
+            self.last_failure.clone_from(&target.last_failure);
+            self.failures += 1;
+        }
+        if has_failed || target.state.count == 0 || !target.state.is_ready {
+            self.ready_since = None;
+        } else {
+            self.ready_since.get_or_insert_with(Instant::now);
+        }
+    }
+}

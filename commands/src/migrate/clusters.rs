@@ -1,0 +1,116 @@
+//! The clients of both clusters.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, ensure};
+use api::PathId;
+use api::definition::Definition;
+use client::{Chronos, Marathon, Master, SchedulerInfo, parse};
+use command_line::connection::Connection;
+use command_line::flags::Flags;
+use command_line::invocation::CommandError;
+use http::Method;
+
+use super::apps::{AppPair, MarathonApi};
+use super::exported::has_persistent_volumes;
+use super::inspect::{Inspector, Schedulers, Subject, Verdict};
+use super::jobs::{ChronosApi, JobSides};
+use super::old::{OldCluster, Server, Source};
+use super::selection::{Inventory, Selection};
+
+pub(super) struct Clusters {
+    pub old: OldCluster,
+    pub marathon: Marathon,
+    pub chronos: Chronos,
+}
+
+impl Clusters {
+    pub fn new(flags: &Flags, old: OldCluster) -> Result<Clusters, CommandError> {
+        let connection = Connection::new(flags);
+        let marathon = Marathon(connection.marathon()?.0.without_warnings());
+        Ok(Clusters { old, marathon, chronos: Chronos(connection.chronos()?.0.without_warnings()) })
+    }
+
+    pub fn app<'a>(&'a self, id: &'a PathId, definition: &Definition) -> anyhow::Result<AppPair<'a>> {
+        let old = self.old.marathon.as_ref().and_then(Source::server).context("--old_marathon is missing")?;
+        let is_pod = matches!(definition, Definition::Pod(_));
+        Ok(AppPair { id, is_pod, old: MarathonApi::Old(old), new: MarathonApi::New(&self.marathon) })
+    }
+
+    pub async fn jobs(&self) -> anyhow::Result<JobSides<'_>> {
+        let old = self.old.chronos.as_ref().and_then(Source::server).context("--old_chronos is missing")?;
+        Ok(JobSides { old: ChronosApi::old(old).await?, new: ChronosApi::New(&self.chronos) })
+    }
+
+    /// With one scheduler on both sides, a move would stop the workload.
+    pub async fn require_distinct(&self, selection: &Selection) -> anyhow::Result<()> {
+        if !selection.apps.is_empty() {
+            let own = self.marathon.get("/v2/info").await?;
+            require_other("--old_marathon", self.old.marathon.as_ref(), "/v2/info", &own).await?;
+        }
+        if !selection.families.is_empty() {
+            self.chronos.require_dry_runs().await?;
+            let own = self.chronos.get("/info").await?;
+            require_other("--old_chronos", self.old.chronos.as_ref(), "/v1/scheduler/info", &own).await?;
+        }
+        Ok(())
+    }
+
+    /// The verdicts on the old definitions: apps and pods first, in the order of the selection.
+    pub async fn inspect(
+        &self,
+        master: Master,
+        inventory: &Inventory,
+        selection: &Selection,
+        adds_docker_defaults: bool,
+    ) -> anyhow::Result<Vec<Verdict>> {
+        let mut counts = BTreeMap::new();
+        if !selection.apps.is_empty() {
+            let client::AppList { apps } = self.marathon.get("/v2/apps").await?;
+            counts.extend(apps.into_iter().map(|app| (app.id, app.instances)));
+        }
+        let jobs: Vec<Definition> =
+            selection.families.iter().flatten().filter_map(|name| inventory.job(name)).collect();
+        if !jobs.is_empty() {
+            self.chronos.require_dry_runs().await?;
+        }
+        let workloads = || selection.apps.iter().map(|id| &inventory.marathon.workloads[id]);
+        let subject = |definition: Definition| {
+            let is_running = counts.get(definition.id()).is_some_and(|count| *count > 0);
+            Subject { definition, adds_docker_defaults, is_running }
+        };
+        let subjects = workloads().map(|one| one.definition.clone()).chain(jobs).map(subject).collect();
+        let schedulers = Schedulers { marathon: Some(&self.marathon), chronos: Some(&self.chronos) };
+        let mut verdicts = Inspector::new(schedulers, master).await?.inspect(subjects).await?;
+        let cycles = inventory.cycles();
+        for (verdict, workload) in verdicts.iter_mut().zip(workloads()) {
+            if cycles.contains(&workload.definition.path()) {
+                verdict.blockers.push("its dependencies form a cycle".to_owned());
+            }
+            if has_persistent_volumes(&workload.definition) {
+                verdict.add_volumes(&workload.volumes);
+            }
+        }
+        Ok(verdicts)
+    }
+}
+
+async fn require_other(
+    flag: &str,
+    old: Option<&Source>,
+    path: &str,
+    own: &SchedulerInfo,
+) -> anyhow::Result<()> {
+    let server: &Server = old.and_then(Source::server).with_context(|| format!("{flag} is missing"))?;
+    ensure!(!server.names_page(), "{flag}: give the URL without the path of a page");
+    let other: SchedulerInfo = parse(&server.send(Method::GET, path, None).await?.body).unwrap_or_default();
+    ensure!(
+        !own.framework_id.is_empty(),
+        "tepui's scheduler has not reached its master yet; see `tepui status`"
+    );
+    ensure!(
+        other.framework_id != own.framework_id,
+        "{flag} names tepui's own scheduler, not that of the old cluster"
+    );
+    Ok(())
+}

@@ -1,0 +1,415 @@
+//! Finds out whether a definition of the old cluster would run on tepui, and how it would differ. It changes nothing.
+//!
+//! The schedulers validate it in a dry run, an agent looks up its images, and the agents that could get its tasks apply the
+//! checks of a launch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::admission::{Needs, Refusal};
+use api::definition::{Definition, JobDefinition};
+use client::{Agent, Chronos, Diff, Marathon, Master, Rejected};
+use command_line::print::{self, TextTable, visible};
+use futures_util::future::join_all;
+use model::image_pull::{PullRequest, may_hold_credentials};
+use serde_json::json;
+
+use super::exported::VolumeSet;
+use super::{docker_defaults, placement};
+use crate::stack::MAX_PARALLEL;
+use crate::stack::image_lookup::resolve_all;
+use crate::volume::named::Records;
+
+/// The schedulers of tepui. Only the one for the inspected kind must be given.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Schedulers<'a> {
+    pub marathon: Option<&'a Marathon>,
+    pub chronos: Option<&'a Chronos>,
+}
+
+#[derive(Debug)]
+pub(super) struct Verdict {
+    /// The definition to create.
+    pub definition: Definition,
+    /// Why the scheduler refuses it.
+    pub refusals: Vec<String>,
+    /// Why it wouldn't start.
+    pub blockers: Vec<String>,
+    /// The agents' flags that would lift all blockers; empty if they aren't enough.
+    pub flags: BTreeSet<String>,
+    /// How it would behave differently.
+    pub differences: Vec<String>,
+    /// What was added to the definition.
+    pub notes: Vec<String>,
+    /// The fields in which it differs from the definition that tepui has, if it has one.
+    pub changed_fields: Vec<String>,
+    /// Its named volumes that don't exist.
+    pub empty_volumes: Vec<String>,
+}
+
+/// The agents' answers about one workload.
+#[derive(Default)]
+struct Admission {
+    is_accepted: bool,
+    /// The host with the fewest refusals.
+    closest: Option<(String, Vec<Refusal>)>,
+    /// Why an agent that accepts the workload refuses Docker's defaults.
+    without_defaults: Option<Refusal>,
+}
+
+pub(super) struct Inspector<'a> {
+    schedulers: Schedulers<'a>,
+    /// `None` if it can't be reached, which leaves only the schedulers' checks.
+    master: Option<Master>,
+    agents: Vec<Agent>,
+    volumes: BTreeSet<String>,
+}
+
+/// A definition to inspect.
+pub(super) struct Subject {
+    pub definition: Definition,
+    pub adds_docker_defaults: bool,
+    /// Whether its instances run on tepui already, and need no further resources.
+    pub is_running: bool,
+}
+
+impl Verdict {
+    pub fn is_blocked(&self) -> bool {
+        !self.refusals.is_empty() || !self.blockers.is_empty()
+    }
+
+    pub fn result(&self) -> &'static str {
+        match self {
+            _ if self.is_blocked() => "blocked",
+            _ if !self.differences.is_empty() => "differs",
+            _ => "ready",
+        }
+    }
+
+    /// All findings, the worst first.
+    pub fn reasons(&self) -> Vec<String> {
+        let notes = if self.is_blocked() { &[][..] } else { &self.notes };
+        [&self.refusals, &self.blockers, &self.differences, notes].into_iter().flatten().cloned().collect()
+    }
+
+    /// Prints the findings as notes that name the workload.
+    pub fn report(&self) {
+        for reason in self.reasons() {
+            print::note(visible(&format!("{}: {reason}", self.definition.id())));
+        }
+    }
+
+    /// Adds what is known about the persistent volumes on the old cluster.
+    pub fn add_volumes(&mut self, sets: &[VolumeSet]) {
+        let hosts: BTreeSet<&str> = sets.iter().map(|set| set.host.as_str()).collect();
+        let place = match Vec::from_iter(hosts).join(", ") {
+            hosts if hosts.is_empty() => hosts,
+            hosts => format!(" on {hosts}"),
+        };
+        self.differences
+            .push(format!("it has persistent volumes{place}, whose data must be copied while it is stopped"));
+    }
+}
+
+/// A row of the tables that the commands print.
+#[derive(serde::Serialize)]
+pub(super) struct Row {
+    pub id: String,
+    pub result: &'static str,
+    pub reason: String,
+}
+
+impl Row {
+    pub fn new(id: &str, result: &'static str, reasons: &[String]) -> Row {
+        let words = reasons.join(" | ");
+        Row { id: id.to_owned(), result, reason: words.split_whitespace().collect::<Vec<_>>().join(" ") }
+    }
+
+    pub fn print_all(rows: &[Row]) -> std::io::Result<()> {
+        let mut table = TextTable::new(&["ID", "RESULT", "REASON"]).with_whole_last_column();
+        for Row { id, result, reason } in rows {
+            table.row([id.clone(), (*result).to_owned(), reason.clone()]);
+        }
+        table.print()
+    }
+}
+
+impl<'a> Inspector<'a> {
+    pub async fn new(schedulers: Schedulers<'a>, master: Master) -> anyhow::Result<Inspector<'a>> {
+        let mut agents = master.agents().await?;
+        agents.retain(|agent| agent.active);
+        let records = Box::pin(Records::fetch(&master)).await?;
+        let volumes = records.all().map(|record| record.path.clone()).collect();
+        Ok(Inspector { schedulers, master: Some(master), agents, volumes })
+    }
+
+    /// For the import commands, which need only their scheduler. They ask it for its master.
+    pub async fn of_scheduler(schedulers: Schedulers<'a>) -> Inspector<'a> {
+        let connect = async {
+            let registration = match (schedulers.marathon, schedulers.chronos) {
+                (Some(marathon), _) => marathon.registration(None).await?,
+                (_, Some(chronos)) => chronos.registration(None).await?,
+                _ => anyhow::bail!("no scheduler"),
+            };
+            Inspector::new(schedulers, registration.master).await
+        };
+        Box::pin(connect).await.unwrap_or_else(|error| {
+            print::note(format_args!("warning: the agents are not checked: {error:#}"));
+            Inspector { schedulers, master: None, agents: Vec::new(), volumes: BTreeSet::new() }
+        })
+    }
+
+    pub async fn inspect(&self, subjects: Vec<Subject>) -> anyhow::Result<Vec<Verdict>> {
+        let mut verdicts = Vec::new();
+        let mut plans = Vec::new();
+        for Subject { definition, adds_docker_defaults, is_running } in subjects {
+            let count = if is_running { 0 } else { definition.count().number().unwrap_or(1).max(1) };
+            let mut verdict = self.first_verdict(definition);
+            let found =
+                self.master.as_ref().map(|_| placement::candidates(&verdict.definition, count, &self.agents));
+            // Marathon would only repeat the reason.
+            let count = if let Some(Err(_)) = found { 0 } else { count };
+            let candidates = found.unwrap_or(Ok(Vec::new())).unwrap_or_else(|why| {
+                verdict.blockers.push(why);
+                // The user should learn everything at once.
+                self.agents.iter().collect()
+            });
+            let widened = docker_defaults::add(&verdict.definition).filter(|_| adds_docker_defaults);
+            let agents = candidates.into_iter().map(|agent| agent.id.as_str()).collect();
+            plans.push(Questions { needs: placement::needs(&verdict.definition), widened, agents, count });
+            verdicts.push(verdict);
+        }
+        let admissions = Box::pin(self.ask_agents(&plans)).await;
+        for ((verdict, plan), admission) in verdicts.iter_mut().zip(plans).zip(admissions) {
+            let lookup_errors = Box::pin(self.look_up_images(verdict, &plan)).await;
+            apply_admission(verdict, plan.widened, admission);
+            Box::pin(self.dry_run(verdict, plan.count, &lookup_errors)).await?;
+        }
+        Ok(verdicts)
+    }
+
+    /// The differences that the definition itself shows.
+    fn first_verdict(&self, definition: Definition) -> Verdict {
+        let mut differences = Vec::new();
+        let written: Vec<&str> = definition.written_host_paths().collect();
+        if !written.is_empty() {
+            differences.push(format!("a move doesn't copy the host path {}", written.join(", ")));
+        }
+        let mut empty_volumes = definition.named_volumes();
+        empty_volumes.retain(|path| !self.volumes.contains(path));
+        differences.extend(
+            empty_volumes.iter().map(|path| {
+                format!("the volume {path} would start empty; fill it with `tepui volume import`")
+            }),
+        );
+        if definition.job().is_some_and(|job| job.parents.items().len() > 1) {
+            differences.push("after a move it waits for a new run of each parent".to_owned());
+        }
+        let is_direct = |job: &&JobDefinition| job.shell.get() == Some(&false) && !definition.is_docker();
+        if let Some(first) = definition.job().filter(is_direct).and_then(|job| job.arguments.items().first())
+        {
+            // Mesos: without a shell, the arguments begin with the program's name.
+            differences.push(format!(
+                "'{first}' was the program's name under Mesos, and is its first argument here"
+            ));
+        }
+        Verdict {
+            definition,
+            refusals: Vec::new(),
+            blockers: Vec::new(),
+            flags: BTreeSet::new(),
+            differences,
+            notes: Vec::new(),
+            changed_fields: Vec::new(),
+            empty_volumes,
+        }
+    }
+
+    async fn ask_agents(&self, plans: &[Questions<'_>]) -> Vec<Admission> {
+        let mut admissions: Vec<Admission> = plans.iter().map(|_| Admission::default()).collect();
+        let Some(master) = &self.master else { return admissions };
+        let mut silent = BTreeMap::new();
+        for agents in self.agents.chunks(MAX_PARALLEL) {
+            let answers = join_all(agents.iter().map(|agent| ask_agent(master, agent, plans))).await;
+            for (agent, answer) in agents.iter().zip(answers) {
+                match answer {
+                    Ok(all) => all.into_iter().for_each(|one| admissions[one.index].add(agent, one)),
+                    Err(error) => drop(silent.insert(&agent.hostname, error)),
+                }
+            }
+        }
+        if let Some((host, error)) = silent.first_key_value() {
+            let count = silent.len();
+            print::note(visible(&format!(
+                "warning: {count} of the agents are not checked, such as {host}: {error}"
+            )));
+        }
+        admissions
+    }
+
+    /// Returns the agents' messages.
+    async fn look_up_images(&self, verdict: &mut Verdict, plan: &Questions<'_>) -> Vec<String> {
+        let Some(master) = &self.master else { return Vec::new() };
+        let images =
+            placement::images(&verdict.definition).into_iter().filter(|(image, _)| !image.is_empty());
+        let request = |(image, secret)| PullRequest {
+            image,
+            secret,
+            path: plan.needs.path.clone(),
+            agents: plan.agents.iter().take(1).map(|id| (*id).to_owned()).collect(),
+            resolve_only: true,
+            ..PullRequest::default()
+        };
+        let requests: Vec<PullRequest> = images.map(request).collect();
+        let mut messages = Vec::new();
+        for (request, found) in requests.iter().zip(resolve_all(master, &requests).await) {
+            if found.image.is_some() || found.message.is_empty() {
+                continue;
+            }
+            let text = format!("can't look up the image {}: {}", request.image, found.message);
+            // Only a launch fetches the files, which may have the credentials.
+            let has_files = plan.needs.uris.iter().any(|uri| may_hold_credentials(uri, None));
+            if plan.needs.is_docker && has_files && found.is_unauthorized {
+                verdict
+                    .differences
+                    .push(format!("it starts only if its files have registry credentials: {text}"));
+            } else {
+                verdict.blockers.push(text);
+            }
+            messages.push(found.message);
+        }
+        messages
+    }
+
+    /// Adds the scheduler's findings, without those that repeat `lookup_errors`.
+    async fn dry_run(
+        &self,
+        verdict: &mut Verdict,
+        count: u32,
+        lookup_errors: &[String],
+    ) -> anyhow::Result<()> {
+        let mut definition = verdict.definition.clone();
+        set_count(&mut definition, count);
+        let result = match (&definition, self.schedulers) {
+            (Definition::Job(job), Schedulers { chronos: Some(chronos), .. }) => {
+                chronos.dry_run(&job.to_json()).await?
+            }
+            (_, Schedulers { marathon: Some(marathon), .. }) => {
+                let list = if let Definition::Pod(_) = definition { "pods" } else { "apps" };
+                let plan = marathon.dry_run_start(&json!({list: [definition]})).await?;
+                plan.map(|plan| plan.apps.into_iter().chain(plan.pods).next().unwrap_or_default())
+            }
+            _ => return Ok(()),
+        };
+        let is_new = |text: &String| !lookup_errors.iter().any(|known| text.contains(known));
+        match result {
+            Ok(Diff { changes, warnings, blocker, .. }) => {
+                verdict.changed_fields = changes.into_iter().flatten().map(|change| change.field).collect();
+                verdict.differences.extend(warnings.into_iter().filter(is_new));
+                if let Some(why) = blocker.filter(|why| !verdict.blockers.contains(why)) {
+                    verdict.blockers.push(why);
+                    verdict.flags.clear();
+                }
+            }
+            Err(errors) => {
+                verdict.refusals.extend(errors.iter().map(describe_rejection).filter(is_new));
+                verdict.flags.clear();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Sets the number of instances of an app or a pod.
+pub(super) fn set_count(definition: &mut Definition, count: u32) {
+    match definition {
+        Definition::App(app) => app.instances = i64::from(count).into(),
+        Definition::Pod(pod) => {
+            let scaling = pod.scaling.edit();
+            scaling.instances = i64::from(count).into();
+            // Marathon requires the kind.
+            scaling.unknown.get_or_insert_with(|| json!({"kind": "fixed"}));
+        }
+        Definition::Job(_) | Definition::Network(_) => {}
+    }
+}
+
+/// With the path from the definition's root.
+fn describe_rejection(rejected: &Rejected) -> String {
+    match rejected.path.trim_start_matches("/apps(0)").trim_start_matches("/pods(0)") {
+        "" | "/" => rejected.text.clone(),
+        path => format!("{path}: {}", rejected.text),
+    }
+}
+
+/// What to ask the agents about a workload.
+struct Questions<'a> {
+    needs: Needs,
+    /// The definition with Docker's defaults.
+    widened: Option<Definition>,
+    /// The ids of the agents that could get its tasks.
+    agents: BTreeSet<&'a str>,
+    /// The number of instances that Marathon should try to place.
+    count: u32,
+}
+
+struct Answer {
+    /// Index of the [`Questions`].
+    index: usize,
+    refusals: Vec<Refusal>,
+    with_defaults: Vec<Refusal>,
+}
+
+async fn ask_agent(master: &Master, agent: &Agent, plans: &[Questions<'_>]) -> client::Result<Vec<Answer>> {
+    let own = || plans.iter().enumerate().filter(|(_, plan)| plan.agents.contains(agent.id.as_str()));
+    let pair = |(_, plan): (usize, &Questions<'_>)| {
+        [Some(plan.needs.clone()), plan.widened.as_ref().map(Needs::of_privileges)].into_iter().flatten()
+    };
+    let needs: Vec<Needs> = own().flat_map(pair).collect();
+    let mut all = master.client_for(agent)?.admission(&needs).await?.into_iter();
+    let answer = |(index, plan): (usize, &Questions<'_>)| {
+        let refusals = all.next().unwrap_or_default();
+        let with_defaults = plan.widened.as_ref().and_then(|_| all.next()).unwrap_or_default();
+        Answer { index, refusals, with_defaults }
+    };
+    Ok(own().map(answer).collect())
+}
+
+impl Admission {
+    fn add(&mut self, agent: &Agent, answer: Answer) {
+        if answer.refusals.is_empty() {
+            self.is_accepted = true;
+            self.without_defaults = self.without_defaults.take().or(answer.with_defaults.into_iter().next());
+        } else if self.closest.as_ref().is_none_or(|(_, known)| answer.refusals.len() < known.len()) {
+            self.closest = Some((agent.hostname.clone(), answer.refusals));
+        }
+    }
+}
+
+fn apply_admission(verdict: &mut Verdict, widened: Option<Definition>, admission: Admission) {
+    if let Some((host, refusals)) = admission.closest {
+        let texts = refusals.iter().map(|one| format!("on {host}: {}", one.text));
+        if !admission.is_accepted {
+            if verdict.blockers.is_empty() && refusals.iter().all(|one| !one.flag.is_empty()) {
+                verdict.flags = refusals.iter().map(|one| one.flag.clone()).collect();
+            }
+            verdict.blockers.extend(texts);
+            return;
+        }
+        // The schedulers don't know the agents' rules, so tasks land there too.
+        verdict.differences.extend(texts.map(|text| format!("it fails {text}")));
+    }
+    let Some(widened) = widened else { return };
+    let names = docker_defaults::NAMES;
+    match admission.without_defaults {
+        None if admission.is_accepted => {
+            verdict.definition = widened;
+            verdict.notes.push(format!("{names} are added to its parameters"));
+        }
+        Some(refusal) if !refusal.flag.is_empty() => {
+            verdict
+                .differences
+                .push(format!("it lacks {names}, which the agents' --{} forbids", refusal.flag));
+        }
+        _ => verdict.differences.push(format!("it lacks {names}")),
+    }
+}

@@ -1,0 +1,278 @@
+//! Hands a family of jobs from one Chronos to another, by carrying out the decisions of [`steps`].
+
+mod steps;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use api::definition::{Definition, JobDefinition};
+use client::{Chronos, Outage};
+use command_line::print::{self, visible};
+use http::{Method, StatusCode};
+use jiff::Timestamp;
+use sdk::http::HttpResponse;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::old::{Server, successful};
+use super::{POLL_INTERVAL, Side};
+use steps::{Interval, Pair, State, Step};
+
+/// Ends the description of a job that a move has disabled.
+const MARK: &str = "[disabled by tepui migrate]";
+const CHRONOS_2: &str = "/scheduler";
+const CHRONOS_3: &str = "/v1/scheduler";
+
+pub(super) enum ChronosApi<'a> {
+    /// With the prefix of its routes.
+    Old(&'a Server, &'static str),
+    New(&'a Chronos),
+}
+
+pub(super) struct JobSides<'a> {
+    pub old: ChronosApi<'a>,
+    pub new: ChronosApi<'a>,
+}
+
+/// Reads a response to `/jobs` in any common encoding.
+pub(super) fn read_list(bytes: &[u8]) -> anyhow::Result<Vec<JobDefinition>> {
+    let values = api::read_values(bytes).map_err(|why| anyhow!("{why}"))?;
+    let items = values
+        .into_iter()
+        .flat_map(|value| if let Value::Array(items) = value { items } else { vec![value] });
+    let jobs: Vec<JobDefinition> = items.map(of_response).collect();
+    ensure!(
+        jobs.iter().all(|job| job.name.is_set()),
+        "expected a list of jobs, as /v1/scheduler/jobs returns it"
+    );
+    Ok(jobs)
+}
+
+/// Chronos: responses have both `uris` and `fetch`, but a request may have only one.
+pub(super) fn of_response(mut job: Value) -> JobDefinition {
+    if job["fetch"].as_array().is_some_and(|list| !list.is_empty())
+        && let Value::Object(fields) = &mut job
+    {
+        fields.remove("uris");
+    }
+    JobDefinition::from_json(&job)
+}
+
+/// Sorts jobs so that each comes after its parents.
+pub(super) fn parents_first(mut left: Vec<JobDefinition>) -> Vec<JobDefinition> {
+    let mut ordered = Vec::new();
+    while !left.is_empty() {
+        let missing: BTreeSet<String> = left.iter().map(|job| job.name.text()).collect();
+        let is_free =
+            |job: &JobDefinition| !job.parents.items().iter().any(|parent| missing.contains(parent));
+        let (free, bound): (Vec<_>, Vec<_>) = left.into_iter().partition(is_free);
+        if free.is_empty() {
+            // These jobs depend on each other. Chronos refuses them with a reason.
+            ordered.extend(bound);
+            break;
+        }
+        ordered.extend(free);
+        left = bound;
+    }
+    ordered
+}
+
+/// The route that takes a job.
+pub(super) fn route(job: &JobDefinition) -> &'static str {
+    if job.parents.items().is_empty() { "/iso8601" } else { "/dependency" }
+}
+
+impl<'a> ChronosApi<'a> {
+    pub async fn old(server: &'a Server) -> anyhow::Result<ChronosApi<'a>> {
+        if server.names_page() {
+            return Ok(ChronosApi::Old(server, ""));
+        }
+        let status = server.send(Method::GET, &format!("{CHRONOS_3}/graph/csv"), None).await?.status;
+        Ok(ChronosApi::Old(server, if status == StatusCode::NOT_FOUND { CHRONOS_2 } else { CHRONOS_3 }))
+    }
+
+    fn is_version_2(&self) -> bool {
+        matches!(self, ChronosApi::Old(_, CHRONOS_2))
+    }
+
+    async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<HttpResponse> {
+        match self {
+            ChronosApi::Old(server, "") => successful(server.send(method, "", body).await?),
+            ChronosApi::Old(server, prefix) => {
+                successful(server.send(method, &format!("{prefix}{path}"), body).await?)
+            }
+            ChronosApi::New(chronos) => Ok(chronos.send(method, path, body).await?),
+        }
+    }
+
+    pub async fn list(&self) -> anyhow::Result<Vec<JobDefinition>> {
+        read_list(&self.send(Method::GET, "/jobs", None).await?.body)
+    }
+
+    async fn put(&self, job: &JobDefinition, query: &str) -> anyhow::Result<()> {
+        // Chronos 2 updates with PUT.
+        let method = if self.is_version_2() { Method::PUT } else { Method::POST };
+        self.send(method, &format!("{}{query}", route(job)), Some(&job.to_json())).await.map(drop)
+    }
+
+    /// The jobs by their names, each with its state.
+    async fn observe(&self) -> anyhow::Result<BTreeMap<String, (JobDefinition, State)>> {
+        // In this order, a run that starts in between counts as busy, or as about to run.
+        let jobs = self.list().await?;
+        let graph = self.send(Method::GET, "/graph/csv", None).await?.body;
+        let graph = String::from_utf8_lossy(&graph);
+        // Chronos: the lines are `node,NAME,LAST RESULT,STATE`.
+        let nodes = graph.lines().filter_map(|line| line.trim().strip_prefix("node,")?.split_once(','));
+        let busy: BTreeSet<&str> =
+            nodes.filter(|(_, rest)| !rest.ends_with(",idle")).map(|(name, _)| name).collect();
+        let now = Timestamp::now();
+        let observe = |job: JobDefinition| {
+            let is_enabled = job.disabled.get() != Some(&true);
+            let is_due =
+                is_enabled && interval(&job).is_some_and(|one| one.is_about_to_run(now, self.is_version_2()));
+            let is_busy = is_due || busy.contains(job.name.as_str());
+            let state = State { is_enabled, is_marked: job.description.as_str().ends_with(MARK), is_busy };
+            (job.name.text(), (job, state))
+        };
+        Ok(jobs.into_iter().map(observe).collect())
+    }
+}
+
+fn interval(job: &JobDefinition) -> Option<Interval> {
+    Interval::parse(job.schedule.as_str(), job.time_zone.as_str())
+}
+
+fn switched(job: &JobDefinition, is_enabled: bool, is_marked: bool) -> JobDefinition {
+    let text = job.description.as_str();
+    let own = text.strip_suffix(MARK).map_or(text, str::trim_end);
+    let description =
+        if is_marked { format!("{own} {MARK}").trim_start().to_owned() } else { own.to_owned() };
+    JobDefinition { disabled: (!is_enabled).into(), description: description.into(), ..job.clone() }
+}
+
+/// The target, enabled. It takes over the source's schedule unless its own is further on.
+fn resumed(target: &JobDefinition, source: &JobDefinition) -> JobDefinition {
+    let mut job = switched(target, true, false);
+    if interval(source).zip(interval(target)).is_some_and(|(source, target)| source.next >= target.next) {
+        job.schedule = source.schedule.clone();
+        job.time_zone = source.time_zone.clone();
+    }
+    job
+}
+
+impl JobSides<'_> {
+    fn side(&self, side: Side) -> &ChronosApi<'_> {
+        if side == Side::Old { &self.old } else { &self.new }
+    }
+
+    /// `family` has parents first. A job that tepui lacks is created from `definitions`.
+    pub async fn hand_over(
+        &self,
+        family: &[String],
+        to: Side,
+        definitions: &[Definition],
+        timeout: Duration,
+    ) -> anyhow::Result<()> {
+        let (source, target) = (self.side(to.other()), self.side(to));
+        let deadline = Instant::now() + timeout;
+        let mut outage = Outage::default();
+        let mut has_waited = false;
+        loop {
+            let both = async { anyhow::Ok((target.observe().await?, source.observe().await?)) };
+            let Some((targets, sources)) = outage.tolerate(both.await)? else {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            };
+            // A move that was interrupted early has created only some of the jobs.
+            let jobs: Vec<_> = family
+                .iter()
+                .filter_map(|name| Some((name, sources.get(name)?, targets.get(name))))
+                .collect();
+            let pairs: Vec<Pair> = jobs
+                .iter()
+                .map(|(_, source, target)| Pair { source: source.1, target: target.map(|one| one.1) })
+                .collect();
+            let note =
+                |index: usize, what: &str| print::note(format_args!("{}: {what}", visible(jobs[index].0)));
+            match steps::next(&pairs) {
+                Step::Prepare { index, is_marked } => {
+                    let (name, _, own) = jobs[index];
+                    let new = || {
+                        definitions.iter().filter_map(Definition::job).find(|job| job.name.as_str() == name)
+                    };
+                    let job = own
+                        .map(|one| &one.0)
+                        .or_else(new)
+                        .with_context(|| format!("{name} no longer exists"))?;
+                    target.put(&switched(job, false, is_marked), "").await.with_context(|| visible(name))?;
+                    note(index, &format!("prepared on {}, disabled", to.name()));
+                }
+                Step::AwaitIdle(index) if Instant::now() >= deadline => {
+                    let is_held = pairs.iter().any(|pair| pair.source.is_marked && !pair.source.is_enabled);
+                    let held = if is_held { ", and jobs of its family stay disabled until then" } else { "" };
+                    bail!(
+                        "{} was not idle within --timeout; repeat this command{held}",
+                        visible(jobs[index].0)
+                    );
+                }
+                Step::AwaitIdle(index) => {
+                    if !std::mem::replace(&mut has_waited, true) {
+                        note(index, "waiting until no run is due or in progress");
+                    }
+                    sleep(POLL_INTERVAL).await;
+                }
+                Step::Disable(index) => {
+                    source.put(&switched(&jobs[index].1.0, false, true), "").await?;
+                    note(index, &format!("disabled on {}", to.other().name()));
+                }
+                Step::Enable(index) => {
+                    let (_, (left, _), own) = jobs[index];
+                    // The original Chronos always starts an overdue run, and ignores this parameter.
+                    target.put(&resumed(own.map_or(left, |one| &one.0), left), "?resume=true").await?;
+                    note(index, &format!("enabled on {}", to.name()));
+                }
+                Step::Done => {
+                    let place = if to == Side::New { "moved to tepui" } else { "back on the old cluster" };
+                    for name in family {
+                        let result = if sources.contains_key(name) { place } else { "was not moved" };
+                        print::line(&format!("{}: {result}", visible(name)))?;
+                    }
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn parent_jobs_come_first() {
+        let names = |jobs: Value| {
+            let jobs = parents_first(read_list(jobs.to_string().as_bytes()).unwrap());
+            jobs.iter().map(|job| job.name.text()).collect::<String>()
+        };
+        let chain = json!([{"name": "c", "parents": ["b", "elsewhere"]}, {"name": "b", "parents": ["a"]}, {"name": "a"}]);
+        assert_eq!(names(chain), "abc");
+        assert_eq!(names(json!([{"name": "a", "parents": ["b"]}, {"name": "b", "parents": ["a"]}])), "ab");
+    }
+
+    #[test]
+    fn a_resumed_job_has_its_own_description_and_the_later_schedule() {
+        let job = |day: u8| {
+            let schedule = format!("R{}/2030-01-0{day}T00:00:00Z/P1D", 9 - day);
+            JobDefinition::from_json(
+                &json!({"description": "nightly", "schedule": schedule, "disabled": false}),
+            )
+        };
+        let held = |day| switched(&switched(&job(day), false, true), false, true);
+        assert_eq!(held(1).description.as_str(), "nightly [disabled by tepui migrate]");
+        assert_eq!(resumed(&held(1), &held(5)), job(5));
+        assert_eq!(resumed(&held(5), &held(1)), job(5));
+    }
+}

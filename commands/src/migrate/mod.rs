@@ -1,0 +1,119 @@
+//! `tepui migrate …`: moves workloads from another Marathon and Chronos and back. The import commands share its checks.
+//!
+//! A move keeps no state outside of the two clusters. Each step is derived from what they report, so a command that was
+//! interrupted can be repeated. Nothing is ever deleted.
+
+mod apps;
+mod back;
+mod check;
+mod clusters;
+mod docker_defaults;
+mod exported;
+pub mod import;
+pub(crate) mod import_jobs;
+mod inspect;
+mod jobs;
+mod move_here;
+mod old;
+mod placement;
+mod selection;
+
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command};
+use command_line::connection::{self, ChronosFlag, MarathonFlag, MasterFlag};
+use command_line::group::{self, Member, members};
+use command_line::invocation::{CommandResult, Invocation};
+
+const COMMANDS: &[Member] = members![check, move_here as "move", back];
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+model::flags! {
+    /// The old cluster and tepui.
+    pub struct ClusterFlags {
+        old: old::OldFlags,
+        master: MasterFlag,
+        marathon: MarathonFlag,
+        chronos: ChronosFlag,
+        connection: connection::ConnectionFlags,
+    }
+
+    pub struct DockerDefaultsFlag {
+        /// Give containers of type DOCKER the default privileges of Docker where the agents allow it: NET_RAW, MKNOD and
+        /// working setuid programs.
+        docker_defaults: bool = "true",
+    }
+
+    pub struct PaceFlags {
+        /// Stop each app before it starts on the other cluster, so that it never runs twice. This is the default for apps with
+        /// volumes or a maximumOverCapacity of 0.
+        stop_first: bool,
+        /// Cancel an app's deployment on the old cluster. `move` also tries workloads that are blocked.
+        force: bool,
+        /// How long a started app must stay healthy. Load balancers have this time to find its instances.
+        settle: Duration = "5secs",
+        /// How long to wait for an app to start or stop, or for the runs of a job to finish.
+        timeout: Duration = "10mins",
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Side {
+    Old,
+    New,
+}
+
+impl Side {
+    fn other(self) -> Side {
+        match self {
+            Side::Old => Side::New,
+            Side::New => Side::Old,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Side::Old => "the old cluster",
+            Side::New => "tepui",
+        }
+    }
+}
+
+/// The values of [`PaceFlags`].
+#[derive(Clone, Copy)]
+struct Pace {
+    stop_first: bool,
+    is_forced: bool,
+    settle: Duration,
+    timeout: Duration,
+}
+
+impl PaceFlags {
+    fn read(&self) -> Result<Pace, model::flags::BadFlag> {
+        Ok(Pace {
+            stop_first: self.stop_first.get()?,
+            is_forced: self.force.get()?,
+            settle: self.settle.get()?,
+            timeout: self.timeout.get()?,
+        })
+    }
+}
+
+pub fn describe(command: Command) -> Command {
+    group::describe(
+        command,
+        "Move apps and jobs from Mesos' Marathon and Chronos to tepui, and back",
+        COMMANDS,
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn ids_argument() -> Arg {
+    Arg::new("ids")
+        .value_name("ID")
+        .num_args(1..)
+        .help("An app, a pod or a group, such as /shop, or the name of a job")
+}

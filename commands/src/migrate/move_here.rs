@@ -1,0 +1,206 @@
+//! `tepui migrate move`: checks the named workloads, and then moves them to tepui one after the other.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, ensure};
+use api::PathId;
+use api::definition::{Definition, JobDefinition};
+use clap::{ArgMatches, Command};
+use client::{Master, group_path};
+use command_line::connection::Connection;
+use command_line::flags::{FlagSet, Flags, all_values};
+use command_line::invocation::{CommandResult, block_on, failed, provide_tls};
+use command_line::print::{self, visible};
+use http::{Method, StatusCode};
+use serde_json::json;
+
+use super::apps::{Options, RECORD_LABEL};
+use super::clusters::Clusters;
+use super::inspect::{Inspector, Schedulers, Subject, Verdict, set_count};
+use super::old::OldCluster;
+use super::selection::{Inventory, Selection};
+use super::{ClusterFlags, DockerDefaultsFlag, PaceFlags, Side, ids_argument};
+
+model::flags! {
+    pub struct MoveFlags {
+        clusters: ClusterFlags,
+        pace: PaceFlags,
+        docker_defaults: DockerDefaultsFlag,
+        /// Start an app on new, empty volumes instead of its data.
+        empty: bool,
+        /// Use the definition that tepui has already, although it differs from the old cluster's.
+        edited: bool,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<MoveFlags>();
+
+/// Fields that a move sets itself, or that change while a workload runs.
+const OWN_FIELDS: [&str; 6] =
+    ["instances", "scaling", "resolvedImages", "schedule", "disabled", "description"];
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Move apps, pods, groups or jobs to tepui, dependencies first").arg(ids_argument().required(true)).after_help(
+        "An app starts on tepui, and is scaled to 0 on the old cluster once it is healthy. If it fails, the old one keeps \
+         running. An app with persistent volumes takes two runs: the first stops it and says which directories to copy, \
+         and the second starts it on them. A job moves with its descendants, between two runs. After an interruption, \
+         repeat the command.",
+    )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    provide_tls();
+    let own: MoveFlags = flags.typed();
+    let clusters = Clusters::new(flags, OldCluster::read(&own.clusters.old)?)?;
+    clusters.old.require_servers()?;
+    let options = Options { flags, pace: own.pace.read()?, starts_empty: own.empty.get()? };
+    let consent = Consent {
+        adds_docker_defaults: own.docker_defaults.docker_defaults.get()?,
+        starts_empty: options.starts_empty,
+        is_edited: own.edited.get()?,
+        is_forced: options.pace.is_forced,
+    };
+    let masters = Connection::new(flags).masters()?;
+    let ids = all_values(matches, "ids");
+    let work = async {
+        let inventory = Inventory::fetch(&clusters.old).await?;
+        let selection = inventory.select(&ids)?;
+        clusters.require_distinct(&selection).await?;
+        let master = masters.leader().await?;
+        let mut definitions = Box::pin(approve(&clusters, master, &inventory, &selection, consent)).await?;
+        let jobs = definitions.split_off(selection.apps.len());
+        for (index, (id, definition)) in selection.apps.iter().zip(definitions).enumerate() {
+            create_groups(&clusters, &inventory, id).await?;
+            let moved = Box::pin(clusters.app(id, &definition)?.move_here(definition, options)).await;
+            let left = selection.apps.len() - index - 1 + jobs.len();
+            if moved.is_err() && left > 0 {
+                print::note(format_args!("{left} later workloads were not tried"));
+            }
+            moved.with_context(|| id.clone())?;
+        }
+        for family in &selection.families {
+            Box::pin(clusters.jobs().await?.hand_over(family, Side::New, &jobs, options.pace.timeout))
+                .await?;
+        }
+        anyhow::Ok(())
+    };
+    block_on(async { Box::pin(work).await.map_err(failed) })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What the user has agreed to.
+#[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "one for each flag")]
+struct Consent {
+    adds_docker_defaults: bool,
+    starts_empty: bool,
+    is_edited: bool,
+    is_forced: bool,
+}
+
+/// How far an earlier command has come with a workload.
+enum Progress {
+    NotOnTepui,
+    /// tepui has this definition, and the workload still runs only on the old cluster.
+    Prepared(Definition),
+    /// Nothing may hold it up: it could be down.
+    Begun,
+}
+
+/// Checks all workloads before the first is touched. Returns the definitions to create, apps and pods first.
+async fn approve(
+    clusters: &Clusters,
+    master: Master,
+    inventory: &Inventory,
+    selection: &Selection,
+    consent: Consent,
+) -> anyhow::Result<Vec<Definition>> {
+    let verdicts =
+        clusters.inspect(master.clone(), inventory, selection, consent.adds_docker_defaults).await?;
+    let mut jobs = Jobs::default();
+    if !selection.families.is_empty() {
+        jobs.extend(clusters.jobs().await?.new.list().await?.into_iter().map(|job| (job.name.text(), job)));
+    }
+    let mut definitions = Vec::new();
+    let mut objections = Vec::new();
+    for mut verdict in verdicts {
+        let id = visible(verdict.definition.id());
+        definitions.push(verdict.definition.clone());
+        match progress(clusters, &jobs, &verdict.definition).await? {
+            Progress::Begun => continue,
+            Progress::NotOnTepui => {}
+            Progress::Prepared(mut own) if consent.is_edited => {
+                set_count(&mut own, verdict.definition.count().number().unwrap_or(1));
+                let schedulers =
+                    Schedulers { marathon: Some(&clusters.marathon), chronos: Some(&clusters.chronos) };
+                let subject = Subject { definition: own, adds_docker_defaults: false, is_running: false };
+                verdict =
+                    Inspector::new(schedulers, master.clone()).await?.inspect(vec![subject]).await?.remove(0);
+            }
+            Progress::Prepared(_) => {
+                if let Some(fields) = differing_fields(&verdict) {
+                    objections.push(format!(
+                        "{id} has another definition on tepui ({fields}); give --edited to use that one, or delete it there"
+                    ));
+                    continue;
+                }
+            }
+        }
+        verdict.report();
+        if verdict.is_blocked() && !consent.is_forced {
+            objections.push(format!("{id} is blocked; --force tries it anyway"));
+        } else if !verdict.empty_volumes.is_empty() && !consent.starts_empty {
+            objections.push(format!("{id} would start on empty volumes; --empty allows that"));
+        }
+    }
+    ensure!(objections.is_empty(), "nothing was moved: {}", objections.join("\n  "));
+    Ok(definitions)
+}
+
+/// The jobs that tepui has, by their names.
+type Jobs = BTreeMap<String, JobDefinition>;
+
+async fn progress(clusters: &Clusters, jobs: &Jobs, definition: &Definition) -> anyhow::Result<Progress> {
+    if let Some(old) = definition.job() {
+        return Ok(match jobs.get(definition.id()) {
+            None => Progress::NotOnTepui,
+            Some(_) if old.disabled.get() == Some(&true) => Progress::Begun,
+            Some(new) => Progress::Prepared(Definition::Job(new.clone().into())),
+        });
+    }
+    let id = PathId::new(definition.id());
+    Ok(match clusters.app(&id, definition)?.find(Side::New).await? {
+        None => Progress::NotOnTepui,
+        Some(new) if new.state.count == 0 && definition.count().number() != Some(0) => {
+            Progress::Prepared(new.definition)
+        }
+        Some(_) => Progress::Begun,
+    })
+}
+
+/// `None` if tepui's definition is the one that a move would create.
+fn differing_fields(verdict: &Verdict) -> Option<String> {
+    if !verdict.refusals.is_empty() {
+        return Some("it refuses the old one".to_owned());
+    }
+    let is_own = |field: &str| {
+        field.contains(RECORD_LABEL)
+            || field.split(['.', '/', '[']).next().is_some_and(|top| OWN_FIELDS.contains(&top))
+    };
+    let fields: Vec<&str> =
+        verdict.changed_fields.iter().map(String::as_str).filter(|field| !is_own(field)).collect();
+    (!fields.is_empty()).then(|| visible(&fields.join(", ")))
+}
+
+/// Creates the groups of an app that have settings of their own, outermost first.
+async fn create_groups(clusters: &Clusters, inventory: &Inventory, app: &PathId) -> anyhow::Result<()> {
+    for group in inventory.marathon.groups.values().filter(|group| group.id.contains(app)) {
+        if clusters.marathon.0.send(Method::GET, &group_path(&group.id), None).await?.status
+            == StatusCode::NOT_FOUND
+        {
+            clusters.marathon.send(Method::POST, "/v2/groups", Some(&json!(group))).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,226 @@
+//! Lists the workloads of the old cluster, and selects those that a command names. The selection does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{anyhow, bail, ensure};
+use api::PathId;
+use api::definition::{Definition, JobDefinition};
+use command_line::print::visible;
+use http::Method;
+
+use super::exported::Exported;
+use super::jobs::{self, ChronosApi};
+use super::old::{OldCluster, Source, successful};
+
+/// Marathon: without `embed`, newer versions leave out the members of groups.
+const ALL_GROUPS: &str =
+    "/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods&embed=group.apps.tasks";
+
+#[derive(Default)]
+pub(super) struct Inventory {
+    pub marathon: Exported,
+    /// Parents come first.
+    pub jobs: Vec<JobDefinition>,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Selection {
+    /// Apps and pods, dependencies first.
+    pub apps: Vec<PathId>,
+    /// Sets of jobs that depend on each other, parents first.
+    pub families: Vec<Vec<String>>,
+}
+
+pub(super) async fn read_marathon(source: &Source) -> anyhow::Result<Exported> {
+    let exported = match source {
+        Source::File { bytes, .. } => Exported::read(bytes),
+        Source::Server(server) => {
+            let path = if server.names_page() { "" } else { ALL_GROUPS };
+            Exported::read(&successful(server.send(Method::GET, path, None).await?)?.body)
+        }
+    };
+    exported.map_err(|why| anyhow!("{}: {why}", source.name()))
+}
+
+impl Inventory {
+    pub async fn fetch(old: &OldCluster) -> anyhow::Result<Inventory> {
+        let mut inventory = Inventory::default();
+        if let Some(source) = &old.marathon {
+            inventory.marathon = read_marathon(source).await?;
+        }
+        if let Some(source) = &old.chronos {
+            let jobs = match source {
+                Source::File { bytes, .. } => jobs::read_list(bytes),
+                Source::Server(server) => ChronosApi::old(server).await?.list().await,
+            };
+            inventory.jobs = jobs::parents_first(jobs.map_err(|why| why.context(source.name()))?);
+        }
+        Ok(inventory)
+    }
+
+    pub fn everything(&self) -> Selection {
+        let jobs = self.jobs.iter().map(|job| job.name.text()).collect();
+        Selection { apps: self.marathon.workloads.keys().cloned().collect(), families: vec![jobs] }
+    }
+
+    /// A job comes with its descendants. Its parents must be named too, since a dependency can't span two clusters.
+    pub fn select(&self, ids: &[String]) -> anyhow::Result<Selection> {
+        let mut apps = BTreeSet::new();
+        let mut jobs = BTreeSet::new();
+        for text in ids.iter().map(|text| text.trim()) {
+            // An empty shell variable must not select the root group.
+            ensure!(!text.is_empty(), "an id is empty; `/` selects all apps");
+            let members: Vec<&PathId> = self.members(&PathId::new(text)).collect();
+            let is_job = self.jobs.iter().any(|job| job.name.as_str() == text);
+            let shown = visible(text);
+            match (is_job, members.is_empty()) {
+                (true, true) => drop(jobs.insert(text)),
+                (false, false) => apps.extend(members),
+                (true, false) => {
+                    bail!("'{shown}' is both a job and an app; write /{shown}, or leave out --old_marathon")
+                }
+                (false, true) => bail!(
+                    "the old cluster has no app, group or job '{shown}'; `tepui migrate check` lists what \
+                     --old_marathon and --old_chronos have"
+                ),
+            }
+        }
+        Ok(Selection { apps: self.in_order(&apps), families: self.families(jobs)? })
+    }
+
+    fn members(&self, group: &PathId) -> impl Iterator<Item = &PathId> + use<'_> {
+        let all = &self.marathon.workloads;
+        let own = all.get_key_value(group).into_iter().chain(all.range(group.below()));
+        own.map(|(id, _)| id)
+    }
+
+    /// Marathon: an app also has the dependencies of its groups, and one on a group is one on all members.
+    fn dependencies(&self, id: &PathId) -> Vec<&PathId> {
+        let own =
+            self.marathon.workloads[id].definition.app().map_or(&[][..], |app| app.dependencies.items());
+        let of_groups = id.ancestors().filter_map(|group| self.marathon.groups.get(&group));
+        let all = own
+            .iter()
+            .map(|text| PathId::new(text))
+            .chain(of_groups.flat_map(|group| group.dependencies.clone()));
+        all.flat_map(|other| self.members(&other)).collect()
+    }
+
+    /// The apps and pods that depend on one that depends on them.
+    pub fn cycles(&self) -> BTreeSet<PathId> {
+        let order = self.in_order(&self.marathon.workloads.keys().collect());
+        let place: BTreeMap<&PathId, usize> = order.iter().zip(0..).collect();
+        let mut found = BTreeSet::new();
+        for id in &order {
+            for other in self.dependencies(id).into_iter().filter(|other| place[other] > place[id]) {
+                found.extend([id.clone(), other.clone()]);
+            }
+        }
+        found
+    }
+
+    fn in_order(&self, selected: &BTreeSet<&PathId>) -> Vec<PathId> {
+        let mut seen = BTreeSet::new();
+        let mut ordered = Vec::new();
+        // Depth first. The flag says whether the dependencies of an entry are done.
+        let mut stack: Vec<(&PathId, bool)> = selected.iter().rev().map(|id| (*id, false)).collect();
+        while let Some((id, is_done)) = stack.pop() {
+            if is_done {
+                ordered.extend(selected.contains(id).then(|| id.clone()));
+            } else if seen.insert(id) {
+                stack.push((id, true));
+                stack.extend(self.dependencies(id).into_iter().map(|other| (other, false)));
+            }
+        }
+        ordered
+    }
+
+    fn families<'a>(&'a self, mut selected: BTreeSet<&'a str>) -> anyhow::Result<Vec<Vec<String>>> {
+        let mut families: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut family_of: BTreeMap<&str, &str> = BTreeMap::new();
+        for job in &self.jobs {
+            let name = job.name.as_str();
+            let parents = job.parents.items();
+            if !selected.contains(name) && !parents.iter().any(|parent| selected.contains(parent.as_str())) {
+                continue;
+            }
+            if let Some(parent) = parents.iter().find(|parent| !selected.contains(parent.as_str())) {
+                bail!(
+                    "the job {} runs after {}, so they move together; name that too",
+                    visible(name),
+                    visible(parent)
+                );
+            }
+            selected.insert(name);
+            let joined: BTreeSet<&str> =
+                parents.iter().filter_map(|one| family_of.get(one.as_str()).copied()).collect();
+            let key = joined.first().copied().unwrap_or(name);
+            for other in joined.into_iter().skip(1) {
+                let members = families.remove(other).unwrap_or_default();
+                family_of.values_mut().filter(|family| **family == other).for_each(|family| *family = key);
+                families.entry(key).or_default().extend(members);
+            }
+            family_of.insert(name, key);
+            families.entry(key).or_default().push(name.to_owned());
+        }
+        Ok(families.into_values().collect())
+    }
+
+    pub fn job(&self, name: &str) -> Option<Definition> {
+        self.jobs.iter().find(|job| job.name.as_str() == name).map(|job| Definition::Job(job.clone().into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn select(ids: &[&str]) -> Result<String, String> {
+        let groups = json!({"id": "/", "groups": [
+            {"id": "a", "dependencies": ["/z"], "apps": [{"id": "api", "dependencies": ["cache"]}, {"id": "cache"}]},
+            {"id": "z", "apps": [{"id": "db"}]},
+        ], "apps": [{"id": "twin"}, {"id": "ab"}]});
+        let jobs = json!([
+            {"name": "join", "parents": ["left", "right"]}, {"name": "left"}, {"name": "right"},
+            {"name": "mail", "parents": ["report"]}, {"name": "report"}, {"name": "twin"},
+        ]);
+        let inventory = Inventory {
+            marathon: Exported::read(groups.to_string().as_bytes()).unwrap(),
+            jobs: jobs::parents_first(jobs::read_list(jobs.to_string().as_bytes()).unwrap()),
+        };
+        let ids: Vec<String> = ids.iter().map(|id| (*id).to_owned()).collect();
+        let Selection { apps, families } = inventory.select(&ids).map_err(|why| why.to_string())?;
+        let all = apps.iter().map(ToString::to_string).chain(families.iter().map(|family| family.join("+")));
+        Ok(all.collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn apps_come_after_their_dependencies() {
+        assert_eq!(select(&["/"]).unwrap(), "/z/db /a/cache /a/api /ab /twin");
+        assert_eq!(select(&["a"]).unwrap(), "/a/cache /a/api");
+        assert_eq!(select(&["/twin", " /a/api"]).unwrap(), "/a/api /twin");
+    }
+
+    #[test]
+    fn jobs_move_with_all_that_they_are_connected_to() {
+        assert_eq!(select(&["report", "right", "left"]).unwrap(), "left+right+join report+mail");
+        assert!(select(&["left"]).unwrap_err().contains("join runs after right"));
+        assert!(select(&["mail"]).unwrap_err().contains("mail runs after report"));
+    }
+
+    #[test]
+    fn cycles_are_found() {
+        let apps = json!([{"id": "a", "dependencies": ["b"]}, {"id": "b", "dependencies": ["a"]}, {"id": "c", "dependencies": ["a"]}]);
+        let inventory = Inventory { marathon: Exported::of(apps), jobs: Vec::new() };
+        assert_eq!(inventory.cycles(), ["/a", "/b"].map(PathId::new).into());
+    }
+
+    #[test]
+    fn unclear_names_select_nothing() {
+        for (id, words) in [("twin", "both a job and an app"), ("/a/ap", "has no app"), (" ", "is empty")] {
+            assert!(select(&[id]).unwrap_err().contains(words), "{id}");
+        }
+    }
+}
