@@ -41,6 +41,7 @@ faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
 postgresql|/usr/bin/pg_ctlcluster|a database that teams run in a container
 restic|/usr/bin/restic|backups of volumes
+rsync|/usr/bin/rsync|copies volumes in the migration guide
 redis-tools|/usr/bin/redis-check-rdb|a cache in a Compose stack
 nginx|/usr/sbin/nginx|its web server
 nodejs|/usr/bin/node|runs another client
@@ -69,6 +70,8 @@ busybox-static|/bin/busybox|the programs of test images
 umoci|/usr/bin/umoci|builds images
 iproute2|/sbin/ip|sets up the tests' network namespaces
 prometheus|/usr/bin/prometheus|discovers Marathon's tasks
+haproxy|/usr/sbin/haproxy|gives Mesos its usual paths
+rsync|/usr/bin/rsync|copies a volume
 curl|/usr/bin/curl|calls the APIs
 jq|/usr/bin/jq|reads their responses"
 applications="$docker_engine
