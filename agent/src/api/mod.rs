@@ -230,7 +230,7 @@ impl Api {
                 need_post(request.method())?;
                 dry_run::check(self, &caller, &self.bodies.read(request).await?).await
             }
-            Route::Trash => trash::list(self, &caller).await,
+            Route::Trash => trash::list(self, &query, &caller).await,
             Route::ChangeTrash => {
                 need_post(request.method())?;
                 trash::change(self, &query, &caller).await

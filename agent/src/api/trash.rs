@@ -27,19 +27,32 @@ async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, 
 }
 
 /// The roles of another cluster say nothing about the owners here, so no team sees these.
-async fn visible_orphans(api: &Api, caller: &Caller) -> Result<Vec<Orphan>, ErrorResponse> {
+async fn visible_orphans(
+    api: &Api,
+    caller: &Caller,
+    measured: Option<String>,
+) -> Result<Vec<Orphan>, ErrorResponse> {
     let may_see = api.context.policy.now().rights(caller.subject()).may(Action::EditApp, &Object::cluster());
     if !may_see || api.need_recovered().is_err() {
         return Ok(Vec::new());
     }
     let Some(view) = api.context.reader.view().await else { return Ok(Vec::new()) };
     let paths = api.context.paths.clone();
-    blocking(move || orphans::list(&paths, &view.total)).await
+    let list = move || {
+        let mut all = orphans::list(&paths, &view.total);
+        if let Some(id) = measured {
+            all.iter_mut().for_each(|orphan| orphan.measure(&id));
+        }
+        all
+    };
+    blocking(list).await
 }
 
-pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
+/// `measure=ID` adds the size and the last change of an orphaned directory.
+pub(super) async fn list(api: &Api, query: &Query, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
     let volumes = visible_entries(api, caller).await?;
-    let answer = json!({"volumes": volumes, "orphans": visible_orphans(api, caller).await?});
+    let orphans = visible_orphans(api, caller, query.get("measure").map(str::to_owned)).await?;
+    let answer = json!({"volumes": volumes, "orphans": orphans});
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 

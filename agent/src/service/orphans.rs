@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -31,6 +32,42 @@ pub(crate) struct Orphan {
     /// The directory that contains `volumes`.
     #[serde(skip)]
     pub(super) root: PathBuf,
+    /// Only on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<Content>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+struct Content {
+    /// Without the directory itself.
+    entries: u64,
+    bytes: u64,
+    /// The newest ctime in nanoseconds. Unlike mtime, no copy can preserve it.
+    changed: i64,
+}
+
+impl Orphan {
+    /// Fills in the content, if this is the directory with that persistence id.
+    pub(crate) fn measure(&mut self, id: &str) {
+        if self.volume != id {
+            return;
+        }
+        let mut content = Content::default();
+        let mut left = vec![self.path.join(".")];
+        while let Some(path) = left.pop() {
+            let Ok(about) = path.symlink_metadata() else { continue };
+            let changed = about.ctime().saturating_mul(1_000_000_000).saturating_add(about.ctime_nsec());
+            content.changed = content.changed.max(changed);
+            if about.is_dir() {
+                let known = left.len();
+                left.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
+                content.entries += (left.len() - known) as u64;
+            } else {
+                content.bytes += about.len();
+            }
+        }
+        self.content = Some(content);
+    }
 }
 
 /// The orphaned directories of an agent with these resources.
@@ -55,6 +92,7 @@ pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
                         path,
                         disk,
                         root: root.clone(),
+                        content: None,
                     });
                 }
                 if orphans.len() == MAX_ORPHANS {

@@ -1,18 +1,16 @@
 //! `tepui migrate back`: returns moved workloads to the old cluster. They stay on tepui, stopped.
 
-use std::process::ExitCode;
-
 use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags, all_values};
-use command_line::invocation::{CommandResult, block_on, failed, provide_tls};
+use command_line::invocation::{CommandResult, provide_tls};
 use command_line::print;
 
 use super::clusters::Clusters;
 use super::exported::has_persistent_volumes;
 use super::old::OldCluster;
 use super::selection::Inventory;
-use super::{ClusterFlags, PaceFlags, Side, ids_argument};
+use super::{ClusterFlags, PaceFlags, Side, ids_argument, run_steps};
 
 model::flags! {
     pub struct BackFlags {
@@ -41,7 +39,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let leaves_data = own.yes.get()?;
     let ids = all_values(matches, "ids");
     let work = async {
-        let inventory = Inventory::fetch(&clusters.old).await?;
+        let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = inventory.select(&ids)?;
         clusters.require_distinct(&selection).await?;
         let mut moved = Vec::new();
@@ -70,6 +68,5 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         anyhow::Ok(())
     };
-    block_on(async { Box::pin(work).await.map_err(failed) })?;
-    Ok(ExitCode::SUCCESS)
+    run_steps(work)
 }

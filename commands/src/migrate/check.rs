@@ -15,6 +15,7 @@ use super::clusters::Clusters;
 use super::inspect::{Row, Verdict};
 use super::old::OldCluster;
 use super::selection::Inventory;
+use super::standing::{Standing, conflict};
 use super::{ClusterFlags, DockerDefaultsFlag, ids_argument};
 
 model::flags! {
@@ -29,7 +30,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<CheckFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Show which apps, pods and jobs of the old cluster would run on tepui").arg(ids_argument()).after_help(
-        "Changes nothing. Each workload is `ready`, `differs` in a stated way, or is `blocked`. Without IDs it checks \
+        "Changes nothing. Each workload is `ready`, `differs` in a stated way, or is `blocked`; later it is `moving` or `moved`. Without IDs it checks \
          all. --old_marathon and --old_chronos may also name files with the responses to /v2/groups or /v2/apps, and \
          to /v1/scheduler/jobs. Exit code: 1 if a workload is blocked.",
     )
@@ -44,12 +45,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let masters = Connection::new(flags).masters()?;
     let ids = all_values(matches, "ids");
     let work = async {
-        let inventory = Inventory::fetch(&clusters.old).await?;
+        let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = if ids.is_empty() { inventory.everything() } else { inventory.select(&ids)? };
         let master = masters.leader().await?;
         let verdicts =
             Box::pin(clusters.inspect(master, &inventory, &selection, adds_docker_defaults)).await?;
-        let row = |one: &Verdict| Row::new(one.definition.id(), one.result(), &one.reasons());
         let mut rows: Vec<Row> = verdicts.iter().map(row).collect();
         if ids.is_empty() {
             let unread = inventory.marathon.refused.into_iter();
@@ -73,6 +73,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         0 => Ok(ExitCode::SUCCESS),
         blocked => Err(failed(anyhow!("{blocked} of {} are blocked", rows.len()))),
     }
+}
+
+fn row(verdict: &Verdict) -> Row {
+    let (result, reasons) = match (verdict.standing(), conflict(verdict)) {
+        (Standing::Moved, _) => ("moved", Vec::new()),
+        (Standing::OnBoth, _) => ("moving", vec!["it runs on both clusters".to_owned()]),
+        (Standing::OnNeither, _) => ("moving", vec!["it runs on neither cluster".to_owned()]),
+        (_, Some(why)) => ("blocked", vec![format!("it {why}")]),
+        _ => (verdict.result(), verdict.reasons()),
+    };
+    Row::new(verdict.definition.id(), result, &reasons)
 }
 
 /// Sets of flags, each with the number of workloads that lack exactly these. The largest number comes first.

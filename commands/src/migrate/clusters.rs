@@ -12,11 +12,16 @@ use command_line::invocation::CommandError;
 use http::Method;
 
 use super::apps::{AppPair, MarathonApi};
-use super::exported::has_persistent_volumes;
+use super::exported::{Exported, has_persistent_volumes};
 use super::inspect::{Inspector, Schedulers, Subject, Verdict};
 use super::jobs::{ChronosApi, JobSides};
 use super::old::{OldCluster, Server, Source};
 use super::selection::{Inventory, Selection};
+
+api::responses! {
+    /// `/v2/apps`.
+    struct Listed { apps: Vec<serde_json::Value> }
+}
 
 pub(super) struct Clusters {
     pub old: OldCluster,
@@ -64,24 +69,33 @@ impl Clusters {
         selection: &Selection,
         adds_docker_defaults: bool,
     ) -> anyhow::Result<Vec<Verdict>> {
-        let mut counts = BTreeMap::new();
+        let mut existing = BTreeMap::new();
         if !selection.apps.is_empty() {
-            let client::AppList { apps } = self.marathon.get("/v2/apps").await?;
-            counts.extend(apps.into_iter().map(|app| (app.id, app.instances)));
+            let Listed { apps } = self.marathon.get("/v2/apps").await?;
+            for app in apps {
+                // The list presents a pod as an app.
+                let listed = Exported::of(app.get("pod").cloned().unwrap_or(app)).workloads.into_values();
+                existing.extend(listed.map(|one| (one.definition.id().to_owned(), one.definition)));
+            }
         }
         let jobs: Vec<Definition> =
             selection.families.iter().flatten().filter_map(|name| inventory.job(name)).collect();
         if !jobs.is_empty() {
             self.chronos.require_dry_runs().await?;
+            let listed = ChronosApi::New(&self.chronos).list().await?.into_iter();
+            existing.extend(listed.map(|job| (job.name.text(), Definition::Job(job.into()))));
         }
         let workloads = || selection.apps.iter().map(|id| &inventory.marathon.workloads[id]);
         let subject = |definition: Definition| {
-            let is_running = counts.get(definition.id()).is_some_and(|count| *count > 0);
+            let is_running = existing.get(definition.id()).is_some_and(|own| own.count().number() != Some(0));
             Subject { definition, adds_docker_defaults, is_running }
         };
         let subjects = workloads().map(|one| one.definition.clone()).chain(jobs).map(subject).collect();
         let schedulers = Schedulers { marathon: Some(&self.marathon), chronos: Some(&self.chronos) };
         let mut verdicts = Inspector::new(schedulers, master).await?.inspect(subjects).await?;
+        for verdict in &mut verdicts {
+            verdict.existing = existing.remove(verdict.definition.id());
+        }
         let cycles = inventory.cycles();
         for (verdict, workload) in verdicts.iter_mut().zip(workloads()) {
             if cycles.contains(&workload.definition.path()) {

@@ -10,17 +10,28 @@ use serde_json::{Value, json};
 pub(crate) use super::DockerDefaultsFlag;
 use super::docker_defaults;
 use super::inspect::{Inspector, Row, Schedulers, Subject, Verdict};
-use super::jobs::{ChronosApi, of_response, parents_first};
+use super::jobs::{ChronosApi, is_marked, of_response, parents_first};
 
 /// The jobs as they would be created, parents first.
 async fn inspect(
     chronos: &Chronos,
-    jobs: Vec<JobDefinition>,
+    mut jobs: Vec<JobDefinition>,
     adds_defaults: bool,
 ) -> anyhow::Result<Vec<Verdict>> {
     let existing = ChronosApi::New(chronos).list().await?.into_iter();
     let existing: BTreeMap<String, Definition> =
         existing.map(|job| (job.name.text(), Definition::Job(job.into()))).collect();
+    // A newer export must not replace the jobs that have moved by their disabled originals.
+    jobs.retain(|job| {
+        let has_moved = is_marked(job) && existing.contains_key(job.name.as_str());
+        if has_moved {
+            print::note(format_args!(
+                "{}: skipped, since `tepui migrate` has moved it",
+                print::visible(job.name.as_str())
+            ));
+        }
+        !has_moved
+    });
     let subject = |job: JobDefinition| {
         // Sending tepui's own list back must not widen privileges.
         let lacks_defaults =

@@ -14,6 +14,7 @@ use model::image_pull::{PullRequest, may_hold_credentials};
 use serde_json::json;
 
 use super::exported::VolumeSet;
+use super::standing::Standing;
 use super::{docker_defaults, placement};
 use crate::stack::MAX_PARALLEL;
 use crate::stack::image_lookup::resolve_all;
@@ -30,6 +31,8 @@ pub(super) struct Schedulers<'a> {
 pub(super) struct Verdict {
     /// The definition to create.
     pub definition: Definition,
+    /// The one that tepui has already, if that was looked up.
+    pub existing: Option<Definition>,
     /// Why the scheduler refuses it.
     pub refusals: Vec<String>,
     /// Why it wouldn't start.
@@ -73,6 +76,10 @@ pub(super) struct Subject {
 }
 
 impl Verdict {
+    pub fn standing(&self) -> Standing {
+        Standing::of(&self.definition, self.existing.as_ref())
+    }
+
     pub fn is_blocked(&self) -> bool {
         !self.refusals.is_empty() || !self.blockers.is_empty()
     }
@@ -93,8 +100,9 @@ impl Verdict {
 
     /// Prints the findings as notes that name the workload.
     pub fn report(&self) {
+        let prefix = format!("{}: ", self.definition.id());
         for reason in self.reasons() {
-            print::note(visible(&format!("{}: {reason}", self.definition.id())));
+            print::note(visible(&format!("{prefix}{}", reason.trim_start_matches(&prefix))));
         }
     }
 
@@ -214,6 +222,7 @@ impl<'a> Inspector<'a> {
         }
         Verdict {
             definition,
+            existing: None,
             refusals: Vec::new(),
             blockers: Vec::new(),
             flags: BTreeSet::new(),
@@ -310,6 +319,10 @@ impl<'a> Inspector<'a> {
                     verdict.flags.clear();
                 }
             }
+            // Marathon 1.9 adds its own role to each definition.
+            Err(errors) if errors.iter().any(|one| one.path.ends_with("/role")) && remove_role(verdict) => {
+                return Box::pin(self.dry_run(verdict, count, lookup_errors)).await;
+            }
             Err(errors) => {
                 verdict.refusals.extend(errors.iter().map(describe_rejection).filter(is_new));
                 verdict.flags.clear();
@@ -317,6 +330,20 @@ impl<'a> Inspector<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns false if the definition has no role.
+fn remove_role(verdict: &mut Verdict) -> bool {
+    let other_keys = match &mut verdict.definition {
+        Definition::App(app) => app.unknown.as_mut(),
+        Definition::Pod(pod) => pod.unknown.as_mut(),
+        Definition::Job(_) | Definition::Network(_) => None,
+    };
+    let Some(role) = other_keys.and_then(|keys| keys.as_object_mut()?.remove("role")) else { return false };
+    verdict
+        .differences
+        .push(format!("it can't have the role {role} here, and gets the default for its path"));
+    true
 }
 
 /// Sets the number of instances of an app or a pod.

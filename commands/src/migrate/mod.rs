@@ -17,13 +17,16 @@ mod move_here;
 mod old;
 mod placement;
 mod selection;
+mod standing;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
 use command_line::connection::{self, ChronosFlag, MarathonFlag, MasterFlag};
 use command_line::group::{self, Member, members};
-use command_line::invocation::{CommandResult, Invocation};
+use command_line::invocation::{CommandResult, Invocation, block_on, failed};
+use command_line::print;
 
 const COMMANDS: &[Member] = members![check, move_here as "move", back];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -109,6 +112,19 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     group::run(invocation, matches, COMMANDS)
+}
+
+/// Runs the steps of `move` or `back`.
+fn run_steps(steps: impl Future<Output = anyhow::Result<()>>) -> CommandResult {
+    block_on(async {
+        tokio::select! {
+            done = Box::pin(steps) => done.map(|()| ExitCode::SUCCESS).map_err(failed),
+            _ = tokio::signal::ctrl_c() => {
+                print::note("tepui: interrupted, so a workload may run on both clusters or on neither; repeat this command");
+                Ok(ExitCode::from(130))
+            }
+        }
+    })
 }
 
 fn ids_argument() -> Arg {

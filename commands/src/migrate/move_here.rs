@@ -1,26 +1,24 @@
 //! `tepui migrate move`: checks the named workloads, and then moves them to tepui one after the other.
 
-use std::collections::BTreeMap;
-use std::process::ExitCode;
-
 use anyhow::{Context as _, ensure};
 use api::PathId;
-use api::definition::{Definition, JobDefinition};
+use api::definition::Definition;
 use clap::{ArgMatches, Command};
 use client::{Master, group_path};
 use command_line::connection::Connection;
 use command_line::flags::{FlagSet, Flags, all_values};
-use command_line::invocation::{CommandResult, block_on, failed, provide_tls};
+use command_line::invocation::{CommandResult, provide_tls};
 use command_line::print::{self, visible};
 use http::{Method, StatusCode};
 use serde_json::json;
 
-use super::apps::{Options, RECORD_LABEL};
+use super::apps::Options;
 use super::clusters::Clusters;
-use super::inspect::{Inspector, Schedulers, Subject, Verdict, set_count};
+use super::inspect::{Inspector, Schedulers, Subject, set_count};
 use super::old::OldCluster;
 use super::selection::{Inventory, Selection};
-use super::{ClusterFlags, DockerDefaultsFlag, PaceFlags, Side, ids_argument};
+use super::standing::{Standing, conflict};
+use super::{ClusterFlags, DockerDefaultsFlag, PaceFlags, Side, ids_argument, run_steps};
 
 model::flags! {
     pub struct MoveFlags {
@@ -29,16 +27,14 @@ model::flags! {
         docker_defaults: DockerDefaultsFlag,
         /// Start an app on new, empty volumes instead of its data.
         empty: bool,
+        /// Attach volume directories although they are empty, or have not changed since the app stopped.
+        copied: bool,
         /// Use the definition that tepui has already, although it differs from the old cluster's.
         edited: bool,
     }
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MoveFlags>();
-
-/// Fields that a move sets itself, or that change while a workload runs.
-const OWN_FIELDS: [&str; 6] =
-    ["instances", "scaling", "resolvedImages", "schedule", "disabled", "description"];
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Move apps, pods, groups or jobs to tepui, dependencies first").arg(ids_argument().required(true)).after_help(
@@ -54,17 +50,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: MoveFlags = flags.typed();
     let clusters = Clusters::new(flags, OldCluster::read(&own.clusters.old)?)?;
     clusters.old.require_servers()?;
-    let options = Options { flags, pace: own.pace.read()?, starts_empty: own.empty.get()? };
+    let masters = Connection::new(flags).masters()?;
+    let options = Options {
+        flags,
+        masters: &masters,
+        pace: own.pace.read()?,
+        starts_empty: own.empty.get()?,
+        is_copied: own.copied.get()?,
+    };
     let consent = Consent {
         adds_docker_defaults: own.docker_defaults.docker_defaults.get()?,
         starts_empty: options.starts_empty,
         is_edited: own.edited.get()?,
         is_forced: options.pace.is_forced,
     };
-    let masters = Connection::new(flags).masters()?;
     let ids = all_values(matches, "ids");
     let work = async {
-        let inventory = Inventory::fetch(&clusters.old).await?;
+        let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = inventory.select(&ids)?;
         clusters.require_distinct(&selection).await?;
         let master = masters.leader().await?;
@@ -85,8 +87,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         anyhow::Ok(())
     };
-    block_on(async { Box::pin(work).await.map_err(failed) })?;
-    Ok(ExitCode::SUCCESS)
+    run_steps(work)
 }
 
 /// What the user has agreed to.
@@ -99,15 +100,6 @@ struct Consent {
     is_forced: bool,
 }
 
-/// How far an earlier command has come with a workload.
-enum Progress {
-    NotOnTepui,
-    /// tepui has this definition, and the workload still runs only on the old cluster.
-    Prepared(Definition),
-    /// Nothing may hold it up: it could be down.
-    Begun,
-}
-
 /// Checks all workloads before the first is touched. Returns the definitions to create, apps and pods first.
 async fn approve(
     clusters: &Clusters,
@@ -118,19 +110,14 @@ async fn approve(
 ) -> anyhow::Result<Vec<Definition>> {
     let verdicts =
         clusters.inspect(master.clone(), inventory, selection, consent.adds_docker_defaults).await?;
-    let mut jobs = Jobs::default();
-    if !selection.families.is_empty() {
-        jobs.extend(clusters.jobs().await?.new.list().await?.into_iter().map(|job| (job.name.text(), job)));
-    }
     let mut definitions = Vec::new();
     let mut objections = Vec::new();
     for mut verdict in verdicts {
         let id = visible(verdict.definition.id());
         definitions.push(verdict.definition.clone());
-        match progress(clusters, &jobs, &verdict.definition).await? {
-            Progress::Begun => continue,
-            Progress::NotOnTepui => {}
-            Progress::Prepared(mut own) if consent.is_edited => {
+        match (verdict.standing(), verdict.existing.clone()) {
+            (Standing::NotOnTepui, _) => {}
+            (Standing::Prepared, Some(mut own)) if consent.is_edited => {
                 set_count(&mut own, verdict.definition.count().number().unwrap_or(1));
                 let schedulers =
                     Schedulers { marathon: Some(&clusters.marathon), chronos: Some(&clusters.chronos) };
@@ -138,14 +125,14 @@ async fn approve(
                 verdict =
                     Inspector::new(schedulers, master.clone()).await?.inspect(vec![subject]).await?.remove(0);
             }
-            Progress::Prepared(_) => {
-                if let Some(fields) = differing_fields(&verdict) {
-                    objections.push(format!(
-                        "{id} has another definition on tepui ({fields}); give --edited to use that one, or delete it there"
-                    ));
+            (Standing::Prepared, _) => {
+                if let Some(why) = conflict(&verdict) {
+                    objections.push(format!("{id} {}", visible(&why)));
                     continue;
                 }
             }
+            // Nothing may hold up a move that has begun: the workload could be down.
+            _ => continue,
         }
         verdict.report();
         if verdict.is_blocked() && !consent.is_forced {
@@ -156,41 +143,6 @@ async fn approve(
     }
     ensure!(objections.is_empty(), "nothing was moved: {}", objections.join("\n  "));
     Ok(definitions)
-}
-
-/// The jobs that tepui has, by their names.
-type Jobs = BTreeMap<String, JobDefinition>;
-
-async fn progress(clusters: &Clusters, jobs: &Jobs, definition: &Definition) -> anyhow::Result<Progress> {
-    if let Some(old) = definition.job() {
-        return Ok(match jobs.get(definition.id()) {
-            None => Progress::NotOnTepui,
-            Some(_) if old.disabled.get() == Some(&true) => Progress::Begun,
-            Some(new) => Progress::Prepared(Definition::Job(new.clone().into())),
-        });
-    }
-    let id = PathId::new(definition.id());
-    Ok(match clusters.app(&id, definition)?.find(Side::New).await? {
-        None => Progress::NotOnTepui,
-        Some(new) if new.state.count == 0 && definition.count().number() != Some(0) => {
-            Progress::Prepared(new.definition)
-        }
-        Some(_) => Progress::Begun,
-    })
-}
-
-/// `None` if tepui's definition is the one that a move would create.
-fn differing_fields(verdict: &Verdict) -> Option<String> {
-    if !verdict.refusals.is_empty() {
-        return Some("it refuses the old one".to_owned());
-    }
-    let is_own = |field: &str| {
-        field.contains(RECORD_LABEL)
-            || field.split(['.', '/', '[']).next().is_some_and(|top| OWN_FIELDS.contains(&top))
-    };
-    let fields: Vec<&str> =
-        verdict.changed_fields.iter().map(String::as_str).filter(|field| !is_own(field)).collect();
-    (!fields.is_empty()).then(|| visible(&fields.join(", ")))
 }
 
 /// Creates the groups of an app that have settings of their own, outermost first.

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use client::json_request;
+use api::ErrorBody;
+use client::{json_request, parse};
 use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, failed, usage};
 use command_line::print::visible;
@@ -195,7 +196,10 @@ pub(super) fn successful(response: HttpResponse) -> anyhow::Result<HttpResponse>
     if response.status.is_success() {
         return Ok(response);
     }
-    let message: String = response.message().chars().take(MAX_MESSAGE_CHARS).collect();
+    let body: ErrorBody = parse(&response.body).unwrap_or_default();
+    let is_plain = body.message.is_empty() || !body.details.is_null();
+    let message = if is_plain { response.message() } else { body.message };
+    let message: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
     let hint = match response.status {
         StatusCode::UNAUTHORIZED => "; check the credentials",
         StatusCode::CONFLICT => "; wait for that deployment, or cancel it with --force",

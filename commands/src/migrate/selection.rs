@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use api::PathId;
 use api::definition::{Definition, JobDefinition};
 use command_line::print::visible;
-use http::Method;
+use http::{Method, StatusCode};
 
 use super::exported::Exported;
 use super::jobs::{self, ChronosApi};
@@ -36,24 +36,32 @@ pub(super) async fn read_marathon(source: &Source) -> anyhow::Result<Exported> {
         Source::File { bytes, .. } => Exported::read(bytes),
         Source::Server(server) => {
             let path = if server.names_page() { "" } else { ALL_GROUPS };
-            Exported::read(&successful(server.send(Method::GET, path, None).await?)?.body)
+            let response = server.send(Method::GET, path, None).await?;
+            ensure!(
+                response.status != StatusCode::NOT_FOUND,
+                "{} has no Marathon at this URL",
+                source.name()
+            );
+            Exported::read(&successful(response)?.body)
         }
     };
     exported.map_err(|why| anyhow!("{}: {why}", source.name()))
 }
 
 impl Inventory {
-    pub async fn fetch(old: &OldCluster) -> anyhow::Result<Inventory> {
+    /// Ids that all begin with a slash need no Chronos.
+    pub async fn fetch(old: &OldCluster, ids: &[String]) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::default();
         if let Some(source) = &old.marathon {
-            inventory.marathon = read_marathon(source).await?;
+            inventory.marathon = read_marathon(source).await.context("--old_marathon")?;
         }
-        if let Some(source) = &old.chronos {
+        let names_jobs = ids.is_empty() || ids.iter().any(|id| !id.trim().starts_with('/'));
+        if names_jobs && let Some(source) = &old.chronos {
             let jobs = match source {
                 Source::File { bytes, .. } => jobs::read_list(bytes),
-                Source::Server(server) => ChronosApi::old(server).await?.list().await,
+                Source::Server(server) => async { ChronosApi::old(server).await?.list().await }.await,
             };
-            inventory.jobs = jobs::parents_first(jobs.map_err(|why| why.context(source.name()))?);
+            inventory.jobs = jobs::parents_first(jobs.context("--old_chronos")?);
         }
         Ok(inventory)
     }

@@ -4,6 +4,7 @@
 //! reservation begins with a hash of the old ids, which is the only record of where its data came from.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::{PathId, ReservationId, Uuid};
@@ -14,6 +15,8 @@ use model::CollectTree as _;
 use model::overview::VolumeState;
 use model::volumes::transfers::Step;
 use ring::digest::{SHA256, digest};
+use sdk::http::HttpRequest;
+use wire::query::encode;
 
 use super::restore::{Restore, parts};
 use super::session::{Session, random, transfer};
@@ -22,6 +25,8 @@ use super::{Volume, change_trash, fetch_all, find, handover};
 
 /// How many bytes of a reservation's UUID identify the directories.
 const HASH_BYTES: usize = 12;
+/// The agent looks at every file.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What becomes of a copy that the app has already.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,11 +35,39 @@ pub(crate) enum Earlier {
     Replace,
 }
 
-/// Whether an agent has all directories with the persistence ids of one task, and the user may see them.
-pub(crate) async fn exist(flags: &Flags, ids: &[String]) -> anyhow::Result<bool> {
+api::responses! {
+    /// `/trash?measure=ID`.
+    struct Measured { orphans: Vec<MeasuredDirectory> }
+    struct MeasuredDirectory { path: String, content: Content }
+    struct Content { entries: u64, bytes: u64, changed: i64 }
+}
+
+/// A directory of Mesos on an agent.
+pub(crate) struct Directory {
+    pub id: String,
+    pub host: String,
+    pub content: Content,
+}
+
+/// The directories with these persistence ids on all agents, as far as the user may see them.
+pub(crate) async fn measure(flags: &Flags, ids: &[&String]) -> anyhow::Result<Vec<Directory>> {
     let session = Session::open(flags).await?;
-    let all = Box::pin(fetch_all(&session.master(), &session.marathon)).await?;
-    Ok(!with_ids(&all, ids)?.is_empty())
+    let master = session.master();
+    let all = Box::pin(fetch_all(&master, &session.marathon)).await?;
+    let mut found = Vec::new();
+    for one in all.iter().filter(|one| one.is_directory() && ids.contains(&&one.volume)) {
+        let request = HttpRequest::get(format!("/trash?measure={}", encode(&one.volume)));
+        let agent = master.agent(&one.agent_id).await?;
+        let reply = agent.send(&HttpRequest { timeout: MEASURE_TIMEOUT, ..request }).await?;
+        let Measured { orphans } = client::parse(&reply.body).context("unexpected response")?;
+        let own = orphans.into_iter().filter(|it| one.directory.as_ref() == Some(&it.path));
+        found.extend(own.map(|it| Directory {
+            id: one.volume.clone(),
+            host: one.host.clone(),
+            content: it.content,
+        }));
+    }
+    Ok(found)
 }
 
 /// Makes the directories with the persistence ids of one task the volumes of one instance.

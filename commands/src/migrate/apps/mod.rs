@@ -1,27 +1,27 @@
 //! Moves one app or pod between two Marathons, by carrying out the decisions of [`steps`].
 
+mod data;
 mod status;
 mod steps;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
-use client::{Marathon, Outage, app_path, parse, pod_path};
+use client::{Deployment, Marathon, Masters, Outage, app_path, parse, pod_path};
 use command_line::flags::Flags;
 use command_line::print::{self, visible};
 use http::{Method, StatusCode};
-use model::text::shell_word;
 use sdk::http::HttpResponse;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::exported::{VolumeSet, has_persistent_volumes};
+use super::exported::has_persistent_volumes;
 use super::inspect::set_count;
 use super::old::{Server, successful};
 use super::{POLL_INTERVAL, Pace, Side};
-use crate::volume::directories::{self, Earlier};
 use status::Status;
-use steps::{Data, Handover, Record, Step};
+pub(super) use steps::Record;
+use steps::{Data, Handover, Step};
 
 /// The label of a moved app with its [`Record`].
 pub(super) const RECORD_LABEL: &str = "tepui.migration";
@@ -44,8 +44,10 @@ pub(super) struct AppPair<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Options<'a> {
     pub flags: &'a Flags,
+    pub masters: &'a Masters,
     pub pace: Pace,
     pub starts_empty: bool,
+    pub is_copied: bool,
 }
 
 /// Why [`AppPair::drive`] has returned.
@@ -85,7 +87,13 @@ impl AppPair<'_> {
         if response.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        let status = parse(&successful(response)?.body).ok().and_then(|json| Status::read(self.id, &json));
+        let json: Value = parse(&successful(response)?.body).unwrap_or_default();
+        let mut deployments: Vec<Deployment> = Vec::new();
+        if json["app"]["deployments"].get(0).is_some() {
+            deployments =
+                parse(&successful(self.send(side, Method::GET, "/v2/deployments", None).await?)?.body)?;
+        }
+        let status = Status::read(self.id, &json, &deployments);
         status.map(Some).with_context(|| format!("{} gives an unexpected response to {path}", side.name()))
     }
 
@@ -126,13 +134,13 @@ impl AppPair<'_> {
             match self.drive(handover, options.pace).await? {
                 Outcome::Done => return Ok(print::line(&format!("{}: moved to tepui", self.id))?),
                 Outcome::NeedsCopy if !options.starts_empty => {
-                    print::note(self.copy_request(&record.volumes));
-                    self.write_record(&Record { data: Data::Requested, ..record }).await?;
+                    let outdated = Box::pin(data::request(self.id, &record.volumes, options.flags)).await?;
+                    self.write_record(&Record { data: Data::Requested, outdated, ..record }).await?;
                     bail!("it is stopped until its data is copied; then repeat this command");
                 }
                 Outcome::NeedsCopy | Outcome::NeedsAttach => {
                     if !options.starts_empty {
-                        Box::pin(self.attach(&record.volumes, options.flags)).await?;
+                        Box::pin(data::attach(self.id, &record, options)).await?;
                     }
                     record.data = Data::Attached;
                     self.write_record(&record).await?;
@@ -167,6 +175,9 @@ impl AppPair<'_> {
             "a deployment on the old cluster is changing it; wait for that, or cancel it with --force"
         );
         let record = new_record(&old, options)?;
+        if !record.volumes.is_empty() {
+            Box::pin(data::require_permission(&options.masters.leader().await?)).await?;
+        }
         if new.is_none() {
             set_count(&mut definition, 0);
             definition.set_label(RECORD_LABEL, &json!(record).to_string());
@@ -275,40 +286,6 @@ impl AppPair<'_> {
             sleep(POLL_INTERVAL).await;
         }
     }
-
-    fn copy_request(&self, sets: &[VolumeSet]) -> String {
-        let mut lines = vec![format!(
-            "{}: copy its data now. On a tepui agent, as root, with the work directories of Mesos and of that agent:",
-            self.id
-        )];
-        for VolumeSet { host, ids } in sets {
-            // With -R, the part after the dot is created below the destination, and --delete stays within it.
-            let source = |id| visible(&shell_word(&format!("{host}:/var/lib/mesos/./volumes/roles/*/{id}")));
-            let command =
-                |id| format!("  rsync -aHAXR --numeric-ids --delete {} /var/lib/tepui/agent/", source(id));
-            lines.extend(ids.iter().map(command));
-        }
-        lines.join("\n")
-    }
-
-    /// Attaches nothing unless all directories are there.
-    async fn attach(&self, sets: &[VolumeSet], flags: &Flags) -> anyhow::Result<()> {
-        for set in sets {
-            if !Box::pin(directories::exist(flags, &set.ids)).await? {
-                print::note(self.copy_request(sets));
-                bail!(
-                    "no agent has {}, so it stays stopped; copy that, or return it with `tepui migrate back`",
-                    visible(&set.ids.join(" and "))
-                );
-            }
-        }
-        for set in sets {
-            // A copy from an earlier move is outdated.
-            Box::pin(directories::attach(flags, self.id, &set.ids, Earlier::Replace)).await?;
-        }
-        print::note(format_args!("{}: its data is attached", self.id));
-        Ok(())
-    }
 }
 
 /// The record for an app that has not started on tepui.
@@ -325,6 +302,12 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
     let stop_first = options.pace.stop_first || has_volumes || over_capacity == Some(0.0);
     let mut volumes = if options.starts_empty { Vec::new() } else { old.volumes.clone() };
     if is_resident && !options.starts_empty {
+        let mut kinds =
+            old.definition.volumes().iter().filter_map(|one| one.persistent.get()?.unknown.as_ref());
+        ensure!(
+            !kinds.any(|keys| keys["type"] == "mount"),
+            "a volume on a mount disk can't be attached; give --empty, and use `tepui volume import`"
+        );
         let found = volumes.len();
         ensure!(
             found >= instances as usize,
@@ -337,7 +320,7 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
         }
     }
     let data = if volumes.is_empty() { Data::Attached } else { Data::Old };
-    Ok(Record { instances, stop_first, volumes, data })
+    Ok(Record { instances, stop_first, volumes, data, outdated: Vec::new() })
 }
 
 /// Follows the health of the target.

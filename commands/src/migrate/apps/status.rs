@@ -2,11 +2,10 @@
 
 use api::PathId;
 use api::definition::Definition;
-use client::{App, view};
+use client::{App, Deployment, view};
 use serde_json::Value;
 
 use super::super::exported::{Exported, VolumeSet};
-use super::RECORD_LABEL;
 use super::steps::{Record, State};
 
 /// Marathon 1.4 shows a stopped resident task as TASK_STAGING, so only its count of staged tasks tells.
@@ -41,13 +40,13 @@ pub(in super::super) struct Failure {
 
 impl Status {
     /// Reads the response to `/v2/apps/ID` or `/v2/pods/ID::status`.
-    pub fn read(id: &PathId, response: &Value) -> Option<Status> {
+    pub fn read(id: &PathId, response: &Value, deployments: &[Deployment]) -> Option<Status> {
         let workload = Exported::of(response.clone()).workloads.remove(id)?;
         let app: App = view(&response["app"]);
         let count = workload.definition.count().number().or_else(|| app.instances.try_into().ok())?;
         let (state, last_failure) = match workload.definition {
             Definition::Pod(_) => of_pod(view(response), count),
-            _ => of_app(&app, &view(&response["app"]), count),
+            _ => of_app(&app, &view(&response["app"]), count, deployments),
         };
         let is_deploying = !app.deployments.is_empty();
         Some(Status {
@@ -60,12 +59,20 @@ impl Status {
     }
 
     pub fn record(&self) -> Option<Record> {
-        serde_json::from_str(self.definition.label(RECORD_LABEL)?).ok()
+        Record::of(&self.definition)
     }
 }
 
-fn of_app(app: &App, counts: &AppCounts, count: u32) -> (State, Option<Failure>) {
-    let is_deploying = !app.deployments.is_empty();
+fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment]) -> (State, Option<Failure>) {
+    // The deployment of a group may wait for another member forever.
+    let is_elsewhere = |own: &client::IdOnly| {
+        let is_here = |one: &Deployment| {
+            one.affected().count() == 1
+                || one.current_actions.iter().any(|it| it.app.as_ref() == Some(&app.id))
+        };
+        deployments.iter().any(|one| one.id == own.id && !is_here(one))
+    };
+    let is_deploying = !app.deployments.iter().all(is_elsewhere);
     let has_task = app.tasks.iter().any(|task| LIVE_STATES.contains(&task.state.as_str()));
     let working = if app.health_checks.is_empty() { app.tasks_running } else { app.tasks_healthy };
     let state = State {
@@ -101,8 +108,9 @@ mod tests {
 
     fn state(mut app: Value) -> (bool, bool) {
         app["id"] = "/a".into();
+        let group = json!({"id": "g", "affectedApps": ["/a", "/b"], "currentActions": [{"app": "/b"}]});
         let State { may_run, is_ready, .. } =
-            Status::read(&PathId::new("/a"), &json!({"app": app})).unwrap().state;
+            Status::read(&PathId::new("/a"), &json!({"app": app}), &[view(&group)]).unwrap().state;
         (may_run, is_ready)
     }
 
@@ -113,6 +121,7 @@ mod tests {
         assert!(!with_task("TASK_KILLED") && !with_task("TASK_STAGING"));
         assert!(state(json!({"instances": 0, "tasksStaged": 1})).0);
         assert!(state(json!({"instances": 0, "deployments": [{"id": "d"}]})).0);
+        assert!(!state(json!({"instances": 0, "deployments": [{"id": "g"}]})).0);
     }
 
     #[test]

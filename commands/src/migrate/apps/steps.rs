@@ -1,5 +1,6 @@
 //! Decides the next step of an app's move from what both Marathons report. No I/O.
 
+use api::definition::Definition;
 use serde::{Deserialize, Serialize};
 
 use super::super::Side;
@@ -25,6 +26,10 @@ pub(in super::super) struct Record {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSet>,
     pub data: Data,
+    /// The last changes of the copies that agents had when the old app stopped. One that still has such a time is
+    /// outdated.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated: Vec<i64>,
 }
 
 /// Where the current data of an app is.
@@ -61,6 +66,10 @@ pub(super) struct Handover {
 }
 
 impl Record {
+    pub fn of(definition: &Definition) -> Option<Record> {
+        serde_json::from_str(definition.label(super::RECORD_LABEL)?).ok()
+    }
+
     pub fn is_attached(&self) -> bool {
         self.data == Data::Attached
     }

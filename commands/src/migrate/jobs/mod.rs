@@ -89,7 +89,12 @@ impl<'a> ChronosApi<'a> {
             return Ok(ChronosApi::Old(server, ""));
         }
         let status = server.send(Method::GET, &format!("{CHRONOS_3}/graph/csv"), None).await?.status;
-        Ok(ChronosApi::Old(server, if status == StatusCode::NOT_FOUND { CHRONOS_2 } else { CHRONOS_3 }))
+        if status != StatusCode::NOT_FOUND {
+            return Ok(ChronosApi::Old(server, CHRONOS_3));
+        }
+        let response = server.send(Method::GET, &format!("{CHRONOS_2}/graph/csv"), None).await?;
+        ensure!(response.status != StatusCode::NOT_FOUND, "{} has no Chronos at this URL", response.from);
+        Ok(ChronosApi::Old(server, CHRONOS_2))
     }
 
     fn is_version_2(&self) -> bool {
@@ -132,11 +137,16 @@ impl<'a> ChronosApi<'a> {
             let is_due =
                 is_enabled && interval(&job).is_some_and(|one| one.is_about_to_run(now, self.is_version_2()));
             let is_busy = is_due || busy.contains(job.name.as_str());
-            let state = State { is_enabled, is_marked: job.description.as_str().ends_with(MARK), is_busy };
+            let state = State { is_enabled, is_marked: is_marked(&job), is_busy };
             (job.name.text(), (job, state))
         };
         Ok(jobs.into_iter().map(observe).collect())
     }
+}
+
+/// Whether a move has disabled the job.
+pub(super) fn is_marked(job: &JobDefinition) -> bool {
+    job.description.as_str().ends_with(MARK)
 }
 
 fn interval(job: &JobDefinition) -> Option<Interval> {
@@ -184,6 +194,18 @@ impl JobSides<'_> {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
+            let is_lost = |name: &&String| {
+                !sources.contains_key(*name)
+                    && targets.get(*name).is_some_and(|(_, it)| it.is_marked && !it.is_enabled)
+            };
+            if let Some(name) = family.iter().find(is_lost) {
+                bail!(
+                    "{} has no job {} that you may see; if it was deleted there, enable it on {} by hand",
+                    to.other().name(),
+                    visible(name),
+                    to.name()
+                );
+            }
             // A move that was interrupted early has created only some of the jobs.
             let jobs: Vec<_> = family
                 .iter()

@@ -58,7 +58,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "subnet" | "virtual_addresses" => "CIDR",
         "container_network_ranges" | "internal_port_clients" | "trusted_proxies" => "CIDR,…",
         "range" | "user_namespace_ids" => "RANGE",
-        "zk" | "acme_directory" | "oidc_issuer" => "URL",
+        "zk" | "old_marathon" | "old_chronos" | "acme_directory" | "oidc_issuer" => "URL",
         "rate_limit" => "COUNT/DURATION",
         "mem" | "memory_limit" | "min_free_disk" | "image_blob_cache" => "SIZE",
         "cpus" | "cpu" | "gpus" | "weight" | "tail" | "instances" | "mesos_task_mem" | "mesos_task_disk" => {

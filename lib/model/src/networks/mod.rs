@@ -227,7 +227,7 @@ fn unknown(name: &str, known: &Networks) -> String {
     let shown = name.escape_default();
     match check_name(name) {
         Ok(()) => format!(
-            "unknown network '{shown}' ({others}); `tepui network create {shown} --subnet=10.0.0.0/24` creates it"
+            "unknown network '{shown}' ({others}); `tepui network create {shown} --subnet=CIDR` creates it"
         ),
         Err(_) => format!("unknown network '{shown}' ({others})"),
     }

@@ -305,7 +305,7 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
         }
         let Some(network) = networks.get(name) else {
             let reason = format!(
-                "there is no network '{shown}'; `tepui network create {shown} --subnet=10.0.0.0/24` creates it"
+                "there is no network '{shown}'; `tepui network create {shown} --subnet=CIDR` creates it"
             );
             refusals.insert(name.clone(), refuse_all(need, &reason));
             continue;
