@@ -91,6 +91,14 @@ impl Docker {
         format!("{host} {config} PATH={}:$PATH", self.programs.display())
     }
 
+    /// Adds the subcommand `docker compose` to the client of [`Docker::variables`].
+    #[track_caller]
+    pub fn install_compose_plugin(&self) {
+        let plugins = self.env.dir().join("client/cli-plugins");
+        fs::create_dir_all(&plugins).or_fail(plugins.display());
+        symlink(programs().join("docker-compose"), plugins.join("docker-compose")).or_fail("linking Compose");
+    }
+
     pub fn compose(&self) -> Command {
         let [program, arguments @ ..] = self.compose_words();
         let mut command = Command::new(program);

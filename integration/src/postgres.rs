@@ -19,20 +19,26 @@ if [ "$(id -u)" = 0 ]; then
 fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
     initdb --no-sync --auth=trust --no-locale
-    echo 'host all all all trust' >>"$PGDATA/pg_hba.conf"
+    method=trust
+    if [ -n "$POSTGRES_PASSWORD" ]; then
+        echo "alter user postgres password '$POSTGRES_PASSWORD'" | postgres --single -F >/dev/null
+        method=scram-sha-256
+    fi
+    echo "host all all all $method" >>"$PGDATA/pg_hba.conf"
 fi
 exec "$@" -c 'listen_addresses=*' -c shared_buffers=8MB -c fsync=off -c jit=off
 "#;
 
-/// The image, from the files of this machine. Its data is in /var/lib/postgresql/data, and it has `psql`.
+/// The image, from the files of this machine. Its data is in /var/lib/postgresql/data, and it has `psql` and
+/// `pg_isready`. Other hosts need a password only if `POSTGRES_PASSWORD` is set.
 #[track_caller]
 pub fn image() -> Image {
     let output = |script: &str| check_output(Command::new("sh").args(["-ec", script]));
     let home = output("ls -d /usr/lib/postgresql/*/bin/initdb | tail -n 1");
     let home = home.trim().strip_suffix("/bin/initdb").or_fail("the Debian package postgresql");
     let programs = format!(
-        "{home}/bin/postgres {home}/bin/initdb {home}/bin/psql {home}/lib/plpgsql.so {home}/lib/dict_snowball.so \
-         /usr/bin/setpriv"
+        "{home}/bin/postgres {home}/bin/initdb {home}/bin/psql {home}/bin/pg_isready {home}/lib/plpgsql.so \
+         {home}/lib/dict_snowball.so /usr/bin/setpriv"
     );
     let share = home.replace("/lib/", "/share/");
     let data = output(&format!(

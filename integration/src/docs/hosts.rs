@@ -1,24 +1,30 @@
 //! The hosts of a documentation page: separate namespaces, one network, and a registry in place of Docker Hub.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::binary;
-use crate::images::busybox;
+use crate::docker::Docker;
+use crate::images::{busybox, target_dir};
 use crate::leftovers::Scope;
-use crate::process::pdeathsig_command;
+use crate::process::{check_output, pdeathsig_command};
 use crate::test_env::TestEnv;
-use crate::{OrFail, eventually, fresh_host};
+use crate::{Host, OrFail, eventually, fresh_host};
 
 use super::page::Page;
-use super::repository;
 use super::shell::Shell;
+use super::stand_ins::{STAND_INS, StandIn};
+use super::{COMMAND_TIMEOUT, repository};
 
 /// Address of the registry in place of Docker Hub.
 const HUB: &str = "127.0.0.1:5999";
 /// The registry's name as pages show it. Only at Docker Hub do short names stand for `library/…`.
 const DOCKER_HUB: &str = "registry-1.docker.io/library";
+/// The ACME directory that pages show, and that of the transcript `acme-server`.
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+const PEBBLE: &str = "https://127.0.0.1:14000/dir";
 /// The cgroup of `tepui dev` as pages show it.
 const DEV_CGROUP: &str = "tepui-dev-5051";
 
@@ -68,6 +74,10 @@ pub(super) struct Hosts {
     /// Whether `tepui dev` starts a ZooKeeper server, which takes seconds of processor time.
     has_ensemble: bool,
     has_systemd: bool,
+    has_docker: bool,
+    /// Runs in the hosts' network, from the start of the first host.
+    docker: Option<Docker>,
+    stand_ins: Vec<StandIn>,
 }
 
 impl Hosts {
@@ -79,7 +89,18 @@ impl Hosts {
         // The gateway has a flag of the same name.
         let has_ensemble = runs("tepui ensemble") || runs("tepui gateway");
         let has_systemd = runs(" --install");
-        Hosts { env, first: None, hosts: Vec::new(), has_ensemble, has_systemd }
+        let has_docker = runs("docker compose up");
+        let stand_ins = STAND_INS.into_iter().filter(|one| runs(&format!("image: {}\n", one.name))).collect();
+        Hosts {
+            env,
+            first: None,
+            hosts: Vec::new(),
+            has_ensemble,
+            has_systemd,
+            has_docker,
+            docker: None,
+            stand_ins,
+        }
     }
 
     /// Starts a new host with that name.
@@ -110,7 +131,33 @@ impl Hosts {
             assert!(!shell.has_exited(), "the setup of the host {name} failed{}", shell.errors());
             dir.join("ready").exists().then_some(())
         });
+        if self.hosts.len() == 1 {
+            let network = Host::of_process(shell.pid(), Ipv4Addr::LOCALHOST);
+            self.push_stand_ins(&network);
+            self.docker = self.has_docker.then(|| start_docker(&network));
+        }
+        if let Some(docker) = &self.docker {
+            let export = format!("unset DOCKER_CONTEXT; export {}", docker.variables());
+            shell.run(&export, testkit::timeout(COMMAND_TIMEOUT)).or_fail("selecting the page's Docker");
+        }
         shell
+    }
+
+    #[track_caller]
+    fn push_stand_ins(&self, network: &Host) {
+        // Docker asks a mirror for `library/NAME`.
+        let prefixes: &[&str] = if self.has_docker { &["", "library/"] } else { &[""] };
+        for (number, stand_in) in self.stand_ins.iter().enumerate() {
+            let layout = self.env.dir().join(format!("stand-in-{number}"));
+            (stand_in.build)().write(&layout);
+            for prefix in prefixes {
+                let mut skopeo = network.command("skopeo");
+                // Compressing the layers would take seconds of processor time.
+                skopeo.args(["copy", "--quiet", "--preserve-digests", "--dest-tls-verify=false"]);
+                skopeo.arg(format!("oci:{}:latest", layout.display()));
+                check_output(skopeo.arg(format!("docker://{HUB}/{prefix}{}", stand_in.name)));
+            }
+        }
     }
 
     /// A command that runs a program in new namespaces. All hosts but the first join the first one's network.
@@ -127,6 +174,7 @@ impl Hosts {
         let programs = binary().parent().or_fail("the program's directory").to_owned();
         let path = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{path}", programs.display())).env("TEPUI_DOCKER_REGISTRY", HUB);
+        command.env("TEST_CLIENTS", target_dir().join("clients"));
         command.envs([("LC_ALL", "C.UTF-8"), ("TZ", "UTC")]).env_remove("RUST_LOG");
         command.envs((!self.has_ensemble).then_some(("TEPUI_ENSEMBLE", "false")));
         command
@@ -146,13 +194,21 @@ impl Hosts {
 
     /// Translates a page's command into the one that is run.
     pub(super) fn command(&self, command: &str) -> String {
-        command.replace(DEV_CGROUP, &self.cgroups_root("host")).replace(DOCKER_HUB, HUB)
+        let command = command.replace(DEV_CGROUP, &self.cgroups_root("host"));
+        command.replace(DOCKER_HUB, HUB).replace(LETS_ENCRYPT, PEBBLE)
     }
 
     /// Translates output into what a page shows.
     pub(super) fn to_page_output(&self, output: &str) -> String {
         output.replace(&self.cgroups_root("host"), DEV_CGROUP).replace(HUB, DOCKER_HUB)
     }
+}
+
+#[track_caller]
+fn start_docker(network: &Host) -> Docker {
+    let docker = Docker::start(network, &[&format!("--registry-mirror=http://{HUB}")]);
+    docker.install_compose_plugin();
+    docker
 }
 
 impl Drop for Hosts {

@@ -14,6 +14,8 @@ use crate::manual::{pages_in, product_sources, written_pages};
 /// The page that starts an agent with user namespaces. Its test needs more from the host than the others.
 const ISOLATION_PAGE: &str = "integration/transcripts/isolation.md";
 const SIGNATURES_PAGE: &str = "docs/security/image-signatures.md";
+const BACKUPS_GUIDE: &str = "docs/guides/backups.md";
+const DOCKER_GUIDE: &str = "docs/guides/from-docker.md";
 
 #[track_caller]
 fn run_page(page: &str) {
@@ -32,7 +34,7 @@ macro_rules! pages {
             }
         )*
         /// The pages whose commands are run.
-        const PAGES: &[&str] = &[ISOLATION_PAGE, SIGNATURES_PAGE, $($page),*];
+        const PAGES: &[&str] = &[ISOLATION_PAGE, SIGNATURES_PAGE, BACKUPS_GUIDE, DOCKER_GUIDE, $($page),*];
     };
 }
 
@@ -48,12 +50,27 @@ mod system {
     fn image_signatures() {
         super::run_page(super::SIGNATURES_PAGE);
     }
+
+    #[test]
+    #[ignore = "needs root, rclone"]
+    fn backups_guide() {
+        integration::needs!("restic");
+        super::run_page(super::BACKUPS_GUIDE);
+    }
+
+    #[test]
+    #[ignore = "needs root, Docker"]
+    fn docker_guide() {
+        integration::needs!("iptables");
+        super::run_page(super::DOCKER_GUIDE);
+    }
 }
 
 pages! {
     readme: "README.md",
     quick_start: "docs/start/quick-start.md",
     install: "docs/start/install.md",
+    web_app_guide: "docs/guides/web-app.md",
     stacks: "docs/workloads/stacks.md",
     ci: "docs/workloads/ci.md",
     compose: "docs/workloads/compose.md",
