@@ -22,7 +22,9 @@ mod standing;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
+use client::Outage;
 use command_line::connection::{self, ChronosFlag, MarathonFlag, MasterFlag};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
@@ -112,6 +114,25 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     group::run(invocation, matches, COMMANDS)
+}
+
+/// Lets a move survive a restart or failover of either cluster.
+#[derive(Default)]
+struct Patience {
+    outage: Outage,
+    is_waiting: bool,
+}
+
+impl Patience {
+    /// See [`Outage::tolerate`].
+    fn tolerate<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        if let (Err(error), false) = (&result, self.is_waiting) {
+            print::note(format_args!("tepui: {error:#}; retrying for a minute"));
+        }
+        self.is_waiting = result.is_err();
+        let advice = "it may run on both clusters or on neither, until you repeat this command";
+        self.outage.tolerate(result).context(advice)
+    }
 }
 
 /// Runs the steps of `move` or `back`.

@@ -29,7 +29,8 @@ fn runs(definition: &Definition) -> bool {
 impl Standing {
     pub fn of(old: &Definition, new: Option<&Definition>) -> Standing {
         let Some(new) = new else { return Standing::NotOnTepui };
-        let is_unfinished = |record: Record| record.instances > 0 || !record.is_attached();
+        let is_unfinished =
+            |record: Record| !record.is_started && (record.instances > 0 || !record.is_attached());
         match (runs(old), runs(new)) {
             (true, true) => Standing::OnBoth,
             (true, false) => Standing::Prepared,

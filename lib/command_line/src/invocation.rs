@@ -170,6 +170,7 @@ impl Invocation {
                 "ignoring {name} in /etc/default: its value needs a shell; write the value itself"
             );
         }
+        warn_of_unread_defaults(self.legacy);
         if !self.not_flags.is_empty() {
             let ignored = self.not_flags.join(" ");
             tracing::warn!(
@@ -190,6 +191,27 @@ impl Invocation {
             flags.local_server = LocalServer::find(&flags);
         }
         Ok(flags)
+    }
+}
+
+/// Mesos: the start script of its packages exports the variables in these files, and the daemons don't read them.
+fn warn_of_unread_defaults(legacy: Option<Legacy>) {
+    let files: &[&str] = match legacy {
+        Some(Legacy::Master) => &["mesos", "mesos-master"],
+        Some(Legacy::Agent) => &["mesos", "mesos-slave", "mesos-agent"],
+        _ => &[],
+    };
+    for path in files.iter().map(|name| format!("/etc/default/{name}")) {
+        let names =
+            legacy_arguments::read_variables(&path).unwrap_or_default().into_iter().map(|(name, _)| name);
+        let unread: Vec<String> =
+            names.filter(|name| name.starts_with("MESOS_") && std::env::var_os(name).is_none()).collect();
+        if !unread.is_empty() {
+            let unread = unread.join(", ");
+            tracing::warn!(
+                "ignoring {unread} in {path}: only Mesos' start script reads it; set them in the environment"
+            );
+        }
     }
 }
 

@@ -82,7 +82,6 @@ pub(super) async fn attach(app: &PathId, record: &Record, options: Options<'_>) 
         // A copy from an earlier move is outdated.
         Box::pin(directories::attach(options.flags, app, &set.ids, Earlier::Replace)).await?;
     }
-    print::note(format_args!("{app}: its data is attached"));
     Ok(())
 }
 

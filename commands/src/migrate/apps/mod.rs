@@ -7,7 +7,7 @@ mod steps;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
-use client::{Deployment, Marathon, Masters, Outage, app_path, parse, pod_path};
+use client::{Deployment, Marathon, Masters, app_path, parse, pod_path};
 use command_line::flags::Flags;
 use command_line::print::{self, visible};
 use http::{Method, StatusCode};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::exported::has_persistent_volumes;
 use super::inspect::set_count;
 use super::old::{Server, successful};
-use super::{POLL_INTERVAL, Pace, Side};
+use super::{POLL_INTERVAL, Pace, Patience, Side};
 use status::Status;
 pub(super) use steps::Record;
 use steps::{Data, Handover, Step};
@@ -106,11 +106,15 @@ impl AppPair<'_> {
         &self,
         side: Side,
         definition: &Definition,
-        field: &str,
+        fields: &[&str],
         force: bool,
     ) -> anyhow::Result<()> {
         let whole = definition.to_json();
-        let body = if self.is_pod { whole } else { json!({field: whole[field]}) };
+        let body = if self.is_pod {
+            whole
+        } else {
+            fields.iter().map(|field| (*field, whole[field].clone())).collect()
+        };
         let path = format!("{}?force={force}", self.path());
         successful(self.send(side, Method::PUT, &path, Some(&body)).await?).map(drop)
     }
@@ -118,12 +122,15 @@ impl AppPair<'_> {
     async fn write_record(&self, record: &Record) -> anyhow::Result<()> {
         let mut definition = self.status(Side::New).await?.definition;
         definition.set_label(RECORD_LABEL, &json!(record).to_string());
-        self.update(Side::New, &definition, "labels", true).await
+        self.update(Side::New, &definition, &["labels"], true).await
     }
 
     /// `definition` is created unless tepui has the app already.
     pub async fn move_here(&self, definition: Definition, options: Options<'_>) -> anyhow::Result<()> {
         let mut record = self.prepare(definition, options).await?;
+        if record.is_started && self.status(Side::New).await?.state.count == 0 {
+            return Ok(print::line(&format!("{}: moved to tepui, and stopped there since", self.id))?);
+        }
         loop {
             let handover = Handover {
                 to: Side::New,
@@ -144,6 +151,9 @@ impl AppPair<'_> {
                     }
                     record.data = Data::Attached;
                     self.write_record(&record).await?;
+                    if !options.starts_empty {
+                        print::note(format_args!("{}: its data is attached", self.id));
+                    }
                 }
                 // The new instances may have written, and an app that has run here for weeks must not return by itself.
                 Outcome::Failed { why, had_source } if !had_source || !record.volumes.is_empty() => {
@@ -201,7 +211,7 @@ impl AppPair<'_> {
             }
             Outcome::Failed { why, .. } => return Err(self.undo(handover, pace, &why).await),
             _ if record.volumes.is_empty() => {}
-            _ => self.write_record(&Record { data: Data::Old, ..record }).await?,
+            _ => self.write_record(&Record { data: Data::Old, is_started: false, ..record }).await?,
         }
         Ok(print::line(&format!("{}: back on the old cluster", self.id))?)
     }
@@ -233,14 +243,20 @@ impl AppPair<'_> {
         force: bool,
     ) -> anyhow::Result<()> {
         set_count(&mut definition, count);
-        self.update(side, &definition, "instances", force).await?;
+        let mut fields = vec!["instances"];
+        if let Some(record) = Record::of(&definition).filter(|_| side == Side::New) {
+            definition
+                .set_label(RECORD_LABEL, &json!(Record { is_started: count > 0, ..record }).to_string());
+            fields.push("labels");
+        }
+        self.update(side, &definition, &fields, force).await?;
         print::note(format_args!("{}: scaled to {count} on {}", self.id, side.name()));
         Ok(())
     }
 
     /// Takes steps until the handover is complete, has failed, or needs the app's data.
     async fn drive(&self, handover: Handover, pace: Pace) -> anyhow::Result<Outcome> {
-        let mut outage = Outage::default();
+        let mut outage = Patience::default();
         let mut watch: Option<Watch> = None;
         let mut deadline = Instant::now() + pace.timeout;
         let mut had_source = false;
@@ -316,11 +332,15 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
         );
         // The others belong to instances that were scaled down, and could be started in place of the current ones.
         if instances > 0 {
-            volumes.truncate(instances as usize);
+            for id in volumes.split_off(instances as usize).into_iter().flat_map(|set| set.ids) {
+                print::note(visible(&format!(
+                    "{id} belongs to no running instance, and stays on the old cluster"
+                )));
+            }
         }
     }
     let data = if volumes.is_empty() { Data::Attached } else { Data::Old };
-    Ok(Record { instances, stop_first, volumes, data, outdated: Vec::new() })
+    Ok(Record { instances, stop_first, volumes, data, ..Record::default() })
 }
 
 /// Follows the health of the target.

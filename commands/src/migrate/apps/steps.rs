@@ -17,12 +17,14 @@ pub(in super::super) struct State {
 }
 
 /// What a move must remember about the old app, which it scales to 0. It is a label of the new app, and changes only
-/// while that is stopped.
+/// while that is stopped, or together with a start or stop.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(in super::super) struct Record {
     pub instances: u32,
     pub stop_first: bool,
+    /// Set and cleared in the requests that scale the new app. If it is set at 0 instances, a user has stopped the app.
+    pub is_started: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSet>,
     pub data: Data,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::definition::{Definition, JobDefinition};
-use client::{Chronos, Outage};
+use client::Chronos;
 use command_line::print::{self, visible};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::old::{Server, successful};
-use super::{POLL_INTERVAL, Side};
+use super::{POLL_INTERVAL, Patience, Side};
 use steps::{Interval, Pair, State, Step};
 
 /// Ends the description of a job that a move has disabled.
@@ -186,7 +186,7 @@ impl JobSides<'_> {
     ) -> anyhow::Result<()> {
         let (source, target) = (self.side(to.other()), self.side(to));
         let deadline = Instant::now() + timeout;
-        let mut outage = Outage::default();
+        let mut outage = Patience::default();
         let mut has_waited = false;
         loop {
             let both = async { anyhow::Ok((target.observe().await?, source.observe().await?)) };
