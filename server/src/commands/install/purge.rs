@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use cluster::Layout;
 
 // In these lists a final `*` matches any text. The entry by which a directory is recognized is removed last.
-const SERVER_ENTRIES: &str = "ensemble gateway keys pushed-images reserve stores";
+const SERVER_ENTRIES: &str = "ensemble gateway keys pushed-images reserve stores target-backup";
 const AGENT_ENTRIES: &str = "audit.log* containers fetcher gpus images provisioner slaves volumes meta";
 /// The same in a work directory of Mesos, whose checkpoints, sandboxes and volumes stay.
 const SHARED_AGENT_ENTRIES: &str = "audit.log* fetcher gpus images";
