@@ -114,14 +114,14 @@ impl Inventory {
         all.flat_map(|other| self.members(&other)).collect()
     }
 
-    /// The apps and pods that depend on one that depends on them.
+    /// One app or pod of each cycle of dependencies.
     pub fn cycles(&self) -> BTreeSet<PathId> {
         let order = self.in_order(&self.marathon.workloads.keys().collect());
         let place: BTreeMap<&PathId, usize> = order.iter().zip(0..).collect();
         let mut found = BTreeSet::new();
         for id in &order {
             for other in self.dependencies(id).into_iter().filter(|other| place[other] > place[id]) {
-                found.extend([id.clone(), other.clone()]);
+                found.insert(id.max(other).clone());
             }
         }
         found
@@ -222,7 +222,7 @@ mod tests {
     fn cycles_are_found() {
         let apps = json!([{"id": "a", "dependencies": ["b"]}, {"id": "b", "dependencies": ["a"]}, {"id": "c", "dependencies": ["a"]}]);
         let inventory = Inventory { marathon: Exported::of(apps), jobs: Vec::new() };
-        assert_eq!(inventory.cycles(), ["/a", "/b"].map(PathId::new).into());
+        assert_eq!(inventory.cycles(), [PathId::new("/b")].into());
     }
 
     #[test]
