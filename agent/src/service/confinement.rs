@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use model::CollectTree as _;
 use runtime::HostUser;
-use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Rule, Subject};
+use security::access::{
+    AccessPolicy, AccessRecord, Acls, Action, Grants, Object, Path, Restrictions, Rule, Subject,
+};
 
 /// A snapshot of the rules for the processes of one workload. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -36,6 +38,13 @@ impl Confinement {
     /// The workload policy, if one applies.
     pub(crate) fn restrictions(&self) -> Option<Restrictions<'_>> {
         self.grants.restrictions_at(&self.path)
+    }
+
+    /// Whether someone may edit the workload, but not this path above it.
+    pub(crate) fn has_editor_without(&self, above: &str) -> bool {
+        let grants: &Grants = (*self.grants).as_ref();
+        let above = Path::of(above);
+        grants.rows.iter().any(|row| row.edits_without(&self.path, &above))
     }
 
     /// When a team with this top-level path was last deleted; 0 if never.

@@ -58,13 +58,30 @@ pub(super) async fn apply_policy(
         }
     }
     match teams.as_slice() {
-        [] => Ok(()),
-        [team] => join(options, team),
+        [] => {}
+        [team] => join(options, team)?,
         several => {
             let choices: Vec<String> = several.iter().map(flag_of).collect();
             bail!("you are in several teams; choose one with {}", choices.join(" or "))
         }
     }
+    drop(tokio::time::timeout(POLICY_TIMEOUT, narrow_role(options, detector)).await);
+    Ok(())
+}
+
+/// A user who may edit only a part of the role's path gets the role of that part. The quota above covers it.
+async fn narrow_role(options: &mut RunOptions, detector: &dyn LeaderDetector) -> Option<()> {
+    let path = labeled_path(&options.task).filter(|_| !options.is_role_given)?;
+    let of_role = Path::of_role(options.role.as_str(), options.principal.as_deref());
+    let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
+    let roles = ask(&Master::new(&options.http, leader.address), &path).await?.roles?;
+    let editable = || roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, at)| at);
+    if editable().any(|at| at.covers(&of_role)) {
+        return None;
+    }
+    let widest = editable().filter(|at| at.covers(&path)).min()?;
+    options.role = model::Role::new(&widest.as_str()[1..]).ok()?;
+    Some(())
 }
 
 /// The directory of the task's named volumes, if it can mount them only there, and the user may run tasks there.

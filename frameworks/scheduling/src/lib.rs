@@ -48,6 +48,7 @@ mod refused_calls;
 pub mod reservation;
 mod resource_limits;
 mod restore;
+pub mod stack_volumes;
 pub mod teams;
 mod term;
 pub mod time;

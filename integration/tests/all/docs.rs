@@ -106,6 +106,7 @@ pages! {
     roles: "docs/mesos/roles.md",
     schedulers: "docs/mesos/schedulers.md",
     app_lifecycle: "integration/transcripts/app-lifecycle.md",
+    paths_in_a_team: "integration/transcripts/paths-in-a-team.md",
     run_options: "integration/transcripts/run-options.md",
     image_store: "integration/transcripts/image-store.md",
     error_messages: "integration/transcripts/error-messages.md",

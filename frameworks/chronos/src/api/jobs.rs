@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use model::overview::{Jobs, ListQuery};
 use model::text::shell_word;
-use scheduling::{ChangedItem, DryRunResponse, with_warnings};
+use scheduling::{ChangedItem, DryRunResponse, stack_volumes, with_warnings};
 use serde_json::{Value, json};
 
 use super::Refusal;
@@ -95,6 +95,10 @@ impl Api {
             definition.spec.role = self.has_quota(&role).await.unwrap_or_else(is_in_use).then_some(role);
         }
         admission.admit(&name, &mut definition, &body)?;
+        let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
+        let wanted = view.volumes_beyond_reach(&name, &definition.spec, &may_edit);
+        let deployed = view.jobs.get(&name).map(|job| view.volumes_beyond_reach(&name, &job.spec, &may_edit));
+        stack_volumes::require_unowned(&self.context.master, wanted, &deployed.unwrap_or_default()).await?;
         let mut warnings = ignored(&body, &self.config.defaults, request.now);
         if name != given && !is_dry_run && !view.jobs.contains(&name) {
             warnings.push(format!(

@@ -3,6 +3,7 @@
 use api::JobName;
 use api::constraints::{is_host_pin, is_hostname};
 use model::AgentId;
+use model::named_volumes::{NamedVolume, VolumePath};
 use model::volumes::{Demand, Terms, VolumeMap, named_in_parameters};
 use scheduling::Agent;
 use scheduling::container::Parameter;
@@ -11,11 +12,35 @@ use super::spec::{Constraint, Spec};
 use super::state::{State, View};
 use super::{Definition, Effect, Time};
 
-pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -> Demand {
-    let Some(container) = &spec.task.container else { return Demand::default() };
+fn named_volumes(spec: &Spec) -> Vec<NamedVolume> {
+    let Some(container) = &spec.task.container else { return Vec::new() };
     let mut volumes = named_in_parameters(container.parameters.iter().map(Parameter::as_pair));
     volumes.extend(container.volumes.iter().filter_map(|volume| volume.external.as_ref()?.named()));
-    let mut demand = map.demand(&spec.path(name), role, &volumes, Terms::single());
+    volumes
+}
+
+impl View {
+    /// See [`VolumeMap::beyond_reach`].
+    pub fn volumes_beyond_reach(
+        &self,
+        name: &JobName,
+        spec: &Spec,
+        may_edit: &dyn Fn(&str) -> bool,
+    ) -> Vec<VolumePath> {
+        self.volumes.beyond_reach(
+            &spec.path(name),
+            self.settings.role_of(spec),
+            &named_volumes(spec),
+            may_edit,
+        )
+    }
+}
+
+pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -> Demand {
+    if spec.task.container.is_none() {
+        return Demand::default();
+    }
+    let mut demand = map.demand(&spec.path(name), role, &named_volumes(spec), Terms::single());
     map.exclude(&mut demand, |copy| {
         let agent = Agent::new(AgentId::from(copy.agent_id.as_str()), copy.host.clone());
         spec.task.constraints.iter().any(|one| is_hostname(one.items()[0]) && !one.allows(&agent))

@@ -78,6 +78,7 @@ impl Api {
             // A new digest makes a change of what was none.
             self.admit(request, &mut change).await?;
         }
+        Box::pin(self.check_stack_volumes(request, view, &change)).await?;
         self.check_claims(request, view, &change).await?;
         self.check_successors(newer.as_deref().unwrap_or(view), &change, &planned.secrets).await?;
         if !uses_overlay_networks(view, &change) {

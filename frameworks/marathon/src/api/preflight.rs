@@ -9,6 +9,7 @@ use model::secrets::SecretPath;
 use model::volumes::Obstacle;
 use model::{AgentId, Resource, Resources};
 use scheduling::reservation::label;
+use scheduling::stack_volumes;
 use security::access::{AccessRecord, Path};
 use serde_json::Value;
 use wire::query::encode;
@@ -192,6 +193,28 @@ impl Api {
             Admission { view: &view, grants: &request.grants, rights: &request.rights, quotas: &quotas };
         // A client that may not make the change learns nothing about the policy there.
         admission.admit(change).or_else(|refusal| request.check_change(change).and(Err(refusal)))
+    }
+
+    /// Refuses new mounts of volumes whose stack the client may not edit.
+    pub(super) async fn check_stack_volumes(
+        &self,
+        request: &ApiRequest,
+        view: &View,
+        change: &Change,
+    ) -> Result<(), Refusal> {
+        let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
+        // A client that may not make the change learns nothing about the volumes there.
+        for (id, app) in change.apps.iter().filter(|(id, _)| may_edit(id.as_str())) {
+            let Some(target) = &app.target else { continue };
+            let wanted = view.volumes_beyond_reach(id, &target.spec, &may_edit);
+            let deployed =
+                view.run_spec(id).map(|(_, goal)| view.volumes_beyond_reach(id, &goal.spec, &may_edit));
+            let checked =
+                stack_volumes::require_unowned(&self.context.master, wanted, &deployed.unwrap_or_default())
+                    .await;
+            checked.map_err(|error| Refusal::from(error).about(id))?;
+        }
+        Ok(())
     }
 
     /// Checks the rollback of a deployment like a change to the earlier definitions.

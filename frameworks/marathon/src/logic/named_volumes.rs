@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::constraints::is_hostname;
 use api::{InstanceId, PathId};
+use model::named_volumes::{NamedVolume, VolumePath};
 use model::replicas::for_replica;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
 use model::{AgentId, CollectTree as _, CowMap, Timestamp};
@@ -100,12 +101,33 @@ fn hosts_needed(spec: &Spec, count: u32) -> usize {
     needed.fold(if is_spread { count } else { 1 }, u32::max).max(1) as usize
 }
 
+fn named_volumes(spec: &Spec) -> Vec<NamedVolume> {
+    let parameters = spec.docker().into_iter().flat_map(|docker| &docker.parameters);
+    let mut volumes = named_in_parameters(parameters.map(Parameter::as_pair));
+    volumes.extend(spec.external_volumes().filter_map(ExternalVolume::named));
+    volumes
+}
+
+impl View {
+    /// See [`model::volumes::VolumeMap::beyond_reach`].
+    pub fn volumes_beyond_reach(
+        &self,
+        id: &PathId,
+        spec: &Spec,
+        may_edit: &dyn Fn(&str) -> bool,
+    ) -> Vec<VolumePath> {
+        self.volumes.known.map.beyond_reach(
+            id.as_str(),
+            self.settings.role_of(spec),
+            &named_volumes(spec),
+            may_edit,
+        )
+    }
+}
+
 impl NamedVolumes {
     pub(super) fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
-        let parameters = spec.docker().into_iter().flat_map(|docker| &docker.parameters);
-        let mut volumes = named_in_parameters(parameters.map(Parameter::as_pair));
-        volumes.extend(spec.external_volumes().filter_map(ExternalVolume::named));
-        self.known.map.demand(id.as_str(), settings.role_of(spec), &volumes, Terms::default())
+        self.known.map.demand(id.as_str(), settings.role_of(spec), &named_volumes(spec), Terms::default())
     }
 
     pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> Demand {

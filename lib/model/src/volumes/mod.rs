@@ -5,6 +5,7 @@
 
 pub mod backups;
 pub mod operations;
+mod ownership;
 mod placement;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use crate::CowMap;
 use crate::docker::Parameters;
 use crate::named_volumes::{NamedVolume, home, named_source};
 
+pub use ownership::OwnedVolume;
 pub use placement::{Demand, MAX_WORKLOADS, Obstacle, Placement, Terms};
 
 /// Label of a framework that wants [`VolumeUpdate`]s: `*`, or volume paths on separate lines.
@@ -250,8 +252,7 @@ impl VolumeMap {
     /// A provisional volume counts once it has a record, unless it could lead a workload that has never used it away from
     /// its own data.
     pub fn demand(&self, workload: &str, role: &str, volumes: &[NamedVolume], terms: Terms) -> Demand {
-        let is_restricted = ["/", workload].into_iter().any(|path| self.context.restricted.contains(path));
-        let home = home(workload, role, is_restricted);
+        let home = self.home_of(workload, role);
         let has_data = !volumes.iter().all(NamedVolume::is_provisional);
         let mut mounts = BTreeMap::new();
         for volume in volumes {
@@ -262,6 +263,11 @@ impl VolumeMap {
             }
         }
         Demand { workload: workload.to_owned(), mounts, terms }
+    }
+
+    fn home_of<'a>(&self, workload: &'a str, role: &str) -> &'a str {
+        let is_restricted = ["/", workload].into_iter().any(|path| self.context.restricted.contains(path));
+        home(workload, role, is_restricted)
     }
 }
 

@@ -117,6 +117,13 @@ pub struct Grant {
     pub path: Path,
 }
 
+impl Grant {
+    /// Whether it allows changes of a workload, but not of a path above that.
+    pub fn edits_without(&self, workload: &Path, above: &Path) -> bool {
+        self.role >= Role::Edit && self.path.covers(workload) && !self.path.covers(above)
+    }
+}
+
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.who, self.role, self.path)

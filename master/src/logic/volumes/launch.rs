@@ -1,10 +1,12 @@
 //! Applies the placement rule to every launch, and names the ids of its volumes for the agent.
 
+use model::named_volumes::VolumePath;
 use model::volumes::{
-    Demand, ExpectedVolume, ExpectedVolumes, IDS_LABEL, Origin, Presence, TERMS_LABEL, VolumeRecord,
-    named_in, read_label,
+    Demand, ExpectedVolume, ExpectedVolumes, IDS_LABEL, Origin, OwnedVolume, Presence, TERMS_LABEL,
+    VolumeRecord, named_in, read_label,
 };
 use model::{AgentId, TaskState};
+use security::access::{Action, Object, Path};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
@@ -45,6 +47,18 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
     let map = &context.state.volumes.map;
     let workload = context.path_of(task);
     let role = context.offer.role.as_str();
+    let (state, subject) = (context.state, context.state.subject_of(context.framework));
+    let may_edit = |path: &str| state.policy.may(&subject, Action::EditApp, &Object::at(Path::of(path)));
+    let is_owned =
+        |path: &VolumePath| state.stacks.get(path.stack_name()).is_some_and(|stack| stack.owns(path));
+    if let Some(path) = map.beyond_reach(workload.as_str(), role, &all, &may_edit).into_iter().find(is_owned)
+    {
+        return Err(StatusUpdate::new(
+            TaskState::Error,
+            Reason::TaskUnauthorized,
+            OwnedVolume(path).to_string(),
+        ));
+    }
     let demand = map.demand(workload.as_str(), role, &all, read_label(task.labels.as_ref(), TERMS_LABEL));
     let agent = context.agent.id.as_str();
     let why = match map.place(&demand) {

@@ -1,8 +1,10 @@
 //! Lists missing and conflicting volumes, and the agents that keep new ones from being created.
 
+use model::named_volumes::VolumePath;
 use model::problems::{Problem, Subject};
 use model::project_files::is_project_volume;
 use model::volumes::{Origin, Presence, VolumeRecord};
+use security::access::{Grant, Grants, Path};
 
 use crate::logic::state::State;
 
@@ -10,6 +12,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     let mut problems = super::backup_problems::problems(state);
     problems.extend(super::removed_writers::problems(state));
     problems.extend(super::operations::problems(state));
+    problems.extend(shared_volumes(state));
     for (agent, copies) in state.volumes.outdated.iter() {
         let cause =
             format!("its replaced copy on {} is not in the trash yet", state.agents.display_name(agent));
@@ -39,6 +42,30 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
         Problem::warning("volumes_unknown", Subject::new("agent", host), cause, remedy).on_agent(agent)
     }));
     problems
+}
+
+/// The volumes of stacks that a grant below the stack's path reaches.
+fn shared_volumes(state: &State) -> Vec<Problem> {
+    let grants: &Grants = (*state.policy.grants).as_ref();
+    // A stack's path is at least a top-level one.
+    let narrow: Vec<&Grant> = grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
+    let describe = |copies: &[VolumeRecord]| {
+        let volume: VolumePath = copies.first().filter(|_| !narrow.is_empty())?.path.parse().ok()?;
+        state.stacks.get(volume.stack_name()).filter(|stack| stack.owns(&volume))?;
+        let stack = Path::of(volume.directory());
+        let (user, grant) = copies.iter().flat_map(|copy| &copy.workloads).find_map(|user| {
+            let workload = Path::of(user);
+            Some((user, narrow.iter().find(|row| row.edits_without(&workload, &stack))?))
+        })?;
+        let cause = format!(
+            "{user} has mounted it, so the role edit at {} reaches this volume of the stack {stack}",
+            grant.path
+        );
+        let remedy =
+            format!("if that isn't intended, revoke that grant, or deploy the stack at {stack}/prod");
+        Some(Problem::advice("volume_shared", Subject::new("volume", &volume), cause, remedy).owned_by(stack))
+    };
+    state.volumes.map.paths.values().filter_map(|copies| describe(copies)).collect()
 }
 
 fn missing(state: &State, copy: &VolumeRecord) -> Problem {

@@ -18,7 +18,7 @@ use wire::v1::volume::Mode;
 use super::super::outcome::failed;
 use super::super::start::Start;
 use super::{Mounts, parse};
-use crate::logic::LaunchFailure;
+use crate::logic::{LaunchFailure, Program};
 use crate::service::named_volumes::{
     Claim, NamedVolumeError, NamedVolumes, ProjectCopy, ProjectFile, ProjectSource,
 };
@@ -74,6 +74,16 @@ impl WantedNamedVolumes {
             let refuse = |why| format!("Can't mount a volume at {}: {why}", message.container_path);
             let volume = NamedVolume::from_wire(source).map_err(refuse)?;
             let path = volume.path(workload.as_str(), home).map_err(refuse)?;
+            // Only the master knows which volumes stacks own, and it never sees the containers of API calls.
+            let is_of_client = matches!(start.launch.program, Program::Client { .. });
+            if is_of_client
+                && !path.stack_name().is_empty()
+                && start.confinement.has_editor_without(path.directory())
+            {
+                return Err(format!(
+                    "A nested container at {workload} can't mount {path}; mount it in the task instead"
+                ));
+            }
             let expected = ids.get(&path.to_string()).cloned();
             let is_exclusive = is_unnumbered && replica_of(path.relative()).is_some();
             let provisional_for = volume.is_provisional().then(|| workload.to_string());

@@ -1,0 +1,40 @@
+//! Applies [the ownership rule](model::volumes::OwnedVolume) to a definition that a client submits.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use model::named_volumes::VolumePath;
+use model::stacks::StackList;
+use model::volumes::OwnedVolume;
+use security::access::{Action, Object, Path, Rights};
+use wire::query::encode;
+
+use crate::{ApiError, MasterClient};
+
+const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub fn may_edit(rights: &Rights, path: &str) -> bool {
+    rights.may(Action::EditApp, &Object::at(Path::of(path)))
+}
+
+/// Refuses the `wanted` volumes that a stack owns. Those that the `deployed` definition has stay shared.
+pub async fn require_unowned(
+    master: &MasterClient,
+    mut wanted: Vec<VolumePath>,
+    deployed: &[VolumePath],
+) -> Result<(), ApiError> {
+    wanted.retain(|volume| !deployed.contains(volume) && !volume.stack_name().is_empty());
+    wanted.sort();
+    for volumes in wanted.chunk_by(|one, other| one.directory() == other.directory()) {
+        let path = format!("/stacks?name={}", encode(volumes[0].stack_name()));
+        let Some(StackList { stacks }) = master.get(&path, MASTER_TIMEOUT).await else {
+            let why =
+                format!("the master doesn't say whether a stack owns the volume {}; try again", volumes[0]);
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why));
+        };
+        if let Some(volume) = volumes.iter().find(|volume| stacks.iter().any(|stack| stack.owns(volume))) {
+            return Err(ApiError::new(StatusCode::FORBIDDEN, OwnedVolume(volume.clone()).to_string()));
+        }
+    }
+    Ok(())
+}
