@@ -1,15 +1,13 @@
 //! Formats the state of apps and their instances.
 
 use api::published::{PUBLISH_LABEL, Publication};
+use client::masking::{MASK, has_credentials, is_secret_change};
 use client::{App, Instance, ResourceSummary, view};
 use model::overview::FieldChange;
 use serde_json::{Value, json};
 
 /// Maximum number of addresses that are shown at the end of a change.
 const MAX_ADDRESSES: usize = 5;
-
-/// Values of variables are hidden if their names contain one of these words.
-const SECRETS: [&str; 9] = ["PASS", "_PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "SALT", "DSN"];
 
 /// The state of an app whose instances keep failing, which only Marathon's overview tells.
 pub const CRASH_LOOP: &str = "crash-loop";
@@ -124,15 +122,10 @@ pub fn failed_check(app: &App) -> Option<&str> {
 pub fn change(change: &FieldChange) -> String {
     let field = &change.field;
     // The output may end up in the log of a build server.
-    let has_password = |value: &Value| value.to_string().to_ascii_lowercase().contains("password=");
-    // The fields of a job's variables don't have their names.
-    let is_hidden = field.strip_prefix("env.").is_some_and(is_secret)
-        || field.starts_with("environmentVariables")
-        || has_password(&change.old)
-        || has_password(&change.new);
+    let is_hidden = is_secret_change(change);
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
-        value if is_hidden || has_credentials(value) => "(not shown)".to_owned(),
+        value if is_hidden || has_credentials(value) => MASK.to_owned(),
         Value::String(text) if field.starts_with("digest of ") => {
             text.chars().take("sha256:".len() + 12).collect()
         }
@@ -140,19 +133,6 @@ pub fn change(change: &FieldChange) -> String {
         other => other.to_string(),
     };
     format!("{field}: {} -> {}", show(&change.old), show(&change.new))
-}
-
-/// Whether the name of a variable suggests that its value is a secret.
-pub fn is_secret(variable: &str) -> bool {
-    let variable = variable.to_ascii_uppercase();
-    SECRETS.iter().any(|word| variable.contains(word))
-}
-
-/// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.
-fn has_credentials(value: &Value) -> bool {
-    let text = value.to_string();
-    let mut hosts = text.split("://").skip(1).filter_map(|rest| rest.split(['/', '?', '#', ' ', '"']).next());
-    hosts.any(|host| host.contains('@'))
 }
 
 /// Describes the state of an app after a change that was made at `version`. Returns an error if the app isn't as the

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use client::Deployment;
+use client::masking::Passwords;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::CollectTree as _;
@@ -78,7 +79,7 @@ pub(super) struct Plan {
     pub origin: Origin,
     pub settings: StackSettings,
     /// Texts that [`Plan::describe`] must not print.
-    pub passwords: Vec<String>,
+    pub passwords: Passwords,
 }
 
 impl Plan {
@@ -133,7 +134,7 @@ impl Plan {
     }
 }
 
-fn describe_change(change: &FieldChange, passwords: &[String]) -> String {
+fn describe_change(change: &FieldChange, passwords: &Passwords) -> String {
     let field = &change.field;
     if field == super::services::RESTART_FIELD {
         return format!("{field} {}", change.new.as_str().unwrap_or_default());
@@ -145,22 +146,10 @@ fn describe_change(change: &FieldChange, passwords: &[String]) -> String {
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
         return format!("{field}: content changed");
     }
-    // The variables of pods and jobs may be passwords, and only those of apps can be told by their field.
-    let has_variables = |value: &Value| value.to_string().contains("\"environment");
-    let is_hidden = |value: &Value| has_variables(value) || mentions(value, passwords);
-    if field.contains("environment") || is_hidden(&change.old) || is_hidden(&change.new) {
+    if passwords.may_be_in(change) {
         return format!("{field}: changed");
     }
     status::change(change)
-}
-
-fn mentions(value: &Value, texts: &[String]) -> bool {
-    match value {
-        Value::String(own) => texts.iter().any(|text| own.contains(text)),
-        Value::Array(items) => items.iter().any(|item| mentions(item, texts)),
-        Value::Object(fields) => fields.values().any(|field| mentions(field, texts)),
-        _ => false,
-    }
 }
 
 /// Refuses to change apps, pods and jobs that don't belong to the stack, unless they are adopted.
@@ -426,7 +415,7 @@ mod tests {
     fn contents_and_variables_are_not_printed() {
         let shown = |field: &str, old: &str, new: &str| {
             let change = FieldChange { field: field.to_owned(), old: json!(old), new: json!(new) };
-            describe_change(&change, &["hunter2".to_owned()])
+            describe_change(&change, &Passwords::of(&json!({"env": {"PASSWORD": "hunter2"}})))
         };
         let old = "/shop/stack-a.conf-0123456789abcdef";
         assert_eq!(shown("source", old, "/shop/stack-a.conf-fedcba9876543210"), "source: content changed");

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::addresses;
 use anyhow::bail;
+use client::masking::Passwords;
 use client::{Permissions, escape};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
@@ -31,13 +32,10 @@ use super::services::ServiceSelection;
 use super::snapshot::{Key, Snapshot};
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
 use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet};
-use crate::app::status;
 use crate::scheduler::definition::parse_amount;
 use crate::volume::named::Records;
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
-/// Shorter values, such as `1` or `no`, occur in too many others to be hidden.
-const MIN_SECRET_LENGTH: usize = 4;
 
 /// The values of [`PlanFlags`], and `--volumes`.
 #[derive(Clone, Debug, Default)]
@@ -137,7 +135,7 @@ pub(super) struct Defined {
     /// The paths of native files.
     files: Vec<PathBuf>,
     /// The values of the variables that look like passwords.
-    passwords: Vec<String>,
+    passwords: Passwords,
     images: Images,
     pub findings: Findings,
 }
@@ -229,10 +227,8 @@ pub(super) async fn define(
     removal::label_external_volumes(&mut stack);
     findings.warnings.append(&mut stack.warnings);
     findings.notes.append(&mut stack.notes);
-    let variables = project.environment.iter();
-    let passwords =
-        variables.filter(|(name, value)| status::is_secret(name) && value.len() >= MIN_SECRET_LENGTH);
-    let passwords = passwords.map(|(_, value)| value.clone()).collect();
+    let mut passwords = Passwords::default();
+    project.environment.iter().for_each(|(name, value)| passwords.add(name, value));
     Ok(Defined {
         stack,
         disabled: disabled(project, &name),

@@ -12,6 +12,7 @@ pub mod delegated;
 mod error;
 mod identify;
 mod marathon;
+pub mod masking;
 mod master;
 mod mesos;
 mod placement;

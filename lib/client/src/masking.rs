@@ -1,0 +1,199 @@
+//! Decides which values of a definition look like passwords, so that commands and console can leave them out.
+//!
+//! This keeps passwords off screens and out of build logs. It is not access control: the APIs return every value.
+
+use model::overview::FieldChange;
+use serde_json::Value;
+
+/// The text in place of a masked value.
+pub const MASK: &str = "(not shown)";
+
+/// Values of variables are masked if their names contain one of these words.
+const SECRET_WORDS: [&str; 9] =
+    ["PASS", "_PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "SALT", "DSN"];
+/// Minimum length of a password that is also searched for in other fields. Shorter ones would match by chance.
+const MIN_PASSWORD_LENGTH: usize = 4;
+
+/// Whether the name of a variable suggests that its value is a secret.
+fn is_secret(variable: &str) -> bool {
+    let variable = variable.to_ascii_uppercase();
+    SECRET_WORDS.iter().any(|word| variable.contains(word))
+}
+
+/// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.
+pub fn has_credentials(value: &Value) -> bool {
+    let text = value.to_string();
+    let mut hosts = text.split("://").skip(1).filter_map(|rest| rest.split(['/', '?', '#', ' ', '"']).next());
+    hosts.any(|host| host.contains('@'))
+}
+
+fn has_password_option(value: &Value) -> bool {
+    value.to_string().to_ascii_lowercase().contains("password=")
+}
+
+/// Whether the field or one of the values of a change calls for masking both values.
+pub fn is_secret_change(change: &FieldChange) -> bool {
+    // The fields of a job's variables don't have their names.
+    change.field.strip_prefix("env.").is_some_and(is_secret)
+        || change.field.starts_with("environmentVariables")
+        || has_password_option(&change.old)
+        || has_password_option(&change.new)
+}
+
+/// Calls `visit` with the name and the plain value of each variable of an app, a pod or a job.
+fn visit_variables(definition: &mut Value, visit: &mut dyn FnMut(&str, &mut String)) {
+    match definition {
+        Value::Array(items) => items.iter_mut().for_each(|item| visit_variables(item, visit)),
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                match (key.as_str(), field) {
+                    ("env" | "environment", Value::Object(variables)) => {
+                        for (name, value) in variables {
+                            if let Value::String(value) = value {
+                                visit(name, value);
+                            }
+                        }
+                    }
+                    ("environmentVariables", Value::Array(variables)) => {
+                        for variable in variables {
+                            let name = variable["name"].as_str().unwrap_or_default().to_owned();
+                            if let Some(Value::String(value)) = variable.get_mut("value") {
+                                visit(&name, value);
+                            }
+                        }
+                    }
+                    (_, other) => visit_variables(other, visit),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The values of variables that look like passwords. Other fields that contain one are masked too.
+#[derive(Clone, Debug, Default)]
+pub struct Passwords(Vec<String>);
+
+impl Passwords {
+    /// The passwords in the definition of an app, a pod or a job.
+    pub fn of(definition: &Value) -> Passwords {
+        let mut passwords = Passwords::default();
+        visit_variables(&mut definition.clone(), &mut |name, value| passwords.add(name, value));
+        passwords
+    }
+
+    /// Adds the value of a variable if it looks like a password.
+    pub fn add(&mut self, variable: &str, value: &str) {
+        if is_secret(variable) && value.len() >= MIN_PASSWORD_LENGTH {
+            self.0.push(value.to_owned());
+        }
+    }
+
+    /// Adds the old and the new value of a change to a variable.
+    pub fn add_change(&mut self, change: &FieldChange) {
+        let variable = change.field.strip_prefix("env.");
+        if let Some(name) = variable.or_else(|| Some(change.field.split_once("environment.")?.1)) {
+            for value in [&change.old, &change.new].into_iter().filter_map(Value::as_str) {
+                self.add(name, value);
+            }
+        }
+    }
+
+    fn is_in(&self, value: &Value) -> bool {
+        match value {
+            Value::String(text) => self.0.iter().any(|password| text.contains(password)),
+            Value::Array(items) => items.iter().any(|item| self.is_in(item)),
+            Value::Object(fields) => fields.values().any(|field| self.is_in(field)),
+            _ => false,
+        }
+    }
+
+    /// Whether a change has one of these passwords, or variables of a pod or a job, which its field may not name.
+    pub fn may_be_in(&self, change: &FieldChange) -> bool {
+        let is_hidden = |value: &Value| value.to_string().contains("\"environment") || self.is_in(value);
+        change.field.contains("environment") || is_hidden(&change.old) || is_hidden(&change.new)
+    }
+
+    /// Masks the values of a change that `tepui diff` doesn't print.
+    pub fn mask_change(&self, change: &mut FieldChange) {
+        let is_hidden = is_secret_change(change) || self.may_be_in(change);
+        for value in [&mut change.old, &mut change.new] {
+            if !value.is_null() && (is_hidden || has_credentials(value)) {
+                *value = MASK.into();
+            }
+        }
+    }
+
+    /// Masks a text, such as a command or a label, if it contains a password.
+    pub fn mask_text(&self, text: &mut String) {
+        let value = Value::from(text.as_str());
+        if self.is_in(&value) || has_password_option(&value) || has_credentials(&value) {
+            MASK.clone_into(text);
+        }
+    }
+
+    /// Masks the secret variables of a definition, and each other text that contains a password.
+    pub fn mask_definition(&self, definition: &mut Value) {
+        visit_variables(definition, &mut |name, value| {
+            if is_secret(name) {
+                MASK.clone_into(value);
+            }
+        });
+        self.mask_texts(definition);
+    }
+
+    fn mask_texts(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => self.mask_text(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.mask_texts(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.mask_texts(field)),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn definitions_of_all_kinds_lose_only_their_passwords() {
+        let app = |password: &str, short: &str, cmd: &str, url: &str| {
+            let env = json!({"DB_PASSWORD": password, "api_key": short, "URL": url, "KEY": {"secret": "s"}, "A": "1"});
+            json!({"env": env, "cmd": cmd, "args": ["abc"], "mem": 32})
+        };
+        let pod = |token: &str| json!({"containers": [{"environment": {"TOKEN": token, "A": "1"}}]});
+        let job = |salt: &str, command: &str| {
+            let variables = json!([{"name": "SALT", "value": salt}, {"name": "A", "value": "1"}]);
+            json!({"environmentVariables": variables, "command": command})
+        };
+        for (mut definition, expected) in [
+            (app("hunter2", "abc", "db -a hunter2", "pg://me:pw@db/"), app(MASK, MASK, MASK, MASK)),
+            (pod("t"), pod(MASK)),
+            (job("s", "dump --Password=x"), job(MASK, MASK)),
+        ] {
+            Passwords::of(&definition).mask_definition(&mut definition);
+            assert_eq!(definition, expected);
+        }
+    }
+
+    #[test]
+    fn changes_lose_current_and_earlier_passwords() {
+        let change = |field: &str, old: Value, new: Value| FieldChange { field: field.to_owned(), old, new };
+        let mut passwords = Passwords::default();
+        passwords.add_change(&change("env.PASS", json!("hunter1"), json!("hunter2")));
+        for (field, values, expected) in [
+            ("env.PASS", json!([null, "x"]), json!([null, MASK])),
+            ("cmd", json!(["db -a hunter1", "db"]), json!([MASK, MASK])),
+            ("env.URL", json!(["pg://db/", "pg://me:pw@db/"]), json!(["pg://db/", MASK])),
+            ("containers", json!([[], [{"environment": {"PASS": "x"}}]]), json!([MASK, MASK])),
+            ("mem", json!([32, 64]), json!([32, 64])),
+        ] {
+            let mut change = change(field, values[0].clone(), values[1].clone());
+            passwords.mask_change(&mut change);
+            assert_eq!(json!([change.old, change.new]), expected, "{field}");
+        }
+    }
+}
