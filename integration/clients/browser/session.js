@@ -17,11 +17,25 @@ const until = async (what, condition) => {
   report("reached", { what });
 };
 
+// What is too wide at the widths of a laptop and a phone. With SCREENSHOTS=DIRECTORY it saves the page at both.
+const layoutFaults = async (page, name) => {
+  const size = page.viewportSize(), faults = [];
+  for (const width of [1280, 390]) {
+    await page.setViewportSize({ width, height: size.height });
+    const tooWide = await page.evaluate(() => [...document.querySelectorAll("html, tbody tr > *, dt, dd")]
+      .filter(element => element.scrollWidth > element.clientWidth + 1).map(element => element.outerHTML.slice(0, 200)));
+    faults.push(...tooWide.map(html => `too wide at ${width} px: ${html}`));
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}-${width}.png`, fullPage: true });
+  }
+  await page.setViewportSize(size);
+  return faults;
+};
+
 // Reports the text of a page, and what makes it inaccessible. `folder` has axe-core.
 const reportPage = async (folder, page, name) => {
   await page.evaluate(fs.readFileSync(path.join(folder, "node_modules/axe-core/axe.min.js"), "utf8"));
   const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ["wcag2a", "wcag2aa"] }));
-  const faults = violations.map(one => `${one.id}: ${one.nodes[0].html}`);
+  const faults = [...violations.map(one => `${one.id}: ${one.nodes[0].html}`), ...await layoutFaults(page, name)];
   report("page", { name, title: await page.title(), text: await page.innerText("main"), faults });
 };
 

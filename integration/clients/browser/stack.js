@@ -24,10 +24,7 @@ const shows = (page, selector, hasText) => until(`${selector} shows ${hasText}`,
 });
 
 /** @param {Page} page @param {string} name */
-const check = async (page, name) => {
-  await reportPage(folder, page, name);
-  if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true });
-};
+const check = (page, name) => reportPage(folder, page, name);
 
 /** Goes from the list of stacks to a healthy and a crashing app. @param {Page} page @param {string} name */
 const browse = async (page, name) => {
@@ -48,11 +45,37 @@ const browse = async (page, name) => {
 /** The log gets new lines of both instances without a reload. @param {Page} page */
 const followLog = async page => {
   await page.goto(`${gateway}/ui/app/shop/web`);
-  const last = page.locator("#merged-log span").last();
+  const last = page.locator("#merged-log span:not(:empty)").last();
   const before = await last.textContent();
   await until("the log grows", async () => await last.textContent() !== before);
   const prefixes = await page.locator("#merged-log span").evaluateAll(lines => lines.map(line => line.dataset.prefix));
   report("instances in the log", { count: new Set(prefixes.slice(-10).map(prefix => prefix.split(" ")[1])).size });
+};
+
+/** Follows and searches a task's log, whose chunks end within escape codes. @param {Page} page */
+const followColours = async page => {
+  await page.goto(`${gateway}/ui/app/shop/web`);
+  await page.locator("#merged-log .fg2", { hasText: "tick" }).first().waitFor();
+  await open(page, "[aria-labelledby=instances] tbody th a");
+  const log = page.locator(".log").first();
+  const before = await log.locator(".fg2").count();
+  await until("coloured lines arrive", async () => await log.locator(".fg2").count() > before + 2);
+  await page.fill("[data-find]", "ick 2 <b>");
+  await log.locator(".fg2 mark", { hasText: "ick" }).waitFor();
+  const lines = (await log.locator("span").allTextContents()).filter(line => line.includes("tick"));
+  report("unexpected log lines", { lines: lines.filter(line => !/^tick \d+ <b>$/.test(line)) });
+  await check(page, "task");
+};
+
+/** Opens the pages that show a digest, long labels and a long volume name. @param {Page} page */
+const showLongValues = async page => {
+  for (const path of ["apps", "volumes", "cluster", "job/report", "app/shop/built"]) {
+    await page.goto(`${gateway}/ui/${path}`);
+    for (const summary of await page.locator("summary").all()) await summary.click();
+    await check(page, path.replaceAll("/", "-"));
+  }
+  const width = await page.locator("aside dd").evaluateAll(all => Math.min(...all.map(value => value.clientWidth)));
+  report("side column", { isReadable: width > 150 });
 };
 
 /** Creates an app with volumes and secrets. @param {Page} page */
@@ -61,7 +84,7 @@ const createDatabase = async page => {
   await fill(page, {
     id: "/shop/db", mem: "32",
     cmd: "touch data/a files/b && echo got $PASSWORD and $(cat key) && exec sleep 1000",
-    "persistent.0.name": "data", "persistent.0.size": "10", "named.0.name": "shop/files", "named.0.inside": "files",
+    "persistent.0.name": "data", "persistent.0.size": "10", "named.0.name": "shop/files-that-customers-have-uploaded-to-production", "named.0.inside": "files",
     "secrets.0.source": "/shop/password", "secrets.0.target": "PASSWORD",
   });
   await open(page, "text=Another secret");
@@ -108,7 +131,9 @@ withBrowser(folder, [], async newPage => {
     await browse(page, `${user}-${colorScheme}`);
   }
   await followLog(page);
+  await followColours(page);
   await createDatabase(page);
+  await showLongValues(page);
   await failRollout(page);
   await page.setViewportSize({ width: 390, height: 800 });
   await browse(page, "phone");

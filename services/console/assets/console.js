@@ -55,11 +55,20 @@
     const what = input.value.toLowerCase();
     let hits = 0;
     for (const line of $$(".log span")) {
-      const text = line.textContent, at = what ? text.toLowerCase().indexOf(what) : -1;
-      if (at < 0) { if (line.firstElementChild) line.textContent = text; continue }
-      const hit = document.createElement("mark");
-      hit.textContent = text.slice(at, at + what.length);
-      line.replaceChildren(text.slice(0, at), hit, text.slice(at + what.length));
+      for (const old of $$("mark", line)) old.replaceWith(old.textContent);
+      line.normalize();
+      const at = what ? line.textContent.toLowerCase().indexOf(what) : -1;
+      if (at < 0) continue;
+      // A match may span several colours, so each text node gets its own mark.
+      let start = 0;
+      for (const node of [...line.childNodes].flatMap(run => run.firstChild ? [...run.childNodes] : [run])) {
+        const text = node.textContent, from = Math.max(at - start, 0), to = Math.min(at + what.length - start, text.length);
+        start += text.length;
+        if (from >= to) continue;
+        const hit = document.createElement("mark");
+        hit.textContent = text.slice(from, to);
+        node.replaceWith(...[text.slice(0, from), hit, text.slice(to)].filter(Boolean));
+      }
       if (!hits++) line.scrollIntoView({ block: "nearest" });
     }
     $("[data-hits]").textContent = what ? `${hits} ${hits === 1 ? "line" : "lines"}` : "";
@@ -123,19 +132,17 @@
   // Appends new output to a log, which keeps the newest 2,000 lines.
   const readLog = async log => {
     if (document.hidden || !$("[data-follow]").checked) return;
-    const part = await fetch(`${log.dataset.log}&offset=${log.dataset.offset}`, { signal: AbortSignal.timeout(30_000) })
+    const part = await fetch(`${log.dataset.log}&offset=${log.dataset.offset}&codes=${log.dataset.codes}`, { signal: AbortSignal.timeout(30_000) })
       .then(response => response.ok ? response.json() : null).catch(() => null);
     if (!part?.data) return;
-    const { end, data } = part;
-    log.dataset.offset = end;
-    const lines = data.split("\n"), last = log.lastElementChild;
-    if (last && log.dataset.open) last.textContent += lines.shift();
-    log.dataset.open = data.endsWith("\n") ? "" : "1";
-    if (!lines.at(-1)) lines.pop();
+    const { end, data, lines, codes } = part, last = log.lastElementChild;
+    const nodes = line => line.runs.map(run => run.class
+      ? Object.assign(document.createElement("samp"), { className: run.class, textContent: run.text }) : run.text);
+    if (last && log.dataset.open) last.append(...nodes(lines.shift()));
+    Object.assign(log.dataset, { offset: end, codes, open: data.endsWith("\n") ? "" : "1" });
     log.append(...lines.map(line => {
-      const span = document.createElement("span");
-      span.textContent = line;
-      if (/ERROR|FATAL|PANIC/.test(line.slice(0, 80))) span.className = "e"; else if (/WARN/.test(line.slice(0, 80))) span.className = "w";
+      const span = Object.assign(document.createElement("span"), { className: line.level });
+      span.append(...nodes(line));
       return span;
     }));
     while (log.childElementCount > 2000) log.firstElementChild.remove();

@@ -52,6 +52,8 @@ pub struct Frame {
     pub nav_item: NavItem,
     pub has_apps: bool,
     pub has_jobs: bool,
+    /// Whether the navigation bar has Mesos' pages and the audit log, which members of teams don't need.
+    pub has_operator_menus: bool,
     /// Number of apps that need attention; 0 if unknown.
     pub failing_apps: usize,
     /// Number of jobs that need attention; 0 if unknown.
@@ -118,6 +120,8 @@ impl Frame {
             failing_jobs: jobs.counts.attention,
             schedulers: [apps.framework_id, jobs.framework_id].map(Option::unwrap_or_default),
             as_data,
+            // Without Marathon, a team's workloads are its frameworks.
+            has_operator_menus: roles.is_cluster_wide() || request.console.settings.marathon.is_none(),
             roles,
             notes: problems.filter_map(|(name, problem)| Some(format!("{name}: {}", problem?))).collect(),
             ..Frame::new(request, nav_item, title)

@@ -12,6 +12,8 @@
 mod amounts;
 mod forms;
 mod frame;
+mod labels;
+mod log_text;
 mod pages;
 mod parts;
 mod roles;
@@ -29,8 +31,8 @@ use serving::Pages;
 
 pub use client::delegated::Server;
 
-/// Maximum size of a submitted form in bytes, enough for a long app definition.
-const MAX_FORM: usize = 1 << 20;
+/// Maximum size of a submitted form in bytes, enough for three copies of a long app definition.
+const MAX_FORM: usize = 2 << 20;
 
 /// Configuration of a console.
 #[derive(Debug)]

@@ -38,6 +38,16 @@ impl Roles {
         self.has(Role::Edit, |at| at.covers(&Path::of(path)))
     }
 
+    /// Whether pages show the passwords in the definition at a path. Unlike buttons, they are hidden in doubt.
+    pub fn may_see_passwords(&self, path: &str) -> bool {
+        self.0.is_some() && self.may_edit(path)
+    }
+
+    /// Whether the user has a role for the whole cluster, not only in teams.
+    pub fn is_cluster_wide(&self) -> bool {
+        self.has(Role::View, Path::is_root)
+    }
+
     /// Whether the user is an admin of the whole cluster.
     pub fn is_admin(&self) -> bool {
         self.has(Role::Admin, |at| at.covers(&Path::root()))

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use crate::console::{follow_to_end, page_text};
 use crate::teams::{SECRET, TeamCluster, gateway_addresses, get, request, send};
 
-/// The stack `shop` with a healthy app, a crashing one and a job, and the stack `vault` of another team.
+/// The stack `shop` with a healthy app, a crashing one, one with long values and a job, and another team's stack `vault`.
 fn deploy(teams: &TeamCluster) {
-    let ticks = "i=0; while sleep 1; do echo tick $((i += 1)); done";
+    // Each write ends within the escape code that colours the next one.
+    let ticks = r"i=0; printf '\033[3'; while sleep 1; do printf '2mtick\033[0m\033[K %s <b>\n\033[3' $((i += 1)); done";
     for (id, stack, cmd, instances) in [
         ("/shop/web", "shop", ticks, 2),
         ("/shop/worker", "shop", "echo no database >&2; exit 1", 1),
@@ -21,6 +22,16 @@ fn deploy(teams: &TeamCluster) {
             json!({"id": id, "cmd": cmd, "instances": instances, "cpus": 0.1, "mem": 32, "labels": labels});
         send("ops", teams.marathon.address(), "POST", "/v2/apps", &app).expect(201);
     }
+    let digest = "0123456789abcdef".repeat(4);
+    let labels = json!({
+        "tepui.stack": "shop", "tepui.stack.external-volumes": "", "TEPUI_PORT_VARIABLES": "false",
+        "traefik.http.services.storefront.loadbalancer.server.port": "8080", "revision": digest,
+    });
+    // It has no instances, so its image needn't exist.
+    let image = format!("{}/shop/storefront@sha256:{digest}", teams.gateway.address());
+    let container = json!({"type": "MESOS", "docker": {"image": image}});
+    let built = json!({"id": "/shop/built", "instances": 0, "container": container, "labels": labels});
+    send("ops", teams.marathon.address(), "POST", "/v2/apps", &built).expect(201);
     let labels = json!({"tepui.stack": "shop"});
     let job = json!({"name": "report", "group": "/shop", "command": "true", "schedule": "30 2 * * *", "labels": labels});
     send("ops", teams.chronos.address(), "POST", "/v1/scheduler/iso8601", &job).expect(204);
@@ -48,6 +59,9 @@ fn admins_and_team_members_operate_stacks_in_both_themes() {
         ("crash-loop-ben-light", "Crash loop"),
         ("database", "shop/files"),
         ("agent", "/shop/files"),
+        ("apps", "storefront@sha256:0123456789ab…"),
+        ("app-shop-built", "Internal labels"),
+        ("volumes", "shop/files"),
         ("rollout", "2 old"),
         ("rolled-back", "→ echo ERROR broken"),
     ] {
@@ -55,6 +69,8 @@ fn admins_and_team_members_operate_stacks_in_both_themes() {
     }
     assert!(!page_text(&browser, "stacks-ben-dark").contains("vault"));
     assert!(browser.events.contains(&json!({"event": "instances in the log", "count": 2})));
+    assert!(browser.events.contains(&json!({"event": "unexpected log lines", "lines": []})));
+    assert!(browser.events.contains(&json!({"event": "side column", "isReadable": true})));
     browser.end();
     let path = format!("/agent/{}/monitor/history", agents["agents"][0]["id"].as_str().or_fail("its id"));
     let history = |user| get(user, teams.cluster.master(), &path).expect(200).text();

@@ -1,6 +1,7 @@
 //! Several teams on one cluster: permissions in Marathon, Chronos and the gateway, and single sign-on.
 
 mod claims;
+mod console;
 mod downloads;
 mod name_server;
 mod rate_limits;

@@ -1,11 +1,13 @@
 //! Forms to create and edit apps and jobs.
 //!
 //! A form shows a part of a definition. Only changed inputs are written back, so the rest of the definition stays as
-//! it is. `fields` describes the inputs, `app` and `job` map them to definitions.
+//! it is. `fields` describes the inputs, `app` and `job` map them to definitions, and `merge` keeps what others
+//! have changed meanwhile.
 
 mod app;
 mod fields;
 mod job;
+mod merge;
 mod secrets;
 mod values;
 mod volumes;
@@ -15,6 +17,7 @@ use serde_json::{Value, json};
 use wire::query::Query;
 
 pub use fields::{Group, Kind};
+pub use merge::{Conflict, Versions};
 pub use values::Values;
 
 /// Kind of definition that a form edits.

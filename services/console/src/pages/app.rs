@@ -10,6 +10,7 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use client::delegated::RequestError;
+use client::masking::Passwords;
 use client::{AddressList, App, Instance, SingleApp, VersionHistory};
 use http::StatusCode;
 use model::overview::{AppRow, Apps, Deployment, EndedInstance, Explanation, VersionChanges, VolumeRow};
@@ -19,9 +20,13 @@ use wire::query::encode;
 use super::app_log::{self, MergedLog};
 use super::app_state::{self, ticks};
 use super::app_usage::{self, Usage};
-use super::{agent_link, edit_link, is_web_url, link, review, short_id, shortened, stack_link, task_link};
+use super::{
+    agent_link, edit_link, is_web_url, link, review, short_digest, short_id, shortened, stack_link, task_link,
+};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
+use crate::labels::Labels;
+use crate::log_text::plain;
 use crate::parts::{Look, Status, Time};
 use crate::session::PageRequest;
 use crate::time;
@@ -53,12 +58,14 @@ pub struct AppPage {
     ended: Vec<EndedInstance>,
     log: MergedLog,
     usage: Usage,
+    /// The passwords to mask; none if the user may see them.
+    passwords: Option<Passwords>,
     now: f64,
 }
 
 /// Marathon's data about an app.
 pub struct AppData {
-    pub app: App,
+    pub app: WithJson<App>,
     pub overview: Apps,
     pub versions: VersionHistory,
     pub addresses: AddressList,
@@ -118,16 +125,13 @@ async fn read(request: &PageRequest, id: &str) -> Result<AppData, RequestError> 
         marathon.get_within::<WithJson<AddressList>>(&addresses, ADDRESSES_TIMEOUT),
     );
     let addresses = addresses.unwrap_or_default().typed;
-    Ok(AppData {
-        app: app?.app.unwrap_or_default().typed,
-        overview: overview?,
-        versions: versions?,
-        addresses,
-    })
+    Ok(AppData { app: app?.app.unwrap_or_default(), overview: overview?, versions: versions?, addresses })
 }
 
 impl AppPage {
-    pub fn new(frame: Frame, data: AppData, now: f64) -> AppPage {
+    pub fn new(frame: Frame, mut data: AppData, now: f64) -> AppPage {
+        let is_masked = !frame.roles.may_see_passwords(&data.app.id);
+        let passwords = is_masked.then(|| mask_versions(&data.app.json, &mut data.versions));
         let Apps { framework_id, apps, problem, details, .. } = data.overview;
         let details = details.unwrap_or_default();
         // The app may have been deleted since the other response.
@@ -138,7 +142,7 @@ impl AppPage {
         AppPage {
             frame,
             digests: config.and_then(|config| details.digests.get(config)).cloned().unwrap_or_default(),
-            app: data.app,
+            app: data.app.typed,
             row,
             framework: framework_id.unwrap_or_default(),
             deployment: details.deployment,
@@ -149,6 +153,7 @@ impl AppPage {
             ended: details.ended,
             log: MergedLog::default(),
             usage: Usage::default(),
+            passwords,
             now,
         }
     }
@@ -189,6 +194,22 @@ impl AppPage {
         }
     }
 
+    fn facts(&self) -> Vec<(String, String)> {
+        let mut facts = facts(&self.app, &self.digests);
+        if let Some(passwords) = &self.passwords {
+            facts
+                .iter_mut()
+                .filter(|(name, _)| name == "Command")
+                .for_each(|(_, text)| passwords.mask_text(text));
+        }
+        facts
+    }
+
+    fn labels(&self) -> Labels {
+        let all = self.app.labels.iter().map(|(name, value)| (name.clone(), review::text(value)));
+        Labels::new(all.collect(), self.passwords.as_ref())
+    }
+
     /// The named volumes, each with its mount.
     fn named_volumes(&self) -> Vec<(&str, &Volume)> {
         let volumes = self.app.container.volumes.items().iter();
@@ -196,9 +217,21 @@ impl AppPage {
     }
 }
 
+/// Masks the changes of all versions. Returns the current and the earlier passwords.
+fn mask_versions(definition: &Value, versions: &mut VersionHistory) -> Passwords {
+    let mut passwords = Passwords::of(definition);
+    versions.changes.iter().flat_map(|one| &one.changes).for_each(|change| passwords.add_change(change));
+    versions
+        .changes
+        .iter_mut()
+        .flat_map(|one| &mut one.changes)
+        .for_each(|change| passwords.mask_change(change));
+    passwords
+}
+
 /// A value of a field in the list of versions.
 fn short_value(value: &Value) -> String {
-    shortened(&review::text(value), MAX_VALUE_LENGTH)
+    shortened(&short_digest(&review::text(value)), MAX_VALUE_LENGTH)
 }
 
 fn describe_step(deployment: &Deployment) -> String {
@@ -226,7 +259,9 @@ fn instance_status(one: &Instance) -> Status {
         .iter()
         .find_map(|health| health.last_failure_cause.clone().filter(|_| health.alive != Some(true)));
     match cause {
-        Some(cause) if one.state == "TASK_RUNNING" => Status::new(Look::Bad, format!("Unhealthy: {cause}")),
+        Some(cause) if one.state == "TASK_RUNNING" => {
+            Status::new(Look::Bad, format!("Unhealthy: {}", plain(&cause)))
+        }
         _ => Status::of_task(&one.state, one.is_healthy()),
     }
 }
@@ -248,7 +283,6 @@ fn facts(app: &App, digests: &BTreeMap<String, String>) -> Vec<(String, String)>
         add(&format!("Container {}", container.name.as_str()), image.to_owned());
     }
     app.constraints.iter().for_each(|constraint| add("Constraint", constraint.join(" ")));
-    app.labels.iter().for_each(|(name, value)| add(name, review::text(value)));
     facts
 }
 

@@ -3,6 +3,7 @@
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
+use client::SingleApp;
 use client::delegated::RequestError;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -44,12 +45,26 @@ fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>)
     })
 }
 
+/// Refuses to scale an app that somebody else has scaled since the page was loaded.
+async fn check_instances(request: &PageRequest, id: &str, form: &Query) -> Result<(), RequestError> {
+    let Some(opened) = form.get("opened") else { return Ok(()) };
+    let app = request.marathon()?.get::<SingleApp>(&api_path(id)).await?.app.unwrap_or_default();
+    let current = app.instances.to_string();
+    if current == opened || form.get("instances").map(str::trim) == Some(&current) {
+        return Ok(());
+    }
+    let why =
+        format!("The number of instances has changed since you opened the page, from {opened} to {current}.");
+    Err(RequestError::Refused(StatusCode::CONFLICT, why))
+}
+
 pub async fn act(request: PageRequest, Path(path): Path<String>, body: Bytes) -> Response {
     let id = id_of(&path);
     let form = Query::parse(&String::from_utf8_lossy(&body));
     let done = async {
         let marathon = request.marathon()?;
         let (method, path, body) = api_request(&id, &form)?;
+        check_instances(&request, &id, &form).await?;
         marathon.change(method, &path, body.as_ref()).await
     };
     match done.await {

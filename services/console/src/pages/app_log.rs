@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use model::overview::{AppDetails, Task, TaskDetails};
 use model::sandbox::{FILES, Mark, OUTPUT_TIMES};
 
-use super::files::{self, level};
-use super::{short_id, shortened};
+use super::{files, short_id};
 use crate::amounts::count;
+use crate::log_text::{Line, Reader};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -26,17 +26,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub struct MergedLog {
-    pub lines: Vec<Line>,
+    /// Each line after its prefix: the time, if it is known, and the instance.
+    pub lines: Vec<(String, Line)>,
     /// What is missing, and why.
     pub notes: Vec<String>,
-}
-
-pub struct Line {
-    /// The time, if it is known, and the instance.
-    pub prefix: String,
-    /// CSS class of its log level.
-    pub level: &'static str,
-    pub text: String,
 }
 
 /// The ends of a task's files.
@@ -137,15 +130,17 @@ fn whole_lines(chunk: &Chunk) -> impl Iterator<Item = (u64, &str)> {
 }
 
 /// Sorts the lines by time. Those without one, as with the logrotate logger, come first.
-fn merge(outputs: &[Output]) -> Vec<Line> {
+fn merge(outputs: &[Output]) -> Vec<(String, Line)> {
     let mut all = Vec::new();
     for (source, output) in outputs.iter().enumerate() {
         let marks: Vec<Mark> = whole_lines(&output.times).filter_map(|(_, line)| Mark::parse(line)).collect();
         for (file, chunk) in output.files.iter().enumerate() {
             let own: Vec<_> = marks.iter().enumerate().filter(|(_, mark)| mark.file == file).collect();
             let mut untimed = 0;
-            let lines: Vec<_> = whole_lines(chunk).collect();
-            for (offset, text) in lines.into_iter().rev().take(MAX_LINES) {
+            let mut reader = Reader::default();
+            let lines: Vec<_> =
+                whole_lines(chunk).map(|(offset, text)| (offset, reader.line(text))).collect();
+            for (offset, line) in lines.into_iter().rev().take(MAX_LINES) {
                 let found = own[..own.partition_point(|(_, mark)| mark.offset <= offset)].last();
                 untimed += usize::from(found.is_none());
                 if untimed > MAX_UNTIMED_LINES {
@@ -153,19 +148,15 @@ fn merge(outputs: &[Output]) -> Vec<Line> {
                 }
                 // The position of a mark orders the two files within a millisecond.
                 let position = found.map_or(file, |(position, _)| *position);
-                all.push((found.map(|(_, mark)| mark.millis), source, position, offset, text));
+                all.push(((found.map(|(_, mark)| mark.millis), source, position, offset), line));
             }
         }
     }
-    all.sort_unstable();
-    let newest = all[all.len().saturating_sub(MAX_LINES)..].iter();
-    let lines = newest.map(|&(millis, source, _, _, text)| {
+    all.sort_by_key(|(order, _)| *order);
+    let newest = all.split_off(all.len().saturating_sub(MAX_LINES)).into_iter();
+    let lines = newest.map(|((millis, source, _, _), line)| {
         let clock = millis.map(|millis| format!("{} ", time::clock(millis as f64 / 1000.0)));
-        Line {
-            prefix: format!("{}{}", clock.unwrap_or_default(), outputs[source].label),
-            level: level(text),
-            text: shortened(text, MAX_LINE_LENGTH),
-        }
+        (format!("{}{}", clock.unwrap_or_default(), outputs[source].label), line.shortened(MAX_LINE_LENGTH))
     });
     lines.collect()
 }
@@ -180,7 +171,7 @@ mod tests {
     }
 
     fn merged(outputs: &[Output]) -> Vec<String> {
-        merge(outputs).iter().map(|line| format!("{} {}", line.prefix, line.text)).collect()
+        merge(outputs).iter().map(|(prefix, line)| format!("{prefix} {}", line.text())).collect()
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //! jobs, with the JSON definition as a second tab. Pods have only the JSON tab.
 //!
 //! The page carries its initial definition, and every button submits all inputs, so they survive a tab
-//! switch, a rejected request or an unreachable scheduler.
+//! switch, a rejected request or an unreachable scheduler. It also carries the definition that was deployed when it was
+//! opened. The difference between the two is merged into the current one, for the preview and again for saving.
 
 use api::definition::{AppDefinition, Network, is_pod};
 use askama::Template;
@@ -10,22 +11,29 @@ use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
 use client::delegated::{RequestError, warning_of};
+use client::masking::Passwords;
 use http::{Method, StatusCode};
 use model::overview::STACK_LABEL;
 use serde_json::Value;
 use wire::query::{Query, encode};
 
 use super::app::{api_path, definition_path, id_of, pod_path};
-use super::{app_link, job, job_link, link, review, stack_link};
-use crate::forms::{Group, Kind, Subject};
+use super::{app_link, job, job_link, link, review, shortened, stack_link};
+use crate::forms::{Conflict, Group, Kind, Subject, Versions};
 use crate::frame::{Frame, NavItem, error_page, go_to, page, warning};
+use crate::roles::Roles;
 use crate::session::PageRequest;
+
+/// Maximum number of characters of a value in the message about a conflict.
+const MAX_VALUE_LENGTH: usize = 200;
 
 /// The app or job that is created or edited.
 struct Target {
     subject: Subject,
     /// None for a new one.
     name: Option<String>,
+    /// The definition that was deployed when the form was opened.
+    opened: Value,
 }
 
 /// The two views of a definition.
@@ -47,6 +55,8 @@ pub struct EditPage {
     sign_in: Option<String>,
     /// The definition that the form began with.
     base: String,
+    /// The definition that was deployed then.
+    opened: String,
     tab: Tab,
     /// Whether there are unsaved changes.
     is_typed: bool,
@@ -54,13 +64,22 @@ pub struct EditPage {
     submit: (&'static str, &'static str),
 }
 
+/// A definition for a user who may not change it.
+#[derive(Template)]
+#[template(path = "definition.html")]
+struct DefinitionPage {
+    frame: Frame,
+    crumbs: Vec<(String, String)>,
+    json: String,
+}
+
 impl Target {
     fn app(path: Option<Path<String>>) -> Target {
-        Target { subject: Subject::App, name: path.map(|Path(path)| id_of(&path)) }
+        Target { subject: Subject::App, name: path.map(|Path(path)| id_of(&path)), opened: Value::Null }
     }
 
     fn job(path: Option<Path<String>>) -> Target {
-        Target { subject: Subject::Job, name: path.map(|Path(name)| name) }
+        Target { subject: Subject::Job, name: path.map(|Path(name)| name), opened: Value::Null }
     }
 
     fn nav_item(&self) -> NavItem {
@@ -77,8 +96,26 @@ impl Target {
         }
     }
 
-    /// The current definition, or the initial one for a new app or job.
-    async fn read(&self, request: &PageRequest) -> Result<Value, RequestError> {
+    /// Names and addresses of the pages above this one.
+    fn crumbs(&self) -> Vec<(String, String)> {
+        let (list, all) = match self.subject {
+            Subject::App => ("Apps", "/ui/apps"),
+            Subject::Job => ("Jobs", "/ui/jobs"),
+        };
+        let own =
+            self.name.as_ref().map(|name| (name.trim_start_matches('/').to_owned(), self.page_of(name)));
+        [(list.to_owned(), all.to_owned())].into_iter().chain(own).collect()
+    }
+
+    /// Whether the user may only view the deployed definition.
+    async fn is_read_only(&self, request: &PageRequest, deployed: &Value) -> bool {
+        let Some(name) = &self.name else { return false };
+        let path = if self.subject == Subject::App { name.clone() } else { job::access_path(deployed) };
+        !Roles::load(request).await.may_edit(&path)
+    }
+
+    /// An app's version, or else the current definition, or the initial one for a new app or job.
+    async fn read(&self, request: &PageRequest, version: Option<&str>) -> Result<Value, RequestError> {
         let definition = match (&self.name, self.subject) {
             (None, subject) => subject.new_definition(),
             (Some(name), Subject::Job) => request.chronos()?.get(&job::api_path(name)).await?,
@@ -87,7 +124,7 @@ impl Target {
                 let path = api_path(id);
                 let mut now = marathon.get::<Value>(&path).await?["app"].take();
                 let is_pod = now["pod"].is_object();
-                match request.parameter("version") {
+                match version {
                     Some(version) => {
                         let past = format!("{path}/versions/{}?embed=resolvedImages", encode(version));
                         let mut past: Value = marathon.get(&past).await?;
@@ -102,6 +139,26 @@ impl Target {
             }
         };
         Ok(self.subject.without_status(definition))
+    }
+
+    /// Applies the user's edits to the current definition, from which further edits then start.
+    async fn merge(
+        &mut self,
+        request: &PageRequest,
+        edited: Value,
+    ) -> Result<(Value, Vec<Conflict>), RequestError> {
+        let Some(name) = &self.name else { return Ok((edited, Vec::new())) };
+        let current = self.read(request, None).await?;
+        // The preview and conflicts would show a viewer the passwords.
+        if self.is_read_only(request, &current).await {
+            return Err(RequestError::Refused(
+                StatusCode::FORBIDDEN,
+                format!("You may view {name}, but not change it."),
+            ));
+        }
+        let merged = Versions { opened: &self.opened, edited: &edited, current: &current }.merge();
+        self.opened = current;
+        Ok(merged)
     }
 
     /// Creates or updates the app or job, and redirects to its page.
@@ -143,22 +200,34 @@ impl Target {
         })
     }
 
+    async fn show_masked(&self, request: &PageRequest, mut definition: Value) -> Response {
+        Passwords::of(&definition).mask_definition(&mut definition);
+        let title = format!("Definition of {}", self.name.as_deref().unwrap_or_default());
+        let frame =
+            Frame { is_live: false, ..Frame::load(request, self.nav_item(), title, String::new()).await };
+        page(
+            StatusCode::OK,
+            &DefinitionPage { frame, crumbs: self.crumbs(), json: format!("{definition:#}") },
+        )
+    }
+
+    /// A definition in the form, unless JSON is wanted or it is a pod.
+    fn tab(&self, definition: &Value, is_json: bool) -> Tab {
+        match is_json || is_pod(definition) {
+            true => Tab::Json(format!("{definition:#}")),
+            false => Tab::Form(self.subject.inputs(definition, None, self.name.is_none())),
+        }
+    }
+
     /// Renders the page, either initially or with the user's input and the reason why it was refused.
     async fn show(&self, request: &PageRequest, base: &Value, tab: Tab, typed: Option<Refusal>) -> Response {
-        let (list, all, create) = match self.subject {
-            Subject::App => ("Apps", "/ui/apps", "Create app"),
-            Subject::Job => ("Jobs", "/ui/jobs", "Create job"),
-        };
+        let create = if self.subject == Subject::App { "Create app" } else { "Create job" };
         let title = self.name.as_ref().map_or_else(|| create.to_owned(), |name| format!("Change {name}"));
         let api_call = match (self.subject, &self.name) {
             (Subject::App, None) => "POST /v2/apps".to_owned(),
             (Subject::App, Some(id)) => format!("PUT {}", definition_path(id, base)),
             (Subject::Job, _) => format!("POST {}", job::save_path(base)),
         };
-        let mut crumbs = vec![(list.to_owned(), all.to_owned())];
-        crumbs.extend(
-            self.name.as_ref().map(|name| (name.trim_start_matches('/').to_owned(), self.page_of(name))),
-        );
         let frame = Frame::load(request, self.nav_item(), title, api_call).await;
         let is_typed = typed.is_some();
         let Refusal { errors, sign_in } = typed.unwrap_or_default();
@@ -166,11 +235,12 @@ impl Target {
         let template = EditPage {
             // The page must not refresh while a user types.
             frame: Frame { is_live: false, ..frame },
-            crumbs,
+            crumbs: self.crumbs(),
             stack: base["labels"][STACK_LABEL].as_str().filter(|_| self.name.is_some()).map(str::to_owned),
             errors,
             sign_in,
             base: base.to_string(),
+            opened: self.opened.to_string(),
             tab,
             is_typed,
             submit: match (self.subject, &self.name) {
@@ -197,41 +267,64 @@ impl Refusal {
             matches!(why, RequestError::Unauthorized).then(|| link("/ui/sign-in", &[("for", scheduler)]));
         Refusal { errors: vec![why.text()], sign_in }
     }
+
+    fn of_conflicts(conflicts: &[Conflict]) -> Refusal {
+        let text = |value: &Value| shortened(&review::text(value), MAX_VALUE_LENGTH);
+        let errors = conflicts.iter().map(|Conflict { field, current, edited }| {
+            format!(
+                "{field} has changed since you opened this form, and is now {}. Submit again to replace it with {}.",
+                text(current),
+                text(edited)
+            )
+        });
+        Refusal { errors: errors.collect(), sign_in: None }
+    }
 }
 
-async fn open(request: &PageRequest, target: Target) -> Response {
-    let base = match target.read(request).await {
+async fn open(request: &PageRequest, mut target: Target) -> Response {
+    let read = async {
+        target.opened = target.read(request, None).await?;
+        match request.parameter("version") {
+            None => Ok(target.opened.clone()),
+            version => target.read(request, version).await,
+        }
+    };
+    let base = match read.await {
         Ok(base) => base,
         Err(why) => {
             let what = if target.subject == Subject::App { "app" } else { "job" };
             return error_page(request, target.nav_item(), what, &why);
         }
     };
+    if target.is_read_only(request, &target.opened).await {
+        return target.show_masked(request, base).await;
+    }
     let refusal = match &target.name {
         // Restores an earlier version.
-        Some(id) if request.parameter("review").is_some() => match review::show(request, id, &base).await {
-            Ok(page) => return page,
-            Err(why) => Some(Refusal::new(target.subject, &why)),
-        },
+        Some(id) if request.parameter("review").is_some() => {
+            match review::show(request, id, &target.opened, &base).await {
+                Ok(page) => return page,
+                Err(why) => Some(Refusal::new(target.subject, &why)),
+            }
+        }
         _ => None,
     };
-    let tab = match is_pod(&base) {
-        true => Tab::Json(format!("{base:#}")),
-        false => Tab::Form(target.subject.inputs(&base, None, target.name.is_none())),
-    };
-    target.show(request, &base, tab, refusal).await
+    target.show(request, &base, target.tab(&base, false), refusal).await
 }
 
 /// Handles a button of the page: `do` names a tab, or is `review` or `save`.
-async fn send(request: &PageRequest, target: Target, body: &[u8]) -> Response {
+async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Response {
     let typed = Query::parse(&String::from_utf8_lossy(body));
     let json = typed.get("json");
     let base = serde_json::from_str(typed.get("base").unwrap_or_default());
     let base: Value = base.unwrap_or_else(|_| target.subject.new_definition());
+    let opened = serde_json::from_str(typed.get("opened").unwrap_or_default());
+    target.opened = opened.unwrap_or_else(|_| base.clone());
     let is_new = target.name.is_none();
+    let subject = target.subject;
     let as_typed = || match json {
         Some(text) => Tab::Json(text.to_owned()),
-        None => Tab::Form(target.subject.inputs(&base, Some(&typed), is_new)),
+        None => Tab::Form(subject.inputs(&base, Some(&typed), is_new)),
     };
     let wanted = typed.get("do").unwrap_or("save");
     if json.is_none() && wanted == "form" {
@@ -255,27 +348,36 @@ async fn send(request: &PageRequest, target: Target, body: &[u8]) -> Response {
             let errors = vec!["A pod has no form. Change its JSON.".to_owned()];
             target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await
         }
-        "form" => {
-            let inputs = target.subject.inputs(&definition, None, is_new);
-            target.show(request, &definition, Tab::Form(inputs), Some(Refusal::default())).await
-        }
-        "json" => {
-            target
-                .show(request, &definition, Tab::Json(format!("{definition:#}")), Some(Refusal::default()))
-                .await
+        "form" | "json" => {
+            let tab = target.tab(&definition, wanted == "json");
+            target.show(request, &definition, tab, Some(Refusal::default())).await
         }
         _ => {
-            let done = match &target.name {
-                Some(id) if wanted == "review" => review::show(request, id, &definition).await,
-                _ => target.save(request, &definition).await,
-            };
-            match done {
-                Ok(response) => response,
+            let (merged, conflicts) = match target.merge(request, definition).await {
+                Ok(merged) => merged,
                 Err(why) => {
-                    let refusal = Refusal::new(target.subject, &why);
-                    target.show(request, &base, as_typed(), Some(refusal)).await
+                    return target.show(request, &base, as_typed(), Some(Refusal::new(subject, &why))).await;
                 }
+            };
+            let refusal = if conflicts.is_empty() {
+                let done = match &target.name {
+                    Some(id) if wanted == "review" => {
+                        review::show(request, id, &target.opened, &merged).await
+                    }
+                    _ => target.save(request, &merged).await,
+                };
+                match done {
+                    Ok(response) => return response,
+                    Err(why) => Refusal::new(subject, &why),
+                }
+            } else {
+                Refusal::of_conflicts(&conflicts)
+            };
+            if is_new {
+                return target.show(request, &base, as_typed(), Some(refusal)).await;
             }
+            // The inputs as typed would undo what the merge has taken from the current definition.
+            target.show(request, &merged, target.tab(&merged, json.is_some()), Some(refusal)).await
         }
     }
 }

@@ -16,6 +16,7 @@ use wire::query::encode;
 use super::{link, task, task_link};
 use crate::amounts::bytes;
 use crate::frame::{NavItem, error_page, headers, plain_error};
+use crate::log_text::{Line, Reader};
 use crate::parts::Time;
 use crate::session::PageRequest;
 use crate::time;
@@ -31,8 +32,9 @@ const MAX_FILES: usize = 200;
 /// The last lines of a log.
 pub struct Log {
     pub name: String,
-    /// Lines, each with the CSS class of its log level if it has one.
-    pub lines: Vec<(&'static str, String)>,
+    pub lines: Vec<Line>,
+    /// URL-encoded escape codes with which further output continues.
+    pub codes: String,
     /// Whether the last line is still incomplete.
     pub is_open: bool,
     pub end: u64,
@@ -50,11 +52,11 @@ impl Log {
         let more = [("file", file), ("agent", task.agent_id.as_str()), ("executor", executor_id(task))];
         // The first line is incomplete, so it is skipped.
         let skipped = if chunk.offset > 0 { chunk.data.find('\n').map_or(0, |at| at + 1) } else { 0 };
-        let lines: Vec<&str> = chunk.data[skipped..].lines().collect();
-        let lines = &lines[lines.len().saturating_sub(MAX_LINES)..];
+        let (mut lines, codes) = styled_lines(&chunk.data[skipped..]);
         Log {
             name: file.to_owned(),
-            lines: lines.iter().map(|line| (level(line), (*line).to_owned())).collect(),
+            lines: lines.split_off(lines.len().saturating_sub(MAX_LINES)),
+            codes,
             is_open: !chunk.data.is_empty() && !chunk.data.ends_with('\n'),
             end,
             size: bytes(end as f64),
@@ -64,16 +66,11 @@ impl Log {
     }
 }
 
-/// The CSS class of a line's log level; empty for ordinary lines.
-pub fn level(line: &str) -> &'static str {
-    let beginning: String = line.chars().take(80).collect();
-    if ["ERROR", "FATAL", "PANIC"].iter().any(|word| beginning.contains(word)) {
-        "e"
-    } else if beginning.contains("WARN") {
-        "w"
-    } else {
-        ""
-    }
+/// The lines of some output, and the URL-encoded escape codes that must precede the next chunk.
+fn styled_lines(output: &str) -> (Vec<Line>, String) {
+    let mut reader = Reader::default();
+    let lines = output.split_inclusive('\n').map(|line| reader.line(line)).collect();
+    (lines, encode(&reader.resume_codes()))
 }
 
 /// A file or directory of a sandbox.
@@ -196,7 +193,8 @@ pub async fn list(request: &PageRequest, task: &Task, directory: &str) -> Result
     Ok(Files { rows: rows.collect(), more: files.len().saturating_sub(MAX_FILES) })
 }
 
-/// Returns new output to the script that follows a log.
+/// Returns new output to the script that follows a log. The script passes `codes` from one response to the next request,
+/// since a chunk may end within a style or an escape sequence.
 pub async fn log(request: PageRequest, Path((framework, id)): Path<(String, String)>) -> Response {
     let chunk = async {
         let offset: u64 = request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -219,7 +217,10 @@ pub async fn log(request: PageRequest, Path((framework, id)): Path<(String, Stri
     };
     match chunk.await {
         Ok((chunk, end)) => {
-            (headers(wire::media::JSON), json!({"end": end, "data": chunk.data}).to_string()).into_response()
+            let before = request.query.get("codes").unwrap_or_default();
+            let (lines, codes) = styled_lines(&format!("{before}{}", chunk.data));
+            let part = json!({"end": end, "data": chunk.data, "lines": lines, "codes": codes});
+            (headers(wire::media::JSON), part.to_string()).into_response()
         }
         Err(why) => plain_error(&why),
     }
@@ -263,7 +264,8 @@ mod tests {
             Log::new(&task, "stdout", &chunk, end_in_file(&chunk, 0))
         };
         let cut = log(100, "lf a line\nWARN two\nERROR three\n");
-        assert_eq!(cut.lines, [("w", "WARN two".to_owned()), ("e", "ERROR three".to_owned())]);
+        let lines: Vec<_> = cut.lines.iter().map(|line| (line.level, line.text())).collect();
+        assert_eq!(lines, [("w", "WARN two".to_owned()), ("e", "ERROR three".to_owned())]);
         let more = "/ui/task/F/t/log?file=stdout&agent=S%200&executor=t";
         assert_eq!((cut.end, cut.more.as_str()), (131, more));
         assert_eq!(

@@ -7,6 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use client::SchedulerInfo;
 use client::delegated::RequestError;
+use client::masking::Passwords;
 use http::{Method, StatusCode};
 use model::overview::{JobHistory, JobRun};
 use serde_json::Value;
@@ -46,6 +47,11 @@ pub fn save_path(job: &Value) -> &'static str {
 /// Path of a job in Chronos' API.
 pub fn api_path(name: &str) -> String {
     format!("/v1/scheduler/job/{}", encode(name))
+}
+
+/// The path at which roles for a job are granted.
+pub fn access_path(job: &Value) -> String {
+    ["group", "name"].map(|field| job[field].as_str().unwrap_or_default()).join("/")
 }
 
 pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
@@ -101,16 +107,23 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
 
 impl JobPage {
     pub fn new(frame: Frame, job: &Value, history: JobHistory, framework: &str, now: f64) -> JobPage {
+        let path = access_path(job);
+        let passwords = Passwords::of(job);
         let job = &JobDefinition::from_json(job);
+        let mut facts = facts(job);
+        if !frame.roles.may_see_passwords(&path) {
+            let texts = facts.iter_mut().filter(|(name, _)| ["Command", "Description"].contains(name));
+            texts.for_each(|(_, text)| passwords.mask_text(text));
+        }
         JobPage {
-            may_edit: frame.roles.may_edit(&format!("{}/{}", job.group.text(), job.name.text())),
+            may_edit: frame.roles.may_edit(&path),
             frame,
             edit: job_link(&job.name.text()).replacen("/ui/job/", "/ui/edit-job/", 1),
             name: job.name.text(),
             history,
             framework: framework.to_owned(),
             now,
-            facts: facts(job),
+            facts,
             is_off: job.disabled.get() == Some(&true),
         }
     }

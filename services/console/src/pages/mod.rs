@@ -162,6 +162,16 @@ pub fn shortened(text: &str, length: usize) -> String {
     text.char_indices().nth(length).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
+/// Cuts a SHA-256 digest at the end of a text, such as an image's name, to 12 digits.
+pub fn short_digest(text: &str) -> String {
+    match text.rsplit_once("sha256:") {
+        Some((name, digest)) if digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            format!("{name}sha256:{digest:.12}…")
+        }
+        _ => text.to_owned(),
+    }
+}
+
 /// Beginning of the random part of a task's id, which distinguishes instances of an app.
 pub fn short_id(id: &str) -> String {
     let random = id.split_once('.').map_or(id, |(_, rest)| rest);
@@ -203,6 +213,12 @@ mod tests {
         assert_eq!(app_of("shop_web-1.0.2c2ab1f6-5d4e").as_deref(), Some("/shop/web-1.0"));
         assert_eq!(app_of("shop_web.instance-2c2ab1f6-5d4e.server").as_deref(), Some("/shop/web"));
         assert_eq!(app_of("busybox-2c2ab1f6"), None);
+    }
+
+    #[test]
+    fn only_digests_are_shortened() {
+        assert_eq!(short_digest(&format!("web@sha256:{}", "a1".repeat(32))), "web@sha256:a1a1a1a1a1a1…");
+        assert_eq!(short_digest("echo sha256:abc"), "echo sha256:abc");
     }
 
     #[test]

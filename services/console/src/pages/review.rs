@@ -29,6 +29,8 @@ pub struct ReviewPage {
     id: String,
     /// The changed definition.
     base: String,
+    /// The deployed definition.
+    opened: String,
     /// None if this Marathon doesn't support dry runs.
     dry_run: Option<DryRun>,
 }
@@ -71,12 +73,23 @@ async fn try_out(
 }
 
 /// Renders the preview of a changed definition.
-pub async fn show(request: &PageRequest, id: &str, definition: &Value) -> Result<Response, RequestError> {
+pub async fn show(
+    request: &PageRequest,
+    id: &str,
+    deployed: &Value,
+    definition: &Value,
+) -> Result<Response, RequestError> {
     let dry_run = try_out(request, id, definition).await?;
     let data = format!("POST {}", whole(&definition_path(id, definition), "true"));
     let frame = Frame::load(request, NavItem::Apps, format!("Change {id}?"), data).await;
     let frame = Frame { is_live: false, ..frame };
-    let template = ReviewPage { frame, id: id.to_owned(), base: definition.to_string(), dry_run };
+    let template = ReviewPage {
+        frame,
+        id: id.to_owned(),
+        base: definition.to_string(),
+        opened: deployed.to_string(),
+        dry_run,
+    };
     Ok(page(StatusCode::OK, &template))
 }
 
@@ -93,7 +106,9 @@ mod tests {
         let render = |dry_run: Option<Value>| {
             let dry_run = dry_run.map(|dry_run| serde_json::from_value(dry_run).unwrap());
             let base = json!({"cmd": evil}).to_string();
-            ReviewPage { frame: frame(), id: "/web".to_owned(), base, dry_run }.render().unwrap()
+            ReviewPage { frame: frame(), id: "/web".to_owned(), opened: base.clone(), base, dry_run }
+                .render()
+                .unwrap()
         };
         let change = json!({"field": "env.A", "old": null, "new": evil});
         let html = render(Some(

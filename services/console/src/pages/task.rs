@@ -6,6 +6,7 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use client::delegated::RequestError;
+use client::masking::Passwords;
 use client::{ExecutorUsage, Statistics};
 use http::StatusCode;
 use model::overview::Task;
@@ -17,6 +18,8 @@ use super::files::{self, Files, Log};
 use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link, task_name};
 use crate::amounts::{megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
+use crate::labels::Labels;
+use crate::log_text::plain;
 use crate::parts::{Status, Time, UsageBar};
 use crate::session::PageRequest;
 use crate::time;
@@ -152,8 +155,8 @@ impl TaskPage {
             status: Status::of_task(&task.state, task.healthy),
             why: match task.state.as_str() {
                 // A running task needs no reason.
-                "TASK_RUNNING" => task.message.clone().unwrap_or_default(),
-                _ => task.cause().to_owned(),
+                "TASK_RUNNING" => plain(task.message.as_deref().unwrap_or_default()),
+                _ => plain(task.cause()),
             },
             agent_href: agent_link(&task.agent_id),
             crumbs,
@@ -170,6 +173,13 @@ impl TaskPage {
             command: format!("tepui task logs {}", shell_word(&task.id)),
             task,
         }
+    }
+
+    fn labels(&self) -> Labels {
+        let all = self.task.details.iter().flat_map(|details| &details.labels);
+        let all = all.map(|label| (label.name.clone(), label.value.clone().unwrap_or_default()));
+        let is_masked = !self.frame.roles.may_see_passwords(access_path(&self.task).unwrap_or("/"));
+        Labels::new(all.collect(), is_masked.then(Passwords::default).as_ref())
     }
 }
 
@@ -212,14 +222,18 @@ fn container_id(task: &Task) -> &str {
     task.details.as_ref().and_then(|details| details.container_id.as_deref()).unwrap_or_default()
 }
 
-/// Whether the user may run commands in a task. The path of an unlabelled task in the role `*` is unknown
-/// here.
-fn may_edit(frame: &Frame, task: &Task) -> bool {
-    let Some(details) = &task.details else { return true };
+/// The path at which roles for a task are granted. That of an unlabelled task in the role `*` is unknown here.
+fn access_path(task: &Task) -> Option<&str> {
+    let details = task.details.as_ref()?;
     let label =
         details.labels.iter().find(|label| label.name == PATH_LABEL).and_then(|label| label.value.as_deref());
-    let path = label.or(details.role.as_deref().filter(|role| *role != "*"));
-    path.map_or_else(|| frame.roles.may_edit_some(), |path| frame.roles.may_edit(path))
+    label.or(details.role.as_deref().filter(|role| *role != "*"))
+}
+
+/// Whether the user may run commands in a task.
+fn may_edit(frame: &Frame, task: &Task) -> bool {
+    task.details.is_none()
+        || access_path(task).map_or_else(|| frame.roles.may_edit_some(), |path| frame.roles.may_edit(path))
 }
 
 fn terminal(task: &Task) -> String {

@@ -16,6 +16,7 @@ use super::app_state::{self, ticks};
 use super::{agent_link, app_link, link, task_link, task_name};
 use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
 use crate::frame::{Frame, NavItem, error_page, page};
+use crate::log_text::plain;
 use crate::parts::{Status, Time, UsageBar};
 use crate::roles::Roles;
 use crate::session::PageRequest;
@@ -199,7 +200,7 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
             status: Status::of_task(&task.state, None),
             name: task_name(task),
             href: task_link(&task.framework_id, &task.id),
-            text: if times > 1 { format!("{why} ({times} times)") } else { why.to_owned() },
+            text: if times > 1 { format!("{} ({times} times)", plain(why)) } else { plain(why) },
             next: "Log and files",
         }
     };

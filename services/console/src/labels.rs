@@ -1,0 +1,25 @@
+//! The labels of an app or a task, for `labels.html`.
+
+use client::masking::Passwords;
+
+/// Prefixes of the labels that tepui sets or reads itself.
+const INTERNAL_PREFIXES: [&str; 3] = ["tepui.", "TEPUI_", "com.docker.compose."];
+
+/// Names and values of labels.
+pub struct Labels {
+    pub own: Vec<(String, String)>,
+    /// These are folded away.
+    pub internal: Vec<(String, String)>,
+}
+
+impl Labels {
+    /// `passwords` is none for a user who may see them.
+    pub fn new(mut all: Vec<(String, String)>, passwords: Option<&Passwords>) -> Labels {
+        if let Some(passwords) = passwords {
+            all.iter_mut().for_each(|(_, value)| passwords.mask_text(value));
+        }
+        let is_internal = |name: &str| INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        let (internal, own) = all.into_iter().partition(|(name, _)| is_internal(name));
+        Labels { own, internal }
+    }
+}
