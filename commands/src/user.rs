@@ -32,7 +32,10 @@ const COMMANDS: &[Member] = &[
         name: "list",
         flags: FlagSet::of::<TokenApiFlags>(),
         describe: |command| {
-            command.about("List users and programs with their teams, roles, logins and tokens")
+            command.about("List users and programs with their teams, roles, logins and tokens").after_help(
+                "The counts are those of `tepui token list`. A ? (null in JSON) means that you see none, but may not \
+                 see all, because the name has roles at paths that you don't administer.",
+            )
         },
         run: list,
     },
@@ -46,7 +49,8 @@ const COMMANDS: &[Member] = &[
                 .arg(Arg::new("name").required(true).value_name("NAME").help("A name in `tepui user list`"))
                 .after_help(
                     "The tokens that the user has created are suspended until an admin takes them over. Hosts and \
-                     people that have already joined, and workloads other than an attached `tepui run`, are not affected.",
+                     people that have already joined, and workloads other than an attached `tepui run`, are not affected. \
+                     The logins that the user has invited are printed, each with the command that revokes it.",
                 )
         },
         run: remove,
@@ -67,21 +71,26 @@ struct User {
     teams: Vec<String>,
     /// Including those of the teams.
     roles: BTreeSet<(Role, Path)>,
-    logins: usize,
-    invitations: usize,
-    ci_tokens: usize,
+    /// A count is none instead of 0 if the caller may not see all tokens of the name.
+    logins: Option<usize>,
+    invitations: Option<usize>,
+    ci_tokens: Option<usize>,
 }
 
 async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<User>> {
     let record: AccessRecord = api.send(&HttpRequest::get("/access")).await?;
+    let partly_hidden = api.partly_hidden_names().await;
     let mut roles = record.roles_by_name();
     let holders = tokens.iter().filter_map(|token| Some(&token.user.as_ref()?.name));
     for name in record.teams.values().flatten().chain(holders) {
         roles.entry(name.clone()).or_default();
     }
     let users = roles.into_iter().map(|(name, roles)| {
-        let count =
-            |kind: &str| tokens.iter().filter(|token| token.kind == kind && token.is_of(&name)).count();
+        let count = |kind: &str| {
+            let is_counted = |token: &&Token| token.kind == kind && token.is_of(&name) && !token.is_dead();
+            let count = tokens.iter().filter(is_counted).count();
+            (count > 0 || !partly_hidden.contains(&name)).then_some(count)
+        };
         let teams = record.teams.iter().filter(|(_, members)| members.contains(&name));
         User {
             teams: teams.map(|(team, _)| team.clone()).collect(),
@@ -130,8 +139,8 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
         let cell = |words: Vec<String>| if words.is_empty() { "-".to_owned() } else { words.join(", ") };
         let mut table = TextTable::new(&["NAME", "LOGINS", "INVITATIONS", "TOKENS", "TEAMS", "ROLES"]);
         for user in users {
-            let [logins, invitations, tokens] =
-                [user.logins, user.invitations, user.ci_tokens].map(|n| n.to_string());
+            let [logins, invitations, tokens] = [user.logins, user.invitations, user.ci_tokens]
+                .map(|count| count.map_or("?".to_owned(), |count| count.to_string()));
             let roles = user.roles.iter().map(|(role, path)| format!("{role} {path}")).collect();
             table.row([user.name, logins, invitations, tokens, cell(user.teams), cell(roles)]);
         }
@@ -154,7 +163,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         // Taking them over first keeps running pipelines from being interrupted. Suspended ones may be a thief's.
         let is_adopted = |token: &&Token| {
             let is_theirs = token.kind == "ci" && token.maker.as_deref() == Some(name);
-            adopts && is_theirs && !token.is_of(name) && !token.is_suspended()
+            adopts && is_theirs && !token.is_of(name) && !token.is_suspended() && !token.is_dead()
         };
         let adopted: Vec<&Token> = before.iter().filter(is_adopted).collect();
         for token in &adopted {
@@ -163,7 +172,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let change = json!(AccessChange::RemoveUser { name: name.to_owned() });
         api.send::<Value>(&json_request(&format!("/access?force={force}"), &change)).await?;
         api.revoke_invitations(name).await?;
-        let mut ended = api.ended_since(&before).await;
+        let mut ended = api.ended_since(&before, &[name]).await;
         // These were suspended earlier, as when the user left a team.
         let earlier =
             before.iter().filter(|token| token.is_suspended() && token.maker.as_deref() == Some(name));
@@ -175,7 +184,10 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "with SSO, also remove the user at your provider: a new sign-in has the rights of its groups",
             );
         }
-        let result = json!({ "name": name, "revoked": ended.revoked, "suspended": ended.suspended, "adopted": adopted });
+        let result = json!({
+            "name": name, "revoked": ended.revoked, "suspended": ended.suspended, "adopted": adopted,
+            "invited": ended.invited,
+        });
         Ok(print::result(as_json, &result, &lines.join("\n"))?)
     }))
 }

@@ -12,16 +12,18 @@ use std::str::FromStr;
 
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
-use client::{json_request, view};
-use command_line::connection::with_master;
+use client::{Master, json_request, view};
+use command_line::connection::{Connection, with_master};
 use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
-use command_line::invocation::{CommandError, CommandResult, Invocation, failed, usage};
+use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::print::{self, visible};
 use http::StatusCode;
 use sdk::http::HttpRequest;
 use security::access::{AccessRecord, Change, Path};
 use serde_json::{Value, json};
+
+use crate::token::api::TokenApi;
 
 const COMMANDS: &[Member] = members![list, grant, revoke, check, team, token];
 
@@ -77,30 +79,36 @@ pub(super) fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
 
 /// Sends a request to the master. If it refuses, the error is its own message.
 fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
-    with_master(flags, async |master| {
-        let answer = master.request(request).await?;
-        let (from, message) = (&answer.from, visible(&answer.message()));
-        match answer.status {
-            StatusCode::OK => {
-                serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON"))
-            }
-            StatusCode::NOT_FOUND => {
-                bail!("the master at {from} is older than this command and has no grants")
-            }
-            StatusCode::UNAUTHORIZED => bail!("{from}: {message}; give --credential or --token_file"),
-            StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => bail!("{message}"),
-            status => bail!("{} at {from}: {status} {message}", request.path),
+    with_master(flags, async |master| exchange(&master, request).await)
+}
+
+async fn exchange(master: &Master, request: &HttpRequest) -> anyhow::Result<Value> {
+    let answer = master.request(request).await?;
+    let (from, message) = (&answer.from, visible(&answer.message()));
+    match answer.status {
+        StatusCode::OK => serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON")),
+        StatusCode::NOT_FOUND => {
+            bail!("the master at {from} is older than this command and has no grants")
         }
-    })
+        StatusCode::UNAUTHORIZED => bail!("{from}: {message}; give --credential or --token_file"),
+        StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => bail!("{message}"),
+        status => bail!("{} at {from}: {status} {message}", request.path),
+    }
 }
 
 fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
     let own: ForceFlag = flags.typed();
     let (force, as_json) = (own.force.get()?, flags.json()?);
-    let grants = send(flags, &json_request(&format!("/access?force={force}"), &json!(change)))?;
-    print::result(as_json, &grants, &visible(done)).map_err(failed)?;
-    note_if_open(&view(&grants));
-    Ok(ExitCode::SUCCESS)
+    let request = json_request(&format!("/access?force={force}"), &json!(change));
+    let api = TokenApi::of_masters(Connection::new(flags).masters()?);
+    with_master(flags, async |master| {
+        let tokens = Box::pin(api.issued()).await.unwrap_or_default();
+        let grants = exchange(&master, &request).await?;
+        print::result(as_json, &grants, &visible(done))?;
+        note_if_open(&view(&grants));
+        Box::pin(api.note_lost_access(&tokens, &[])).await;
+        Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Notes that the grants restrict nothing yet, if there are others besides the first.

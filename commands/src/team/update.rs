@@ -110,12 +110,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
             }
         }
-        // To a former admin, the tokens that are now hidden would look revoked.
-        if tokens.iter().any(|token| token.kind == "ci")
-            && Box::pin(api.administered_paths()).await == administered
-        {
-            Box::pin(api.ended_since(&tokens)).await.lines().iter().for_each(print::note);
-        }
+        let leavers: Vec<&str> = leavers.iter().map(String::as_str).collect();
+        Box::pin(api.note_lost_access(&tokens, &leavers)).await;
         for user in before.team_admins(name).difference(&grants.team_admins(name)) {
             print::note(visible(&format!("{user} is no longer an admin of {name}")));
         }

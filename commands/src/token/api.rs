@@ -1,10 +1,12 @@
 //! One client for all tokens. The cluster service has the join tokens, and the master has logins and CI tokens.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use authority::User;
+use authority::messages::{TOKEN_USES_PATH, TokenUse};
 use client::{Masters, json_request};
 use command_line::cluster_api::{ClusterApi, Forbidden};
 use command_line::connection::{Connection, MasterClientFlags};
@@ -48,6 +50,14 @@ pub struct Token {
     pub state: Option<String>,
     #[serde(default)]
     pub is_current: bool,
+    /// The id of the login or token that its maker has used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    via: Option<String>,
+    /// Whether its maker could still create it. Unknown for join tokens, and with an older master.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_backed: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_use: Option<TokenUse>,
     #[serde(flatten)]
     others: Map<String, Value>,
 }
@@ -63,6 +73,11 @@ impl Token {
 
     pub fn is_suspended(&self) -> bool {
         self.state.as_deref() == Some("suspended")
+    }
+
+    /// Whether it will never work again.
+    pub fn is_dead(&self) -> bool {
+        matches!(self.state.as_deref(), Some("expired" | "retired-key"))
     }
 
     fn holder(&self) -> String {
@@ -84,7 +99,8 @@ impl Token {
 }
 
 pub fn table(tokens: &[Token]) -> TextTable {
-    let mut table = TextTable::new(&["ID", "KIND", "EXPIRES", "USED", "USER", "MAKER", "STATE"]);
+    let mut table =
+        TextTable::new(&["ID", "KIND", "EXPIRES", "USED", "USER", "MAKER", "LAST-USE", "FROM", "STATE"]);
     for token in tokens {
         let used = match token.uses {
             Some(uses) => format!("{}/{uses}", token.used),
@@ -94,7 +110,20 @@ pub fn table(tokens: &[Token]) -> TextTable {
         let maker = token.maker.clone().unwrap_or_else(|| "-".to_owned());
         let state = if token.is_current { "current" } else { token.state.as_deref().unwrap_or("valid") };
         let id = token.id.clone();
-        table.row([id, token.kind.clone(), utc(token.until), used, token.holder(), maker, state.to_owned()]);
+        let [time, from] = token
+            .last_use
+            .map_or(["-"; 2].map(str::to_owned), |last| [utc(last.time), last.address.to_string()]);
+        table.row([
+            id,
+            token.kind.clone(),
+            utc(token.until),
+            used,
+            token.holder(),
+            maker,
+            time,
+            from,
+            state.to_owned(),
+        ]);
     }
     table.with_whole_last_column()
 }
@@ -105,9 +134,35 @@ pub struct Ended {
     pub revoked: Vec<Token>,
     /// Those whose maker has lost access.
     pub suspended: Vec<Token>,
+    /// The logins that came from the lost access. They keep working, but their inviter may have kept them.
+    pub invited: Vec<Token>,
 }
 
 impl Ended {
+    /// Compares the lists around a change. `leavers` are the names whose access it has ended.
+    fn between(before: &[Token], after: &[Token], leavers: &[&str]) -> Ended {
+        let mut ended = Ended::default();
+        for token in before {
+            let Some(now) = after.iter().find(|now| now.id == token.id) else {
+                ended.revoked.push(Token { state: Some("revoked".to_owned()), ..token.clone() });
+                continue;
+            };
+            if now.is_suspended() && !token.is_suspended() {
+                ended.suspended.push(now.clone());
+            }
+            let is_of_leaver = now.maker.as_deref().is_some_and(|maker| leavers.contains(&maker));
+            let has_lost_inviter = token.is_backed == Some(true) || is_of_leaver;
+            let is_orphaned = has_lost_inviter && now.is_backed != Some(true);
+            // The list is in the order of creation, so an inviter's login comes first.
+            let is_indirect = ended.invited.iter().any(|inviter| now.via.as_ref() == Some(&inviter.id));
+            if now.kind == "login" && (is_orphaned || is_indirect) {
+                ended.invited.push(now.clone());
+            }
+        }
+        ended.invited.retain(|login| !login.is_dead() && !login.is_current);
+        ended
+    }
+
     pub fn lines(&self) -> Vec<String> {
         let revoked = self.revoked.iter().map(|token| token.line("revoked"));
         let mut lines: Vec<_> =
@@ -118,6 +173,11 @@ impl Ended {
                 "to keep the suspended tokens, take them over: tepui token adopt {}",
                 ids.join(" ")
             ));
+        }
+        for login in &self.invited {
+            let inviter = login.maker.as_deref().unwrap_or_default();
+            let event = login.line(&format!("invited by {inviter}, and still valid"));
+            lines.push(format!("{event}; to end it: tepui token revoke {}", login.id));
         }
         lines
     }
@@ -208,6 +268,21 @@ impl TokenApi {
         Ok(tokens)
     }
 
+    /// The names whose tokens the user may not see completely.
+    pub async fn partly_hidden_names(&self) -> BTreeSet<String> {
+        let answer: Value = self.send(&HttpRequest::get(ISSUED_TOKENS)).await.unwrap_or_default();
+        BTreeSet::deserialize(&answer["partial"]).unwrap_or_default()
+    }
+
+    /// Separate daemons and older servers don't report them.
+    pub async fn add_last_uses(&self, tokens: &mut [Token]) {
+        let Some(cluster) = &self.cluster else { return };
+        let uses: BTreeMap<String, TokenUse> = cluster.get(TOKEN_USES_PATH).await.unwrap_or_default();
+        for token in tokens {
+            token.last_use = uses.get(&token.id).copied();
+        }
+    }
+
     /// None if the user manages no join tokens.
     async fn join_tokens(&self) -> anyhow::Result<Option<Vec<Token>>> {
         let Some(cluster) = &self.cluster else { return Ok(None) };
@@ -229,20 +304,21 @@ impl TokenApi {
     }
 
     /// Compares an earlier list with the current one. Empty if the user has just lost access.
-    pub async fn ended_since(&self, before: &[Token]) -> Ended {
+    pub async fn ended_since(&self, before: &[Token], leavers: &[&str]) -> Ended {
         tokio::time::sleep(PROPAGATION_TIME).await;
-        let mut ended = Ended::default();
         let (Ok(join_tokens), Ok(issued)) = (self.join_tokens().await, self.issued().await) else {
-            return ended;
+            return Ended::default();
         };
-        for token in before {
-            match join_tokens.iter().flatten().chain(&issued).find(|now| now.id == token.id) {
-                None => ended.revoked.push(Token { state: Some("revoked".to_owned()), ..token.clone() }),
-                Some(now) if now.is_suspended() && !token.is_suspended() => ended.suspended.push(now.clone()),
-                Some(_) => {}
-            }
+        Ended::between(before, &[join_tokens.unwrap_or_default(), issued].concat(), leavers)
+    }
+
+    /// Prints how a change of grants or members has affected the tokens in an earlier list.
+    pub async fn note_lost_access(&self, before: &[Token], leavers: &[&str]) {
+        if before.iter().any(|token| token.maker.is_some()) {
+            // Such a change revokes nothing: tokens that are missing have become hidden.
+            let ended = Ended { revoked: Vec::new(), ..self.ended_since(before, leavers).await };
+            ended.lines().iter().for_each(print::note);
         }
-        ended
     }
 
     pub async fn revoke_join_token(&self, id: &str) -> anyhow::Result<Token> {
@@ -270,5 +346,32 @@ impl TokenApi {
             }
             None => self.update(json!({ "adopt": { "id": token.id } })).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn login(id: &str, maker: &str, via: &str, is_backed: bool) -> Token {
+        let login = json!({"id": id, "kind": "login", "until": 1, "maker": maker, "via": via, "is_backed": is_backed});
+        serde_json::from_value(login).unwrap()
+    }
+
+    #[test]
+    fn logins_that_came_from_lost_access_are_named() {
+        let list = |is_backed| {
+            [
+                login("earlier", "anna", "old", false),
+                login("direct", "anna", "laptop", is_backed),
+                login("indirect", "dave", "direct", true),
+                login("other", "dave", "own", true),
+            ]
+        };
+        let invited = |leavers| -> Vec<String> {
+            Ended::between(&list(true), &list(false), leavers).invited.into_iter().map(|it| it.id).collect()
+        };
+        assert_eq!(invited(&[]), ["direct", "indirect"]);
+        assert_eq!(invited(&["anna"]), ["earlier", "direct", "indirect"]);
     }
 }

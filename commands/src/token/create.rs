@@ -1,6 +1,7 @@
 //! `tepui token create`: prints a new join token, invitation or CI token.
 
 use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use authority::{CiToken, CreatedToken, DAY, JoinToken, NewToken, ServerAddress, TokenKind, User};
@@ -8,7 +9,7 @@ use clap::{Arg, ArgMatches, Command};
 use client::json_request;
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandError, CommandResult, run_async, usage};
+use command_line::invocation::{CommandError, CommandResult, block_on, failed, run_async, usage};
 use command_line::print;
 use model::time::format_duration;
 use security::access::{Path, Role};
@@ -28,7 +29,8 @@ model::flags! {
         uses: Option<u32>,
         /// For a user or CI token: the name of the user or program. Required.
         name: Option<String>,
-        /// For a user or CI token: the role that it grants: view, edit or admin. A user who has grants needs none.
+        /// For a user or CI token: the role that it grants: view, edit or admin. Without it, an existing user's roles
+        /// stay as they are, and a new user whom a team's admin invites gets edit.
         role: Option<String>,
         /// For a user or CI token: the path of that role. Default: /, the whole cluster; for a team's admin, that team.
         path: Option<String>,
@@ -69,25 +71,39 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let mut new = new_token(&own, kind)?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
-    run_async(async {
+    block_on(async {
         if let Some(user) = &mut new.user {
-            Box::pin(review(&TokenApi::of_masters(api.masters()), user, own.path.is_given())).await;
+            let has_roles =
+                Box::pin(review(&TokenApi::of_masters(api.masters()), user, own.path.is_given())).await;
+            if user.role.is_none() && !has_roles {
+                own.path.refuse("needs --role, too, unless the user has a role already")?;
+            }
         }
-        let mut created: CreatedToken = api.post(JOIN_TOKENS, &new).await?;
-        if let Some(servers) = servers {
-            let mut token: JoinToken = created.token.parse()?;
-            token.set_servers(servers);
-            created.token = token.reveal();
-        }
-        if io::stdout().is_terminal() && !as_json {
-            let valid = format_duration(Duration::from_secs(new.valid_seconds));
-            print::note(format_args!(
-                "Within {valid}, run `{} --join=TOKEN` with this token:",
-                kind.command()
-            ));
-        }
-        Ok(print::result(as_json, &json!(created), &created.token)?)
+        create_join_token(&api, &new, servers, as_json).await.map_err(failed)?;
+        Ok(ExitCode::SUCCESS)
     })
+}
+
+async fn create_join_token(
+    api: &ClusterApi,
+    new: &NewToken,
+    servers: Option<Vec<ServerAddress>>,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    let mut created: CreatedToken = api.post(JOIN_TOKENS, new).await?;
+    if let Some(servers) = servers {
+        let mut token: JoinToken = created.token.parse()?;
+        token.set_servers(servers);
+        created.token = token.reveal();
+    }
+    if io::stdout().is_terminal() && !as_json {
+        let valid = format_duration(Duration::from_secs(new.valid_seconds));
+        print::note(format_args!(
+            "Within {valid}, run `{} --join=TOKEN` with this token:",
+            new.kind.command()
+        ));
+    }
+    Ok(print::result(as_json, &json!(created), &created.token)?)
 }
 
 /// Separate daemons have no common address, so their token is the plain JWT.
@@ -95,7 +111,8 @@ fn create_for_ci(flags: &Flags, own: &CreateFlags, servers: Option<Vec<ServerAdd
     own.uses.refuse("is only for agent and server tokens")?;
     let role = own.role.parse(str::parse::<Role>)?.ok_or_else(|| usage("give --role=view, edit or admin"))?;
     let path = own.path.parse(Path::parse)?.unwrap_or_else(Path::root);
-    let mut user = User { name: own.name.required()?.to_owned(), role: Some(role), path };
+    let mut user =
+        User { name: own.name.required()?.to_owned(), role: Some(role), is_default_role: false, path };
     let valid = own.valid.get()?.map_or(CI_LIFETIME, |valid| valid.as_secs());
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
@@ -128,13 +145,11 @@ fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandEr
         TokenKind::User => {
             flags.uses.refuse("a user token can be used only once")?;
             let role = flags.role.parse(str::parse)?;
-            if role.is_none() {
-                flags.path.refuse("needs --role, too")?;
-            }
             let name = flags.name.required()?.to_owned();
             NewToken::user(User {
                 name,
                 role,
+                is_default_role: false,
                 path: flags.path.parse(Path::parse)?.unwrap_or_else(Path::root),
             })
         }

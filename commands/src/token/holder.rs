@@ -7,21 +7,27 @@ use security::access::{AccessRecord, Role};
 
 use super::api::TokenApi;
 
-/// Completes and checks a holder. It does nothing without a master; the server makes the decisions.
-pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) {
+/// Completes and checks a holder, and returns whether its name has roles. It changes nothing without a master; the
+/// server makes the decisions.
+pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> bool {
+    let record: Option<AccessRecord> = api.send(&HttpRequest::get("/access")).await.ok();
+    let has_roles = record.as_ref().is_some_and(|record| record.roles_by_name().contains_key(&user.name));
     if !has_path
         && let [team] = &api.administered_paths().await[..]
         && !team.is_root()
     {
         user.path = team.clone();
-        user.role.get_or_insert(Role::Edit);
-        print::note(visible(&format!("the token is for {user}")));
+        if user.role.is_none() && !has_roles {
+            user.role = Some(Role::Edit);
+            user.is_default_role = true;
+        }
+        let effect = if user.role.is_none() { ", whose roles stay as they are" } else { "" };
+        print::note(visible(&format!("the token is for {user}{effect}")));
     }
-    if let Ok(record) = api.send(&HttpRequest::get("/access")).await
-        && let Some(warning) = warning(&record, user, has_path)
-    {
+    if let Some(warning) = record.and_then(|record| warning(&record, user, has_path)) {
         print::note(visible(&format!("warning: {warning}")));
     }
+    has_roles
 }
 
 fn warning(record: &AccessRecord, user: &User, has_path: bool) -> Option<String> {

@@ -24,7 +24,8 @@ pub(super) fn describe(command: Command) -> Command {
             "With --user: also accept a name without grants or listed tokens, such as a user from SSO.",
         ))
         .group(ArgGroup::new("selector").args(["id", "user", "restored"]).required(true))
-        .after_help("Tokens that were created with a revoked one are suspended; see `tepui token adopt`.")
+        .after_help("Tokens that were created with a revoked one are suspended; see `tepui token adopt`. Logins that it has \
+             invited stay valid, and are printed.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -47,7 +48,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "revoked the logins and tokens of the backup".to_owned()
             }
         };
-        let ended = api.ended_since(&before).await;
+        let ended = api.ended_since(&before, user.as_slice()).await;
         Ok(print::result(
             as_json,
             &json!(ended),
@@ -68,11 +69,12 @@ async fn revoke_one(api: &TokenApi, id: &str, before: &[Token], as_json: bool) -
                      run `tepui token create user --name=NAME`",
                 );
             }
-            let mut ended = api.ended_since(before).await;
+            let mut ended = api.ended_since(before, &[]).await;
             ended.revoked.clear();
             lines.extend(ended.lines());
             let mut result = json!(token);
             result["suspended"] = json!(ended.suspended);
+            result["invited"] = json!(ended.invited);
             result
         }
     };

@@ -162,7 +162,10 @@ const REQUESTS: &[(&str, &str)] = &[
         "/cluster/keys",
         "GET. POST: `{rotate: {key, overlap_seconds}}` or `{finish: {key}}`. POST `/login` renews a JWT",
     ),
-    ("/cluster/tokens", "GET, POST. DELETE `/ID`. POST `/ID` takes one over"),
+    (
+        "/cluster/tokens",
+        "GET, POST. DELETE `/ID`. POST `/ID` takes one over. GET `/uses` has the last use of logins",
+    ),
     (
         "/images/pull",
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \

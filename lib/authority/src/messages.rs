@@ -56,6 +56,10 @@ pub struct User {
     pub name: String,
     /// None for a user who has grants already.
     pub role: Option<Role>,
+    /// Whether the inviter has not chosen the role, so that only a name without roles gets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default_role: bool,
+    /// Where the role applies. The login that a team's admin invites works only there.
     #[serde(default = "Path::root")]
     pub path: Path,
 }
@@ -64,19 +68,20 @@ impl std::fmt::Display for User {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.role {
             Some(role) => write!(f, "{} {role} {}", self.name, self.path),
-            None => f.write_str(&self.name),
+            None if self.path.is_root() => f.write_str(&self.name),
+            None => write!(f, "{} within {}", self.name, self.path),
         }
     }
 }
 
 impl User {
     pub fn invitation(&self, origin: Origin) -> Invitation {
-        let path = if self.role.is_some() { self.path.clone() } else { Path::root() };
-        Invitation { name: self.name.clone(), role: self.role, path, origin }
+        let User { name, role, is_default_role, path } = self.clone();
+        Invitation { name, role, is_default_role, path, origin }
     }
 
     pub fn first_admin() -> User {
-        User { name: "admin".to_owned(), role: Some(Role::Admin), path: Path::root() }
+        User { name: "admin".to_owned(), role: Some(Role::Admin), is_default_role: false, path: Path::root() }
     }
 }
 
@@ -85,6 +90,17 @@ impl User {
 pub struct CreatedToken {
     pub id: String,
     pub token: String,
+}
+
+/// `GET`: a [`TokenUse`] for each id of a login or CI token that the client manages.
+pub const TOKEN_USES_PATH: &str = "/cluster/tokens/uses";
+
+/// The last request of a login or CI token. Later ones compare as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct TokenUse {
+    /// Seconds since 1970.
+    pub time: u64,
+    pub address: IpAddr,
 }
 
 /// A token without its secret.

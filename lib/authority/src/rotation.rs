@@ -84,6 +84,10 @@ pub struct KeyState {
     pub retired: Vec<String>,
     /// Unix time since which the current CA signs. Older tokens have the fingerprint of another one.
     pub ca_since: u64,
+    /// Unix time before which backups have a former token key, or an overlap that was ended early.
+    pub token_since: u64,
+    /// Unix time at which a token key was last retired.
+    pub token_retired: u64,
 }
 
 impl KeyState {

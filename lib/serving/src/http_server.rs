@@ -279,6 +279,9 @@ impl App {
             Ok(caller) => caller,
             Err(error) => return error.into(),
         };
+        if caller.principal.is_some() {
+            crate::token_uses::record_direct(&self.guard, request.headers(), connection);
+        }
         // Handlers find these in the extensions of the request.
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(self.bodies.clone());

@@ -84,6 +84,7 @@ pub mod server;
 mod static_files;
 pub mod system;
 pub mod systemd;
+pub mod token_uses;
 pub mod version;
 
 /// Pages of another crate that a server adds to its own routes, such as the web console.

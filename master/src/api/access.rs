@@ -140,7 +140,7 @@ fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
 }
 
 /// The grants at the paths that a client may view, with their teams, and the workload policies that apply there.
-fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
+pub(super) fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     let rights = policy.rights(caller.subject());
     let mut grants = (*policy.grants).clone();
     grants.tokens = Default::default();

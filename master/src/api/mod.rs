@@ -186,6 +186,9 @@ impl Api {
             None => serving::Revocation::default(),
         };
         request.extensions_mut().insert(revocation.clone());
+        if principal.is_some() {
+            serving::token_uses::record_direct(&self.guard, request.headers(), connection);
+        }
         let caller = Caller::of(principal, peer);
         serving::audit::set_caller(&caller);
         if matches!(found, Ok(Route::Scheduler)) {

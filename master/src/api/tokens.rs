@@ -5,8 +5,8 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use security::Caller;
 use security::access::{
-    AccessPolicy, Action, Grant, IssuedToken, Maker, Object, Path, Redemption, Role, Subject, TokenChange,
-    Who,
+    AccessPolicy, Action, Grant, IssuedKind, IssuedToken, Maker, Object, Path, Redemption, Role, Subject,
+    TokenChange, Who,
 };
 use security::jwt::Key;
 use serde::Deserialize;
@@ -49,6 +49,15 @@ enum Update {
     },
     /// Only for servers.
     Redeem(Box<Redemption>),
+    /// Only for servers.
+    Renew {
+        id: String,
+        key: String,
+    },
+    /// Only for servers.
+    RetireKey {
+        time: u64,
+    },
 }
 
 /// A request with its client.
@@ -107,12 +116,16 @@ impl Call<'_> {
         self.policy.may(&self.subject, Action::ChangeGrants, &Object::at(path))
     }
 
-    /// Whether the client may see and revoke a token. A limited JWT doesn't stand for everything of its name.
+    /// Whether the client may see and revoke a token.
     fn manages(&self, id: &str, token: &IssuedToken) -> bool {
-        let is_limited = self.subject.scope.as_ref().is_some_and(|scope| scope.limits.is_some());
-        self.own_id.as_deref() == Some(id)
-            || !is_limited && self.subject.name.as_ref() == Some(&token.name)
-            || self.is_admin(token.path())
+        self.own_id.as_deref() == Some(id) || self.policy.manages_token(&self.subject, token)
+    }
+
+    fn require_server(&self) -> Result<(), ErrorResponse> {
+        if self.subject.is_server() {
+            return Ok(());
+        }
+        Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers redeem invitations and rotate keys"))
     }
 
     fn maker(&self) -> Option<Maker> {
@@ -128,16 +141,18 @@ impl Call<'_> {
         let record = &self.policy.grants;
         let keys = self.key().map(|key| key.accepted_ids()).unwrap_or_default();
         let mut tokens: Vec<_> =
-            record.tokens.current(self.now).filter(|(id, token)| self.manages(id, token)).collect();
+            record.tokens.listed(self.now).filter(|(id, token)| self.manages(id, token)).collect();
         tokens.sort_by_key(|(_, token)| token.serial);
         let rows = tokens.into_iter().map(|(id, token)| {
-            let state = if token.key.as_ref().is_some_and(|key| !keys.contains(key)) {
+            let state = if token.until <= self.now {
+                "expired"
+            } else if record.tokens.has_retired_key(token, &keys) {
                 "retired-key"
             } else if record.limits_of(token, self.now).is_some_and(|limits| limits.is_empty()) {
                 "suspended"
             } else if record.tokens.is_restored(token) {
                 "restored"
-            } else if token.key.is_some() && token.key.as_ref() != keys.first() {
+            } else if token.kind == IssuedKind::Ci && token.key.as_ref() != keys.first() {
                 "old-key"
             } else {
                 "valid"
@@ -147,10 +162,16 @@ impl Call<'_> {
                 "id": id, "kind": token.kind, "created": token.created(), "until": token.until, "state": state,
                 "user": { "name": token.name, "role": role, "path": token.path() },
                 "maker": token.maker.as_ref().map(|maker| &maker.name),
+                "via": token.maker.as_ref().and_then(|maker| maker.via.as_ref()),
+                "is_backed": record.is_backed(token, self.now),
                 "is_current": self.own_id.as_ref() == Some(id),
             })
         });
-        json!({ "tokens": rows.collect::<Vec<_>>() })
+        // The users whom the client sees, but not with all of their tokens.
+        let mut partial: Vec<_> =
+            super::access::visible(&self.policy, self.caller).roles_by_name().into_keys().collect();
+        partial.retain(|name| !self.policy.manages_name(&self.subject, name, self.now));
+        json!({ "tokens": rows.collect::<Vec<_>>(), "partial": partial })
     }
 
     fn find(&self, id: &str) -> Result<&IssuedToken, ErrorResponse> {
@@ -170,6 +191,16 @@ impl Call<'_> {
     async fn update(&self, update: Update) -> Result<Value, ErrorResponse> {
         let change = match update {
             Update::Redeem(redemption) => return self.redeem(*redemption).await,
+            Update::Renew { id, key } => {
+                self.require_server()?;
+                audit::set_summary(format!("move login {id} to the token key {key}"));
+                TokenChange::Renew { id, key }
+            }
+            Update::RetireKey { time } => {
+                self.require_server()?;
+                audit::set_summary("record the retirement of a token key".to_owned());
+                TokenChange::RetireKey { time }
+            }
             Update::Revoke { id } => {
                 audit::set_summary(format!("revoke token {id} of {}", self.find(&id)?.name));
                 TokenChange::Revoke { id }
@@ -197,13 +228,13 @@ impl Call<'_> {
     }
 
     async fn redeem(&self, redemption: Redemption) -> Result<Value, ErrorResponse> {
-        if !self.subject.is_server() {
-            return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers redeem invitations"));
-        }
+        self.require_server()?;
+        let key = self.key()?;
         let id = redemption.id.clone();
         let invitation = &redemption.invitation;
         let inviter = invitation.origin.maker.as_ref().map_or("root on a server", |maker| &maker.name);
-        let what = invitation.grant().map_or_else(|| invitation.name.clone(), |grant| grant.to_string());
+        let grant = self.policy.grants.grant_of_invitation(invitation);
+        let what = grant.map_or_else(|| invitation.name.clone(), |grant| grant.to_string());
         audit::set_summary(format!("create login {id} for {what}, invited by {inviter}"));
         // The ACL file gives rights beyond a path.
         if self.has_acls(&invitation.name)
@@ -214,9 +245,9 @@ impl Call<'_> {
             ));
         }
         if self.policy.grants.tokens.get(&id).is_none() {
-            self.apply(TokenChange::Redeem(redemption)).await?;
+            self.apply(TokenChange::Redeem(Redemption { key: Some(key.id()), ..redemption })).await?;
         }
-        self.sign(&id, &self.key()?)
+        self.sign(&id, &key)
     }
 
     fn has_acls(&self, name: &str) -> bool {

@@ -9,7 +9,9 @@ impl State {
     pub fn problems(&self) -> Vec<Problem> {
         let sources: &[fn(&State) -> Vec<Problem>] = &[
             super::tokens::restored,
+            super::tokens::revived_key,
             super::tokens::suspended,
+            super::tokens::expiring,
             super::agent_problems::of_agents,
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use model::problems::{Problem, Subject};
-use security::access::{AccessRecord, IssuedToken, Origin, TokenChange};
+use model::time::format_millis;
+use security::access::{AccessRecord, TokenChange};
 
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
@@ -14,6 +15,8 @@ use super::state::State;
 
 /// Maximum number of tokens that the problem names.
 const MAX_NAMED: usize = 10;
+/// How long before its expiry a CI token is reported, in seconds.
+const EXPIRY_NOTICE: u64 = 14 * 86_400;
 
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
     let before = super::grants::latest(state).grants;
@@ -27,16 +30,12 @@ pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
 
 /// Revokes the logins and tokens that were created, directly or not, with access that only the restore had revived.
 fn revoke_derived(before: &AccessRecord, next: &mut AccessRecord, now: u64) {
-    let is_backed = |record: &AccessRecord, token: &IssuedToken| {
-        let origin = Origin { maker: token.maker.clone(), ..Origin::default() };
-        record.check_maker(&origin, &token.path(), now).is_ok()
-    };
     let mut new: Vec<_> =
         before.tokens.current(now).filter(|(_, token)| !before.tokens.is_restored(token)).collect();
     // A maker's login is older than what it has created.
     new.sort_by_key(|(_, token)| token.serial);
     for (id, token) in new {
-        if is_backed(before, token) && !is_backed(next, token) {
+        if before.is_backed(token, now) && !next.is_backed(token, now) {
             tracing::warn!(
                 id,
                 name = token.name,
@@ -68,6 +67,36 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
     problems.collect()
 }
 
+pub(super) fn expiring(state: &State) -> Vec<Problem> {
+    expiring_tokens(&state.policy.grants, state.now.micros().unsigned_abs() / 1_000_000)
+}
+
+fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
+    let problems = record.tokens.expiring(now, now + EXPIRY_NOTICE).into_iter().filter_map(|(id, token)| {
+        let (role, path) = token.limit.as_ref()?;
+        let name = &token.name;
+        let time = format_millis(token.until.cast_signed() * 1000).replace(".000", "");
+        let (kind, event) =
+            if now < token.until { ("token_expiring", "expires") } else { ("token_expired", "expired") };
+        let remedy = format!(
+            "replace it with `tepui token create ci --name={name} --role={role} --path={path}`, or run `tepui token \
+             revoke {id}`"
+        );
+        let cause = format!("it {event} at {time}");
+        Some(Problem::warning(kind, Subject::new("token", name), cause, remedy).owned_by(path))
+    });
+    problems.collect()
+}
+
+pub(super) fn revived_key(state: &State) -> Vec<Problem> {
+    if !state.policy.grants.tokens.has_revived_key() {
+        return Vec::new();
+    }
+    let cause = "the restored backup has a token key that was retired later, so that key and its tokens are valid again";
+    let remedy = "run `tepui key rotate token --overlap=0secs`";
+    vec![Problem::critical("token_key_revived", Subject::cluster(), cause, remedy)]
+}
+
 pub(super) fn restored(state: &State) -> Vec<Problem> {
     let tokens = &state.policy.grants.tokens;
     if !tokens.needs_review() {
@@ -97,7 +126,8 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
         names.join(", ")
     );
     let remedy = "review `tepui token list` and `tepui user list`, then run `tepui token revoke --restored` to revoke \
-                  all but your own login, or `tepui token keep`";
+                  all but your own login, or `tepui token keep`. If the token key was rotated after the backup, \
+                  rotate it again";
     vec![Problem::warning("restored_tokens", Subject::cluster(), cause, remedy)]
 }
 
@@ -106,6 +136,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_ci_token_is_reported_to_its_team_before_and_after_its_expiry() {
+        const DAY: u64 = 86_400;
+        let token =
+            json!({"kind": "ci", "name": "ci", "serial": 1, "until": 90 * DAY, "limit": ["edit", "/shop"]});
+        let record = json!({"version": 2, "grants": [], "tokens": {"issued": {"1f": token}}});
+        let record: AccessRecord = serde_json::from_value(record).unwrap();
+        let report = |day| {
+            let problem = expiring_tokens(&record, day * DAY).pop()?;
+            Some(format!("{} at {}: {}", problem.kind, problem.path?, problem.cause))
+        };
+        assert_eq!([75, 97].map(report), [None, None]);
+        assert_eq!(report(76).unwrap(), "token_expiring at /shop: it expires at 1970-04-01T00:00:00Z");
+        assert_eq!(report(90).unwrap(), "token_expired at /shop: it expired at 1970-04-01T00:00:00Z");
+    }
 
     #[test]
     fn logins_that_a_revived_login_has_created_are_revoked_with_it() {

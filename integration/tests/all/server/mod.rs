@@ -6,6 +6,7 @@ mod certificates;
 mod firewalls;
 mod host;
 mod joins;
+mod logins;
 mod one_server;
 mod problems;
 mod recovery;

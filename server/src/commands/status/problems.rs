@@ -31,10 +31,20 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     all.extend(no_ready_agent(facts, &all));
     all.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
     all.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
-    if facts.view.last_backup.as_ref().is_some_and(|backup| backup.time < facts.view.keys.ca_since) {
-        let cause =
-            "the last backup has the former CA, and agents won't trust a restore of it once that is retired";
-        all.push(Problem::warning("backup_outdated", Subject::cluster(), cause, "run `tepui backup FILE`"));
+    let keys = &facts.view.keys;
+    for (since, former) in [
+        (keys.ca_since, "CA, and agents won't trust a restore of it once that is retired"),
+        (keys.token_since, "token key, and a restore of it would make that key and its tokens valid again"),
+    ] {
+        if facts.view.last_backup.as_ref().is_some_and(|backup| backup.time < since) {
+            let cause = format!("the last backup has the former {former}");
+            all.push(Problem::warning(
+                "backup_outdated",
+                Subject::cluster(),
+                cause,
+                "run `tepui backup FILE`",
+            ));
+        }
     }
     ProblemList::from_iter(all).problems
 }

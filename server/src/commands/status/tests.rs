@@ -227,9 +227,12 @@ fn old_backups_and_expiring_certificates_are_reported() {
     assert_attention(&facts, NOW + 7200, &[]);
     assert_attention(&facts, NOW + 7201, &["its schedule is failing"]);
     for (rotated, is_reported) in [(NOW, false), (NOW + 1, true)] {
-        facts.view.keys.ca_since = rotated;
-        let all = super::problems::list(&facts, NOW + 1);
-        assert_eq!(all.iter().any(|problem| problem.kind == "backup_outdated"), is_reported);
+        for [ca, token] in [[rotated, 0], [0, rotated]] {
+            facts.view.keys.ca_since = ca;
+            facts.view.keys.token_since = token;
+            let all = super::problems::list(&facts, NOW + 1);
+            assert_eq!(all.iter().any(|problem| problem.kind == "backup_outdated"), is_reported);
+        }
     }
 }
 

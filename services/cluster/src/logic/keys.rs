@@ -94,12 +94,20 @@ impl State {
             Phase::Distributing => Phase::Overlap,
             Phase::Overlap => Phase::Retiring,
             Phase::Retiring => {
+                if rotation.key == RotatedKey::Token {
+                    keys.token_retired = now;
+                    // A backup from an overlap that has run out retires the key by itself.
+                    if rotation.overlap == 0 {
+                        keys.token_since = now;
+                    }
+                }
                 keys.rotations.retain(|other| other.key != rotation.key);
                 self.new_keys.remove(&rotation.key.to_string());
                 return;
             }
         };
         match (rotation.key, phase) {
+            (RotatedKey::Token, Phase::Overlap) => keys.token_since = now,
             (RotatedKey::Token, _) => {}
             (RotatedKey::Ca, Phase::Overlap) => {
                 keys.authorities.reverse();

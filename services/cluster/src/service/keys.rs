@@ -16,15 +16,18 @@ use model::error_chain;
 use model::problems::{Problem, Subject};
 use security::access::{Action, IssuedKind};
 use security::{Caller, RequestGuard, TokenKey, jwt};
+use serde_json::json;
 use serving::{Json, audit};
 
 use super::Handle;
+use super::login::update_tokens;
 use crate::host::write_server_certificate;
 use crate::logic::{Call, KeyCall};
 use crate::{ApiError, ClusterError, ClusterView, KeyFile, Keys, Membership, Reason};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const RECORD_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Time in which all components notice a changed file.
 const RELOAD_TIME: Duration = Duration::from_secs(3);
 /// Seconds after which a phase that lacks confirmations is a problem.
@@ -117,12 +120,34 @@ async fn renew_login(
     audit::set_summary("renew own login");
     let record = handle.policy().await?.grants;
     let id = guard.authenticator().token_id(&headers);
-    let is_ci = id.and_then(|id| record.tokens.get(&id)).is_some_and(|token| token.kind == IssuedKind::Ci);
+    let token = id.as_ref().and_then(|id| record.tokens.get(id));
+    let is_ci = token.is_some_and(|token| token.kind == IssuedKind::Ci);
     let claims = guard.authenticator().token_claims(&headers).filter(|_| !is_ci);
     let mut claims = claims.ok_or_else(|| Reason::Invalid.because("only a login can be renewed"))?;
     let key = token_key(&handle)?;
     claims.insert(KEY_CLAIM.to_owned(), key.id().into());
+    if token.is_some_and(|token| token.key != Some(key.id())) {
+        // Only the list of tokens needs this, so the client doesn't wait for a master.
+        let update = json!({ "renew": { "id": id, "key": key.id() } });
+        background::spawn(async move { drop(update_tokens(&handle, &update).await) });
+    }
     Ok(Json(key.sign(&claims)))
+}
+
+/// Records each retirement of a token key with the grants, of which the agents have copies that outlive a restore. Never
+/// returns.
+pub(super) async fn record_retirements(handle: Handle) -> ClusterError {
+    loop {
+        let time = handle.0.view.current().keys.token_retired;
+        if handle.current_policy().is_some_and(|policy| policy.grants.tokens.key_retired() < time) {
+            let response = update_tokens(&handle, &json!({ "retire_key": { "time": time } })).await;
+            if !response.is_ok_and(|response| response.status.is_success()) {
+                // A master of an earlier version refuses it.
+                tokio::time::sleep(RECORD_RETRY_PAUSE).await;
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Applies and confirms the phases of rotations; never returns. `names` are those in this server's certificate.

@@ -9,7 +9,7 @@ use model::error_chain;
 use sdk::http::{HttpRequest, HttpResponse};
 use security::access::{Redemption, TokenScope};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use serving::{Json, audit};
 
 use super::Handle;
@@ -41,7 +41,7 @@ pub(super) async fn login(
     let CheckedLogin { invitation, is_repeated } =
         handle.call(Call::CheckLogin { token: token.clone(), attempt: attempt.clone() }).await?;
     let id = token::id_of(&token::hash(&token)).to_owned();
-    let signed = redeem(&handle, &Redemption { id, invitation, is_repeated }).await?;
+    let signed = redeem(&handle, &Redemption { id, invitation, is_repeated, key: None }).await?;
     let User { name, .. } = handle.call(Call::Login { token, attempt }).await?;
     audit::set_sign_in(Some(&name), true);
     tracing::info!(user = name, "a user has logged in with a join token");
@@ -49,8 +49,7 @@ pub(super) async fn login(
 }
 
 async fn redeem(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
-    let request = json_request("/access/tokens", &json!({ "redeem": redemption }));
-    let response = ask_master(handle, &HttpRequest { method: Method::PATCH, ..request }).await?;
+    let response = update_tokens(handle, &json!({ "redeem": redemption })).await?;
     if response.status == StatusCode::METHOD_NOT_ALLOWED {
         return redeem_untracked(handle, redemption).await;
     }
@@ -62,9 +61,10 @@ async fn redeem(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiE
 /// During an upgrade, the leading master may not track logins yet.
 async fn redeem_untracked(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
     let Redemption { invitation, is_repeated, .. } = redemption;
-    let limit = handle.policy().await?.grants.check_invitation(invitation, now());
+    let record = handle.policy().await?.grants;
+    let limit = record.check_invitation(invitation, now());
     let limit = limit.map_err(|lapse| super::token_api::lapsed(&lapse))?;
-    if let Some(grant) = invitation.grant().filter(|_| !is_repeated) {
+    if let Some(grant) = record.grant_of_invitation(invitation).filter(|_| !is_repeated) {
         require_success(&ask_master(handle, &json_request("/access", &json!({ "grant": grant }))).await?)?;
     }
     let scope = TokenScope { groups: Vec::new(), limits: limit.map(|limit| vec![limit]) };
@@ -78,6 +78,11 @@ fn require_success(response: &HttpResponse) -> Result<(), Refusal> {
         StatusCode::BAD_REQUEST => Err(Reason::Denied.because(response.message())),
         _ => Err(Reason::Conflict.because(format!("failed to grant the role: {}", response.message()))),
     }
+}
+
+/// Sends a change of the logins to the leading master.
+pub(super) async fn update_tokens(handle: &Handle, update: &Value) -> Result<HttpResponse, Refusal> {
+    ask_master(handle, &HttpRequest { method: Method::PATCH, ..json_request("/access/tokens", update) }).await
 }
 
 async fn ask_master(handle: &Handle, request: &HttpRequest) -> Result<HttpResponse, Refusal> {

@@ -17,6 +17,7 @@ mod keys;
 mod login;
 mod stored_grants;
 mod token_api;
+mod token_uses;
 mod upkeep;
 
 use std::sync::Arc;
@@ -82,6 +83,8 @@ impl Service {
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));
         upkeep.spawn(stored_grants::save_changes(handle.clone()));
         upkeep.spawn(keys::follow_rotations(handle.clone(), config.names.clone()));
+        upkeep.spawn(keys::record_retirements(handle.clone()));
+        upkeep.spawn(token_uses::keep_saving(handle.clone()));
         upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
         let files = handle.client().follow_files();
         let grants = handle.0.grants.clone().follow(handle.client().clone(), handle.0.master.leader());
@@ -115,6 +118,7 @@ impl Service {
 
     pub async fn stop(mut self) {
         self.upkeep.shutdown().await;
+        token_uses::save(&self.handle).await;
         self.stop_backend.send_replace(true);
         self.backend.join_next().await;
         self.http.stop().await;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use authority::messages::TOKEN_USES_PATH;
 use authority::now;
 use axum::extract::{Path as UrlPath, State};
 use axum::routing::{delete, get};
@@ -26,6 +27,7 @@ type Response<T> = Result<Json<T>, ApiError>;
 pub(super) fn routes() -> Router<Handle> {
     Router::new()
         .route("/cluster/tokens", get(list).post(create))
+        .route(TOKEN_USES_PATH, get(super::token_uses::list))
         .route("/cluster/tokens/{id}", delete(revoke).post(adopt))
 }
 
@@ -33,9 +35,9 @@ pub(super) fn lapsed(lapse: &Lapse) -> Refusal {
     Reason::Denied.because(format!("the join token is no longer valid: {lapse}; ask for a new one"))
 }
 
-/// The path whose admins manage a token. An invitation without a role stands for all rights of its name.
+/// The path whose admins manage a token.
 fn path_of(user: Option<&User>) -> Path {
-    user.filter(|user| user.role.is_some()).map_or_else(Path::root, |user| user.path.clone())
+    user.map_or_else(Path::root, |user| user.path.clone())
 }
 
 fn check(record: &AccessRecord, token: &TokenInfo) -> Result<(), Lapse> {
@@ -73,14 +75,23 @@ async fn managed(handle: &Handle, caller: &Caller) -> Result<Vec<TokenInfo>, Api
         }
     }
     let mut tokens: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
-    tokens.retain(|token| paths.iter().any(|path| path.covers(&path_of(token.user.as_ref()))));
+    let policy = handle.current_policy();
+    tokens.retain(|token| {
+        // An invitation without a role stands for all rights of its name.
+        let user = token.user.as_ref().filter(|user| user.role.is_none()).zip(policy.as_ref());
+        paths.iter().any(|path| path.covers(&path_of(token.user.as_ref())))
+            || user.is_some_and(|(user, policy)| policy.manages_name(&caller.subject(), &user.name, now()))
+    });
     Ok(tokens)
 }
 
-async fn require_managed(handle: &Handle, caller: &Caller, id: &str) -> Result<(), ApiError> {
-    let is_admin = handle.require(caller, Action::ManageServers).await.is_ok();
-    if is_admin || managed(handle, caller).await?.iter().any(|token| token.id == id) {
-        return Ok(());
+/// Returns a path whose admins may create the token.
+async fn require_managed(handle: &Handle, caller: &Caller, id: &str) -> Result<Path, ApiError> {
+    if handle.require(caller, Action::ManageServers).await.is_ok() {
+        return Ok(Path::root());
+    }
+    if let Some(token) = managed(handle, caller).await?.iter().find(|token| token.id == id) {
+        return Ok(path_of(token.user.as_ref()));
     }
     Err(Reason::NotFound
         .because("no token that you manage has this id; `tepui token list` shows the ids")
@@ -184,7 +195,8 @@ async fn adopt(
     headers: HeaderMap,
 ) -> Response<TokenInfo> {
     audit::set_summary(format!("take over token {id}"));
-    require_managed(&handle, &caller, &id).await?;
+    let path = require_managed(&handle, &caller, &id).await?;
+    require_admin(&handle, &caller, path).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
     Ok(Json(handle.call(Call::AdoptToken { id, maker }).await?))
 }

@@ -230,6 +230,9 @@ impl Operators {
                 })?
             }
         };
+        let mut credentials = http::HeaderMap::new();
+        user.sign(&mut credentials);
+        serving::token_uses::record(&self.logins.guard, &credentials, client);
         let mut exchange = Exchange { uri: &uri, user, request, connection, client, is_browser, ticket };
         if !check.before_handler().is_empty() {
             let policy = self.grants.access_policy().await;

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::access::{AccessRecord, Grant, Path, Role, Subject, TokenChange, Who};
+use crate::access::{AccessPolicy, AccessRecord, Grant, Path, Role, Subject, TokenChange, Who};
 use crate::jwt::Key;
 
 const NOW: u64 = 1000;
@@ -72,4 +72,52 @@ fn a_team_cannot_fill_the_record_or_free_a_token_from_its_maker() {
     create(&mut record, "by-root", None).unwrap();
     let maker = record.maker(&Subject::named("ci0"), Some("ci0".to_owned()));
     assert!(record.apply(&TokenChange::Adopt { id: "ci0".to_owned(), maker }.at(NOW)).is_err());
+}
+
+#[test]
+fn expired_tokens_are_listed_for_a_week_unless_they_are_replaced() {
+    let mut record = AccessRecord::closed();
+    create(&mut record, "a", None).unwrap();
+    create(&mut record, "b", None).unwrap();
+    let grant = Grant { who: Who::Name("a".to_owned()), role: Role::Edit, path: Path::of("shop") };
+    let until = 1000 * NOW;
+    let next = TokenChange::Create { id: "a2".to_owned(), grant, until, maker: None, key: String::new() };
+    record.apply(&next.at(3 * NOW)).unwrap();
+    let listed = |now| record.tokens.listed(now).map(|(id, _)| id.as_str()).collect::<Vec<_>>();
+    assert_eq!(listed(3 * NOW), ["a2", "b"]);
+    assert_eq!(listed(2 * NOW + 7 * 86_400), ["a2"]);
+    record.apply(&TokenChange::KeepRestored.at(3 * NOW)).unwrap();
+    assert!(record.tokens.get("a").is_none() && record.tokens.get("b").is_some());
+}
+
+#[test]
+fn a_restored_key_counts_as_revived_until_it_is_retired_again() {
+    let retire = |record: &mut AccessRecord, time| record.apply(&TokenChange::RetireKey { time }.at(time));
+    let mut copy = AccessRecord::closed();
+    retire(&mut copy, NOW - 2).unwrap();
+    let mut restored = copy.clone();
+    restored.tokens.mark_restored(NOW);
+    assert!(!restored.tokens.adopt_revocations(&copy.tokens), "the backup knows this retirement");
+    retire(&mut copy, NOW - 1).unwrap();
+    assert!(restored.tokens.adopt_revocations(&copy.tokens) && restored.tokens.has_revived_key());
+    retire(&mut restored, NOW + 9).unwrap();
+    assert!(!restored.tokens.adopt_revocations(&copy.tokens) && !restored.tokens.has_revived_key());
+}
+
+#[test]
+fn a_team_admin_manages_the_unlimited_logins_of_those_who_are_only_in_the_team() {
+    let grants = [("anna", "admin", "/shop"), ("carl", "edit", "/shop/web"), ("dora", "edit", "/shop")];
+    let grants = grants.into_iter().chain([("dora", "view", "/bank")]);
+    let grants: Vec<Value> =
+        grants.map(|(who, role, path)| json!({"who": who, "role": role, "path": path})).collect();
+    let login = |name| json!({"kind": "login", "name": name, "serial": 1, "until": 2 * NOW});
+    let issued = json!({"carl": login("carl"), "dora": login("dora"), "new": login("new")});
+    let record = json!({"version": 2, "grants": grants, "tokens": {"issued": issued}});
+    let policy =
+        AccessPolicy { acls: None, grants: serde_json::from_value::<AccessRecord>(record).unwrap().into() };
+    let anna = Subject::named("anna");
+    for (name, is_managed) in [("carl", true), ("dora", false), ("new", false)] {
+        assert_eq!(policy.manages_token(&anna, policy.grants.tokens.get(name).unwrap()), is_managed);
+        assert_eq!(policy.manages_name(&anna, name, NOW), is_managed);
+    }
 }

@@ -27,6 +27,9 @@ pub struct Redemption {
     pub invitation: Invitation,
     /// Whether the invitation is spent, so that only its existing login may be returned.
     pub is_repeated: bool,
+    /// The id of the key that signs the login. The master fills it in.
+    #[serde(skip)]
+    pub key: Option<String>,
 }
 
 /// A change of the tokens. The master's API creates it after it has authorized the client.
@@ -63,6 +66,15 @@ pub enum TokenChange {
         except: Option<String>,
     },
     KeepRestored,
+    /// A login was signed again, with the key of this id.
+    Renew {
+        id: String,
+        key: String,
+    },
+    /// The former token key was retired at this time, in seconds since 1970.
+    RetireKey {
+        time: u64,
+    },
 }
 
 impl TokenChange {
@@ -101,6 +113,10 @@ impl Tokens {
                 own.time = own.time.max(adopted(cutoff).time);
             }
         }
+        let retired = copy.key_retired.max(copy.key_retired_before_restore).min(restored / MICROS);
+        if retired > self.key_retired.max(self.key_retired_before_restore) {
+            self.key_retired_before_restore = retired;
+        }
         *self != before
     }
 
@@ -112,9 +128,12 @@ impl Tokens {
     fn drop_expired(&mut self, now: u64) {
         let used: BTreeSet<String> =
             self.current(now).filter_map(|(_, token)| token.limiting_maker()?.via.clone()).collect_tree();
+        // Reports of expired tokens must not take the room of new ones.
+        let expired = if self.bytes() > MAX_BYTES / 2 { Vec::new() } else { self.expiring(now, now) };
+        let reported: BTreeSet<String> = expired.into_iter().map(|(id, _)| id.clone()).collect_tree();
         self.issued.retain(|id, token| match token.kind {
             IssuedKind::Login => now < token.until.saturating_add(LOGIN_LIFETIME) || used.contains(id),
-            IssuedKind::Ci => now < token.until,
+            IssuedKind::Ci => now < token.until || reported.contains(id),
         });
     }
 }
@@ -158,6 +177,10 @@ impl AccessRecord {
                 self.tokens.common_cutoff = Some(Cutoff { time: restored / MICROS, version: self.version });
             }
             TokenChange::KeepRestored => self.tokens.restored = None,
+            TokenChange::Renew { id, key } => {
+                self.tokens.issued.get_mut(&id).ok_or("The login was revoked")?.key = Some(key);
+            }
+            TokenChange::RetireKey { time } => self.tokens.key_retired = self.tokens.key_retired.max(time),
         }
         Ok(())
     }
@@ -183,7 +206,7 @@ impl AccessRecord {
     }
 
     fn redeem(&mut self, redemption: Redemption, now: u64) -> Result<(), String> {
-        let Redemption { id, invitation, is_repeated } = redemption;
+        let Redemption { id, invitation, is_repeated, key } = redemption;
         if self.tokens.issued.contains_key(&id) {
             return Ok(());
         }
@@ -193,7 +216,7 @@ impl AccessRecord {
         let limit = self
             .check_invitation(&invitation, now)
             .map_err(|lapse| format!("the join token is no longer valid: {lapse}; ask for a new one"))?;
-        let grant = invitation.grant();
+        let grant = self.grant_of_invitation(&invitation);
         let token = IssuedToken {
             kind: IssuedKind::Login,
             name: invitation.name,
@@ -201,7 +224,7 @@ impl AccessRecord {
             until: now + LOGIN_LIFETIME,
             limit,
             maker: invitation.origin.maker,
-            key: None,
+            key,
         };
         self.issue(&id, token, grant, now)
     }

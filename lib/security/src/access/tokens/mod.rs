@@ -22,6 +22,8 @@ pub use change::{Redemption, TokenChange};
 pub use origin::{Invitation, Lapse, Maker, Origin};
 
 const MICROS: u64 = 1_000_000;
+/// How long an expired CI token is listed and reported, in seconds.
+const EXPIRED_AGE: u64 = 7 * 86_400;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -46,7 +48,7 @@ pub struct IssuedToken {
     pub limit: Option<(Role, Path)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maker: Option<Maker>,
-    /// The id of the key that has signed a CI token. Logins move to a new key by themselves.
+    /// The id of the key that has last signed it. Logins of older versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -103,6 +105,17 @@ pub struct Tokens {
     demotions: BTreeMap<Path, BTreeMap<String, u64>>,
     /// The serial at a restore, until an admin has kept or revoked the tokens of the backup.
     restored: Option<u64>,
+    /// When a token key was last retired, in seconds since 1970; 0 for never.
+    #[serde(skip_serializing_if = "is_zero")]
+    key_retired: u64,
+    /// The same, as the agents knew it before a restore.
+    #[serde(skip_serializing_if = "is_zero")]
+    key_retired_before_restore: u64,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(time: &u64) -> bool {
+    *time == 0
 }
 
 impl Tokens {
@@ -117,6 +130,45 @@ impl Tokens {
     /// The tokens that have not expired at `now`, in seconds since 1970, with their ids.
     pub fn current(&self, now: u64) -> impl Iterator<Item = (&String, &IssuedToken)> {
         self.issued.iter().filter(move |(_, token)| now < token.until)
+    }
+
+    /// The current tokens, and the CI tokens that have expired in the last week without a replacement.
+    pub fn listed(&self, now: u64) -> impl Iterator<Item = (&String, &IssuedToken)> {
+        self.current(now).chain(self.expiring(now, now))
+    }
+
+    /// The CI tokens that expire by `horizon`, or have expired in the last week. Those that are replaced by a later one
+    /// of the same name and path are left out.
+    pub fn expiring(&self, now: u64, horizon: u64) -> Vec<(&String, &IssuedToken)> {
+        let all = || self.issued.iter().filter(|(_, token)| token.kind == IssuedKind::Ci);
+        let mut last: BTreeMap<(&str, Path), u64> = BTreeMap::new();
+        for (_, token) in all() {
+            let until = last.entry((&token.name, token.path())).or_default();
+            *until = token.until.max(*until);
+        }
+        all()
+            .filter(|(_, token)| token.until <= horizon && now < token.until.saturating_add(EXPIRED_AGE))
+            .filter(|(_, token)| last[&(token.name.as_str(), token.path())] == token.until)
+            .collect()
+    }
+
+    /// When a token key was last retired, in seconds since 1970; 0 for never.
+    pub fn key_retired(&self) -> u64 {
+        self.key_retired
+    }
+
+    /// Whether a restore has brought back a token key that was retired after the backup.
+    pub fn has_revived_key(&self) -> bool {
+        self.key_retired_before_restore > self.key_retired
+    }
+
+    /// Whether the key of a token is not among the ids of the accepted ones.
+    pub fn has_retired_key(&self, token: &IssuedToken, accepted: &[String]) -> bool {
+        match &token.key {
+            Some(key) => !accepted.contains(key),
+            // Renewing the login during the overlap would have recorded its key.
+            None => token.created() < self.key_retired,
+        }
     }
 
     /// Records a restore at `now`, in seconds since 1970. JWTs that were issued after the backup become invalid, since

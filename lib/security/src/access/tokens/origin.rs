@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{IssuedKind, includes_role, intersect, timestamp};
-use crate::access::{AccessRecord, Grant, Path, Role, Subject, TeamId, TokenScope, Who};
+use super::{IssuedKind, IssuedToken, includes_role, intersect, timestamp};
+use crate::access::{
+    AccessPolicy, AccessRecord, Action, Grant, Object, Path, Role, Subject, TeamId, TokenScope, Who,
+};
 
 /// Maximum length of a chain of tokens in which each has created the next.
 const MAX_CHAIN: usize = 8;
@@ -40,6 +42,9 @@ pub struct Origin {
 pub struct Invitation {
     pub name: String,
     pub role: Option<Role>,
+    /// Whether the inviter has not chosen the role, so that only a name without roles gets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default_role: bool,
     pub path: Path,
     #[serde(default)]
     pub origin: Origin,
@@ -121,7 +126,7 @@ impl AccessRecord {
     /// Checks an invitation, and returns the limit of its login. The admin of a team could keep a login instead of
     /// passing it on, so such a login never gets rights outside the invitation's path.
     pub fn check_invitation(&self, invitation: &Invitation, now: u64) -> Result<Option<(Role, Path)>, Lapse> {
-        let Invitation { name, role, path, origin } = invitation;
+        let Invitation { name, path, origin, .. } = invitation;
         let is_team_gone = match &origin.team {
             Some(team) => !self.has_team(team),
             None => self.is_of_deleted_team(path, timestamp(origin.created)),
@@ -129,7 +134,8 @@ impl AccessRecord {
         if is_team_gone {
             return Err(Lapse::TeamDeleted(path.clone()));
         }
-        let demotions = self.tokens.demotions.iter().filter(|(at, _)| role.is_some() && at.covers(path));
+        let is_for_path = invitation.role.is_some() || !path.is_root();
+        let demotions = self.tokens.demotions.iter().filter(|(at, _)| is_for_path && at.covers(path));
         let removal = self.tokens.cutoffs.get(name).map(|cutoff| &cutoff.version);
         if demotions
             .filter_map(|(_, names)| names.get(name))
@@ -143,18 +149,80 @@ impl AccessRecord {
             return Ok(None);
         }
         // SSO names people by their address.
-        if name.contains('@') || !self.paths_of_name(name, now).iter().all(|at| path.top_level().covers(at)) {
+        if name.contains('@') || !self.reach_of_name(name, now).iter().all(|at| path.top_level().covers(at)) {
             return Err(Lapse::ForeignName(name.clone()));
         }
         Ok(Some((Role::Admin, path.clone())))
     }
 
-    /// The paths at which a name has grants of its own or of its teams, or tokens.
-    pub fn paths_of_name(&self, name: &str, now: u64) -> Vec<Path> {
+    /// The grant that an invitation makes if it is used now.
+    pub fn grant_of_invitation(&self, invitation: &Invitation) -> Option<Grant> {
+        if invitation.is_default_role && !self.own_paths(&invitation.name).is_empty() {
+            return None;
+        }
+        invitation.grant()
+    }
+
+    /// The paths of the grants of a name and of its teams.
+    fn own_paths(&self, name: &str) -> Vec<Path> {
         let subject = Subject::named(name);
         let rows =
             self.rows.iter().filter(|row| row.who != Who::Everyone && self.includes(&row.who, &subject));
+        rows.map(|row| row.path.clone()).collect()
+    }
+
+    /// The paths at which an unlimited login of a name has rights. Without grants, the name belongs to no team.
+    pub fn reach_of_login(&self, name: &str) -> Vec<Path> {
+        let paths = self.own_paths(name);
+        if paths.is_empty() { vec![Path::root()] } else { paths }
+    }
+
+    /// An admin of all these paths manages the token.
+    fn reach_of_token(&self, token: &IssuedToken) -> Vec<Path> {
+        match &token.limit {
+            Some((_, path)) => vec![path.clone()],
+            None => self.reach_of_login(&token.name),
+        }
+    }
+
+    /// The paths at which a name has rights or limited tokens.
+    fn reach_of_name(&self, name: &str, now: u64) -> Vec<Path> {
         let tokens = self.tokens.current(now).filter(|(_, token)| token.name == name);
-        rows.map(|row| row.path.clone()).chain(tokens.map(|(_, token)| token.path())).collect()
+        tokens.flat_map(|(_, token)| self.reach_of_token(token)).chain(self.own_paths(name)).collect()
+    }
+
+    /// Whether the maker of a token could still create it.
+    pub fn is_backed(&self, token: &IssuedToken, now: u64) -> bool {
+        let is_admin = |maker| includes_role(&self.maker_roles(maker, now), Role::Admin, &token.path());
+        token.maker.as_ref().is_none_or(is_admin)
+    }
+
+    /// The paths at which a name has grants of its own or of its teams, or tokens.
+    pub fn paths_of_name(&self, name: &str, now: u64) -> Vec<Path> {
+        let tokens = self.tokens.current(now).filter(|(_, token)| token.name == name);
+        tokens.map(|(_, token)| token.path()).chain(self.own_paths(name)).collect()
+    }
+}
+
+impl AccessPolicy {
+    /// Whether a client may see and revoke a token, besides the one that it uses.
+    pub fn manages_token(&self, subject: &Subject, token: &IssuedToken) -> bool {
+        // A limited JWT doesn't stand for everything of its name.
+        let is_limited = subject.scope.as_ref().is_some_and(|scope| scope.limits.is_some());
+        !is_limited && subject.name.as_ref() == Some(&token.name)
+            || self.administers(subject, &token.name, || self.grants.reach_of_token(token))
+    }
+
+    /// Whether a client manages all logins, tokens and invitations of a name.
+    pub fn manages_name(&self, subject: &Subject, name: &str, now: u64) -> bool {
+        let reach = || [self.grants.reach_of_name(name, now), self.grants.reach_of_login(name)].concat();
+        self.administers(subject, name, reach)
+    }
+
+    fn administers(&self, subject: &Subject, name: &str, reach: impl FnOnce() -> Vec<Path>) -> bool {
+        let is_admin = |path| self.may(subject, Action::ChangeGrants, &Object::at(path));
+        // The ACL file gives rights beyond a path.
+        let has_acls = self.acls.as_ref().is_some_and(|acls| acls.has_principal(name));
+        is_admin(Path::root()) || !has_acls && reach().into_iter().all(is_admin)
     }
 }

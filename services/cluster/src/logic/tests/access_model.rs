@@ -1,4 +1,4 @@
-//! A seeded property test of access. Random users invite, log in, create tokens, revoke and remove each other while teams
+//! A seeded property test of access. Random users invite new and existing names, log in, create tokens, revoke and remove each other while teams
 //! are deleted and recreated. After each step every JWT that was ever issued has exactly the rights of a simple model.
 //! `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
@@ -43,9 +43,18 @@ struct Jwt {
     is_revoked: bool,
 }
 
+/// Who gets the role of an invitation.
+#[derive(Clone, Copy, PartialEq)]
+enum Given {
+    Always,
+    ToNewName,
+    Never,
+}
+
 #[derive(Clone, Copy)]
 struct Invite {
     offer: Offer,
+    given: Given,
     maker: usize,
     is_void: bool,
     is_used: bool,
@@ -83,8 +92,12 @@ impl Model {
             .for_each(|invite| invite.is_void |= is_hit(invite.offer.name, invite.offer.team));
     }
 
+    fn is_new(&self, user: Name) -> bool {
+        self.roles.keys().all(|(name, _)| *name != user)
+    }
+
     fn grant(&mut self, offer: Offer) {
-        if self.roles.keys().all(|(name, _)| *name != offer.name) {
+        if self.is_new(offer.name) {
             self.revoke(|jwt| jwt.name == offer.name);
         }
         self.roles.insert((offer.name, offer.team), offer.role);
@@ -109,8 +122,12 @@ impl World {
         let key = Key::new(&[7; 32]).unwrap();
         let mut world = World { model: Model::default(), ledger: Ledger::new(), policy, key, now: 1000 };
         let invitation = User::first_admin().invitation(Default::default());
-        let login =
-            TokenChange::Redeem(Redemption { id: "first".to_owned(), invitation, is_repeated: false });
+        let login = TokenChange::Redeem(Redemption {
+            id: "first".to_owned(),
+            invitation,
+            is_repeated: false,
+            key: None,
+        });
         world.change(&server(), &login.at(world.now)).unwrap();
         world.add_jwt("first".to_owned(), "admin", None, None);
         world
@@ -149,28 +166,36 @@ impl World {
     }
 
     /// Anybody may try, so that only the check at the login protects the team.
-    fn invite(&mut self, maker: usize, offer: Offer) -> Option<()> {
+    fn invite(&mut self, maker: usize, offer: Offer, given: Given) -> Option<()> {
         let path = Path::of(offer.team);
         let origin = self.policy.grants.origin(Some(self.maker(maker)?), &path, self.now);
-        let new = NewToken::user(User { name: offer.name.to_owned(), role: Some(offer.role), path });
+        let role = (given != Given::Never).then_some(offer.role);
+        let new = NewToken::user(User {
+            name: offer.name.to_owned(),
+            role,
+            is_default_role: given == Given::ToNewName,
+            path,
+        });
         self.ledger.create_token(self.model.invites.len().to_string(), new, origin, 0, self.now).unwrap();
-        self.model.invites.push(Invite { offer, maker, is_void: false, is_used: false });
+        self.model.invites.push(Invite { offer, given, maker, is_void: false, is_used: false });
         Some(())
     }
 
     /// The attempt is always the same, so a second login is a repeated request.
     fn log_in(&mut self, index: usize) -> Option<()> {
-        let Invite { offer, maker, is_void, is_used } = *self.model.invites.get(index)?;
+        let Invite { offer, given, maker, is_void, is_used } = *self.model.invites.get(index)?;
         let id = index.to_string();
         let CheckedLogin { invitation, is_repeated } =
             self.ledger.check_login(&id, "attempt", self.now).ok()?;
-        let redemption = Redemption { id: id.clone(), invitation, is_repeated };
+        let redemption = Redemption { id: id.clone(), invitation, is_repeated, key: None };
         self.change(&server(), &TokenChange::Redeem(redemption).at(self.now))?;
         self.ledger.login(&id, "attempt".to_owned(), self.now).unwrap();
         if !is_used {
             assert!(!is_void && self.model.role(maker, offer.team) == Some(Role::Admin), "a void invitation");
             self.model.invites[index].is_used = true;
-            self.model.grant(offer);
+            if given == Given::Always || given == Given::ToNewName && self.model.is_new(offer.name) {
+                self.model.grant(offer);
+            }
             self.add_jwt(id, offer.name, (maker != ADMIN).then_some((Role::Admin, offer.team)), None);
         }
         Some(())
@@ -224,7 +249,10 @@ impl World {
             kind if kind == 7 || !self.model.teams.contains(team) => {
                 self.create_or_delete_team(team).map(|()| "team")
             }
-            8..=14 => self.invite(actor, offer).map(|()| "invite"),
+            8..=12 => self.invite(actor, offer, Given::Always).map(|()| "invite"),
+            13 | 14 => {
+                self.invite(actor, offer, [Given::ToNewName, Given::Never][pick(2)]).map(|()| "invite again")
+            }
             15..=18 => {
                 self.create_ci_token(actor, Offer { name: ["ci", "cd"][pick(2)], ..offer }).map(|()| "ci")
             }
@@ -290,5 +318,5 @@ fn every_token_has_exactly_the_rights_of_the_model() {
             world.check();
         }
     }
-    assert!(kinds.len() == 8 || seeds.count() == 1, "only these steps have ever succeeded: {kinds:?}");
+    assert!(kinds.len() == 9 || seeds.count() == 1, "only these steps have ever succeeded: {kinds:?}");
 }

@@ -331,4 +331,7 @@ fn a_rotation_waits_for_every_server_and_for_its_overlap() {
     assert_eq!(confirm(&mut cluster, 0, Phase::Retiring), Some(Phase::Retiring));
     assert_eq!(confirm(&mut cluster, 1, Phase::Retiring), None);
     assert!(!cluster.records.contains_key("key/token"));
+    let now = cluster.now;
+    let keys = cluster.state().view().keys.clone();
+    assert_eq!([keys.token_since, keys.token_retired], [now - DAY, now]);
 }
