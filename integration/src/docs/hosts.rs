@@ -90,7 +90,8 @@ impl Hosts {
         let has_ensemble = runs("tepui ensemble") || runs("tepui gateway");
         let has_systemd = runs(" --install");
         let has_docker = runs("docker compose up");
-        let stand_ins = STAND_INS.into_iter().filter(|one| runs(&format!("image: {}\n", one.name))).collect();
+        let is_named = |image: &StandIn| steps().any(|step| image.is_named_in(&step.command));
+        let stand_ins = STAND_INS.into_iter().filter(is_named).collect();
         Hosts {
             env,
             first: None,

@@ -21,7 +21,7 @@
 //! /var/lib and /run are as on a fresh machine; 10.0.0.1 to 10.0.0.4 are its addresses; images without a registry in
 //! their name come from a registry in these namespaces instead of Docker Hub; the cgroups of `tepui dev` have another
 //! name; it starts no ZooKeeper server, except on pages about one; and a script stands in for systemd.
-//! That registry has busybox, and the stand-ins of `stand_ins.rs` that the page's Compose files name. A page that runs
+//! That registry has busybox, and the stand-ins of `stand_ins.rs` that the page's commands name. A page that runs
 //! `docker compose` gets a real Docker. Let's Encrypt's URL leads to the server of the transcript `acme-server`.
 
 mod hosts;

@@ -1,4 +1,4 @@
-//! Stand-ins for the public images that pages name in Compose files. PostgreSQL and nginx are the real programs, in the
+//! Stand-ins for the public images that pages name in their commands. PostgreSQL and nginx are the real programs, in the
 //! versions that this machine has.
 
 use serde_json::json;
@@ -12,9 +12,20 @@ pub(super) struct StandIn {
     pub(super) build: fn() -> Image,
 }
 
-pub(super) const STAND_INS: [StandIn; 3] = [
+impl StandIn {
+    /// Whether the image's name is a whole word of a command, or of a file that the command writes.
+    pub(super) fn is_named_in(&self, command: &str) -> bool {
+        command
+            .split(|c: char| !c.is_ascii_alphanumeric() && !":/._-".contains(c))
+            .any(|word| word == self.name)
+    }
+}
+
+pub(super) const STAND_INS: [StandIn; 5] = [
     StandIn { name: "postgres:17", build: postgres },
     StandIn { name: "nginx", build: nginx },
+    StandIn { name: "nginx:1.27", build: nginx },
+    StandIn { name: "nginx:1.28", build: nginx },
     StandIn { name: "miniflux/miniflux", build: miniflux },
 ];
 
@@ -45,6 +56,7 @@ fn postgres() -> Image {
 fn nginx() -> Image {
     let layer = Layer::new().packed(Packing::Plain).host_programs("/usr/sbin/nginx");
     let layer = ["run", "var/lib/nginx", "var/log/nginx"].into_iter().fold(layer, Layer::dir);
+    let layer = layer.file("usr/share/nginx/html/index.html", "<title>Welcome to nginx!</title>\n");
     busybox()
         .layer(layer.file("etc/nginx/nginx.conf", NGINX_CONFIGURATION))
         .config("Cmd", json!(["/usr/sbin/nginx", "-g", "daemon off;"]))
