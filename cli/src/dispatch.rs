@@ -118,7 +118,10 @@ fn tepui_with(entries: impl Iterator<Item = &'static Entry>) -> Command {
     let first_step = if cfg!(feature = "server") { "dev" } else { "login --join=TOKEN" };
     Command::new("tepui")
         .version(version.clone())
-        .about("A cluster manager compatible with Apache Mesos: master, agent, containers and commands in one binary")
+        .about(
+            "tepui is a container orchestrator in one Rust binary. It runs apps, scheduled jobs and Compose files on a \
+             pool of Linux machines, and replaces Apache Mesos.",
+        )
         .after_help(format!(
             "Flags can also be set by environment variables (TEPUI_WORK_DIR, MESOS_WORK_DIR) or by files in a \
              directory (--config_dir). A value file:///path is read from that file. Dashes and underscores in flag \

@@ -93,9 +93,9 @@ Priority: optional
 Installed-Size: $(du -k -s --exclude=DEBIAN "$root" | cut -f 1)
 Depends: $needs, ca-certificates
 Recommends: restic
-Description: cluster manager compatible with Apache Mesos
- Master, agent, containers, a scheduler for apps that is compatible with
- Marathon, and commands, in one binary. Try it with \`tepui dev\`.
+Description: container orchestrator in one Rust binary
+ It runs apps, scheduled jobs and Compose files on a pool of Linux
+ machines, and replaces Apache Mesos. Try it with \`tepui dev\`.
 END
     # No tilde in the file name: GitHub would rename the release asset, and SHA256SUMS would no longer match.
     local name=tepui_${version}_$machine.deb

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use integration::OrFail;
+use integration::docs::repository;
 
 use crate::docs::{COMMANDS, help};
 use crate::manual::check_generated;
@@ -79,4 +80,14 @@ fn page() -> String {
 #[test]
 fn flag_reference_is_up_to_date() {
     check_generated(PATH, &page());
+}
+
+#[test]
+fn help_and_readme_describe_the_product_in_the_same_words() {
+    let paragraph = |text: &str, index: usize| {
+        text.split("\n\n").nth(index).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let about = paragraph(&help("--help", &[]).unwrap(), 0);
+    let introduction = paragraph(&std::fs::read_to_string(repository().join("README.md")).unwrap(), 1);
+    assert!(about.starts_with("tepui is ") && introduction.starts_with(&about), "{about}\n{introduction}");
 }
