@@ -7,6 +7,7 @@
 pub mod access;
 pub mod agents;
 pub mod app;
+pub mod audit;
 pub mod backup;
 pub mod claim;
 pub mod cluster_images;
@@ -15,6 +16,7 @@ mod container_io;
 pub mod contexts;
 pub mod explain;
 pub mod frameworks;
+mod git;
 pub mod image_pull;
 pub mod job;
 pub mod key;

@@ -15,7 +15,7 @@ use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::group_file::defines_group;
 use super::ports::ImpliedNetwork;
-use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
+use crate::scheduler::definition::{file_argument, file_commit, read_file, refuse_unknown};
 
 model::flags! {
     pub struct CreateFlags {
@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let options = ChangeOptions::read(flags)?;
     let new = read(flags, matches)?;
     run_async(async {
-        let query = options.query();
+        let query = crate::git::with_commit(options.query(), &file_commit(matches));
         let (apps, answer) = match new {
             New::App { mut app, implied } => {
                 if let Some(implied) = implied {

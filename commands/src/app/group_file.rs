@@ -42,6 +42,7 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     let force = options.query().replace('?', "&");
     let pull = if own.pull.get()? { "&pull=true" } else { "" };
     let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !own.replace.get()?);
+    let path = crate::git::with_commit(&path, &crate::scheduler::definition::file_commit(matches));
     run_async(async {
         marathon.get::<Value>(&group_path(id)).await?;
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;

@@ -9,6 +9,7 @@ pub(super) mod expose;
 pub(super) mod failed_output;
 mod group_file;
 mod health;
+mod history;
 mod list;
 mod listeners;
 mod logs;
@@ -38,7 +39,7 @@ use command_line::invocation::{CommandError, CommandResult, Invocation, block_on
 use crate::compose::project::local_service;
 
 const COMMANDS: &[Member] =
-    members![list, create, show, scale, restart, update, rollback, wipe, delete, logs, explain];
+    members![list, create, show, history, scale, restart, update, rollback, wipe, delete, logs, explain];
 
 pub fn describe(command: Command) -> Command {
     group::describe(

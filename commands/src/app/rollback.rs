@@ -52,7 +52,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Some(version) => Update::ToVersion { version: version.to_owned(), changes: Changes::default() },
         None => Update::Rollback,
     };
-    execute(flags, &app_or_service(flags, matches)?, update, false)
+    execute(flags, &app_or_service(flags, matches)?, update, false, "")
 }
 
 /// Refuses an earlier definition if the servers no longer have one of its images.

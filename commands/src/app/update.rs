@@ -19,7 +19,7 @@ use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::{ToVersionFlag, require_images};
 use super::{app_argument, app_or_service, group_file, status};
-use crate::scheduler::definition::{file_argument, read_file, refuse_unknown};
+use crate::scheduler::definition::{file_argument, file_commit, read_file, refuse_unknown};
 
 model::shared_flags! {
     /// Print what would change, and change nothing.
@@ -72,11 +72,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         return group_file::update(flags, matches, &id, group);
     }
     let update = read(&id, given, flags, matches)?;
-    execute(flags, &id, update, flags.typed::<UpdateFlags>().pull.get()?)
+    execute(flags, &id, update, flags.typed::<UpdateFlags>().pull.get()?, &file_commit(matches))
 }
 
-/// Prints the changes of an update, and applies them unless this is a dry run.
-pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool) -> CommandResult {
+/// Prints the changes of an update, and applies them unless this is a dry run. `commit` is that of its file.
+pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, commit: &str) -> CommandResult {
     let own: UpdateFlags = flags.typed();
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
@@ -93,8 +93,9 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool) ->
         {
             Box::pin(require_images(flags, &marathon, id, app)).await?;
         }
-        if pull && let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
-            query.push_str("&pull=true");
+        if let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
+            query.extend(pull.then_some("&pull=true"));
+            query.extend((!commit.is_empty()).then(|| format!("&commit={commit}")));
         }
         let preview = request.preview(&marathon, id).await?;
         if is_dry_run {

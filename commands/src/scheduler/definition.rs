@@ -54,6 +54,12 @@ pub fn read_file(matches: &ArgMatches) -> Result<Option<Value>, CommandError> {
     Ok(Some(value.with_context(|| format!("{name}: not a definition in JSON")).map_err(failed)?))
 }
 
+/// The git commit of the FILE argument; empty without one.
+pub fn file_commit(matches: &ArgMatches) -> String {
+    let name = matches.get_one::<String>("file").filter(|name| *name != "-");
+    name.map(|name| crate::git::commit_of(name.as_ref())).unwrap_or_default()
+}
+
 /// Refuses unknown fields before anything is created. The error names all of them.
 pub fn refuse_unknown(definition: &Value, names: &'static ObjectNames) -> Result<(), CommandError> {
     let unknown: Vec<String> = names.unknown_fields(definition).iter().map(ToString::to_string).collect();

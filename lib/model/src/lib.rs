@@ -7,6 +7,7 @@
 #![warn(missing_docs)]
 
 pub mod attributes;
+pub mod audit;
 mod client_name;
 pub mod cluster_images;
 mod collect_tree;
@@ -17,8 +18,10 @@ pub mod endpoints;
 mod error_chain;
 pub mod file_names;
 pub mod flags;
+pub mod history;
 pub mod ids;
 pub mod image_pull;
+pub mod log_search;
 pub mod named_volumes;
 pub mod networks;
 pub mod overview;
@@ -32,6 +35,7 @@ pub mod sandbox;
 pub mod secrets;
 pub mod services;
 pub mod shared_flags;
+pub mod since;
 pub mod size;
 pub mod stacks;
 pub mod task_input;

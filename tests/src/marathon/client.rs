@@ -80,7 +80,9 @@ impl Simulation {
         let choice = self.world.pick(deployments.len());
         match (self.below(12), deployments.get(choice)) {
             (0, Some(deployment)) => return Request::Cancel(*deployment),
-            (1 | 2, Some(deployment)) if !self.is_predictable() => return Request::RollBack(*deployment),
+            (1 | 2, Some(deployment)) if !self.is_predictable() => {
+                return Request::RollBack(*deployment, Default::default());
+            }
             (3, _) => return self.kill_some(),
             (4, _) if self.has_volumes => return self.wipe_some(),
             _ => {}
@@ -131,7 +133,7 @@ impl Simulation {
         let instances: Vec<InstanceId> = known.into_iter().filter(|_| self.below(4) == 0).collect();
         self.excuse(&instances);
         let scale = !self.is_predictable() && self.percent(50);
-        Request::Kill { instances, scale, force: self.percent(50) }
+        Request::Kill { instances, scale, force: self.percent(50), author: Default::default() }
     }
 
     /// Deletes, scales or changes an app.

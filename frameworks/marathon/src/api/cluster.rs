@@ -88,9 +88,9 @@ impl Api {
             return Ok(StatusCode::ACCEPTED.into_response());
         }
         // The refusals of the other checks name apps, so the permission comes first.
-        request.check_request(&Request::RollBack(id))?;
+        request.check_request(&Request::RollBack(id, request.author()))?;
         self.check_rollback(request, &id).await?;
-        let accepted = request.submit(Request::RollBack(id)).await?;
+        let accepted = request.submit(Request::RollBack(id, request.author())).await?;
         Ok(deployment(StatusCode::OK, &accepted))
     }
 

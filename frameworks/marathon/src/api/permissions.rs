@@ -28,7 +28,7 @@ impl Route {
         let [read, change] = match self {
             Route::Ping => [Check::Open; 2],
             Route::Start => [Check::Login; 2],
-            Route::Audit => [Check::Gate(&[security::access::Action::ViewRecord]); 2],
+            Route::Audit => [Check::Filter(&[security::access::Action::ViewRecord]); 2],
             Route::Metrics | Route::Prometheus => [SERVERS; 2],
             Route::Info | Route::Plugins => [CLUSTER; 2],
             Route::Leader => [CLUSTER, MANAGE],
@@ -104,8 +104,11 @@ impl ApiRequest {
                 apps.try_for_each(|app| self.require(EditApp, app))
             }
             Request::ResetDelay(id) => self.require(EditApp, id),
-            Request::Cancel(id) | Request::RollBack(id) => match self.view().deployments.get(id) {
-                Some(deployment) => deployment.apps.iter().try_for_each(|app| self.require(EditApp, app)),
+            Request::Cancel(id) | Request::RollBack(id, _) => match self.view().deployments.get(id) {
+                Some(deployment) => {
+                    serving::audit::set_target(deployment.apps.iter());
+                    deployment.apps.iter().try_for_each(|app| self.require(EditApp, app))
+                }
                 None if self.rights.may_all(&[EditApp]) => Ok(()),
                 None => Err(crate::logic::RequestError::NoSuchDeployment(*id).into()),
             },

@@ -13,6 +13,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
+use model::history::Author;
 use scheduling::{ApiContext, MasterClient, RequestTarget, metrics, subject_of, with_body, with_warnings};
 use security::access::{AccessRecord, Rights};
 use serde::Serialize;
@@ -94,8 +95,7 @@ impl Api {
         };
         let (subject, check) = (subject_of(&request), route.check(request.method()));
         if route == Route::Audit {
-            self.context.permissions.admit(subject, check).await?;
-            return Ok(serving::audit::AuditLog::page_for(request).await);
+            return Ok(self.context.permissions.show_audit_log(request).await?);
         }
         if let Some(response) = own {
             self.context.permissions.admit(subject, check).await?;
@@ -225,6 +225,11 @@ impl ApiRequest {
         visible(self.leader.event_loop.view(), &self.rights)
     }
 
+    /// The client, with the git commit that it states.
+    pub(super) fn author(&self) -> Author {
+        Author::new(self.rights.subject().name.as_deref(), self.parameters.get("commit").unwrap_or_default())
+    }
+
     pub(super) fn json(&self) -> Result<Value, Refusal> {
         read_body(&self.body)
     }
@@ -260,7 +265,7 @@ impl ApiRequest {
     ) -> Result<Option<Accepted>, Refusal> {
         self.check_change(&change)?;
         let group = group_of(&change);
-        let request = logic::Request::Change(Change { force, ..change });
+        let request = logic::Request::Change(Change { force, author: self.author(), ..change });
         match self.leader.event_loop.request(request).await? {
             Ok(accepted) => Ok(Some(accepted)),
             Err(RequestError::Changed(_)) if tries < MAX_TRIES => Ok(None),

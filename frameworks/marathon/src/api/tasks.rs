@@ -146,7 +146,7 @@ impl ApiRequest {
         let force = self.parameters.is_set("force", false);
         let request = match self.parameters.is_set("wipe", false) {
             true => Request::Wipe(instances),
-            false => Request::Kill { instances, scale, force },
+            false => Request::Kill { instances, scale, force, author: self.author() },
         };
         if let Request::Kill { instances, scale: false, .. } | Request::Wipe(instances) = &request {
             self.check_request(&request)?;

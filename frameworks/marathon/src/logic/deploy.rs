@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{DeploymentId, PathId, Version};
+use model::history::Author;
 use model::{CollectTree as _, Timestamp};
 
 use super::event::{AppChange, Change, Limits, Target};
@@ -35,12 +36,13 @@ pub(super) struct NewDeployment {
     pub limits: Option<Limits>,
     /// The reason given for the deployments that it replaces.
     pub reason: String,
+    pub author: Author,
 }
 
 impl NewDeployment {
-    pub(super) fn of(version: Version, goals: Goals) -> NewDeployment {
+    pub(super) fn of(version: Version, goals: Goals, author: Author) -> NewDeployment {
         let reason = "Another deployment superseded it".to_owned();
-        NewDeployment { version, goals, groups: Groups::new(), limits: None, reason }
+        NewDeployment { version, goals, groups: Groups::new(), limits: None, reason, author }
     }
 }
 
@@ -52,7 +54,7 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         self.check_unchanged(&change)?;
-        let Change { apps, mut groups, whole_group, force, limits } = change;
+        let Change { apps, mut groups, whole_group, force, limits, author } = change;
         self.add_new_groups(&apps, &mut groups);
         let version = self.last_version.next(now);
         let (mut goals, mut assigned) = (Goals::new(), BTreeSet::new());
@@ -85,7 +87,7 @@ impl State {
             self.release_reservations(now, &app, out);
         }
         let groups = self.set_groups(groups, out);
-        let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals) };
+        let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals, author) };
         let deployment = self.start_deployment(now, new, out);
         if whole_group.is_none() {
             deleted.iter().for_each(|app| self.keep_group(app, out));
@@ -176,7 +178,7 @@ impl State {
         new: NewDeployment,
         out: &mut Vec<Effect>,
     ) -> DeploymentId {
-        let NewDeployment { version, goals, mut groups, limits, reason } = new;
+        let NewDeployment { version, goals, mut groups, limits, reason, author } = new;
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
         let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect_tree();
@@ -215,7 +217,7 @@ impl State {
             {
                 state.record_failure();
             }
-            self.set_desired(&app, goal, out);
+            self.set_desired(&app, goal, &author, out);
         }
         self.deployments.insert(id, Deployment { version, ..Deployment::default() });
         // A rollback returns to the groups as they were before the replaced deployments.
@@ -260,7 +262,7 @@ impl State {
         }
     }
 
-    fn set_desired(&mut self, id: &PathId, goal: Option<Goal>, out: &mut Vec<Effect>) {
+    fn set_desired(&mut self, id: &PathId, goal: Option<Goal>, author: &Author, out: &mut Vec<Effect>) {
         if !self.apps.contains(id) {
             self.apps.insert(id.clone(), AppState::default());
         }
@@ -270,6 +272,7 @@ impl State {
                 app.specs.insert(*config, spec.clone());
                 out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, Some(spec.clone()))));
             }
+            let author = app.author_of(*version, spec, author);
             app.record.versions.retain(|past| past.version != *version);
             app.record.versions.insert(
                 0,
@@ -279,6 +282,7 @@ impl State {
                     count: *count,
                     unfinished: false,
                     failure: None,
+                    author,
                 },
             );
             app.record.versions.truncate(MAX_VERSIONS);
@@ -357,6 +361,21 @@ impl State {
 }
 
 impl AppState {
+    /// The author of a new version. Scaling, restarts and rollbacks keep the commit of their definition.
+    fn author_of(&self, version: Version, spec: &Spec, client: &Author) -> Author {
+        let versions = &self.record.versions;
+        if let Some(repeated) = versions.iter().find(|past| past.version == version) {
+            return repeated.author.clone();
+        }
+        let is_same = |past: &&PastGoal| {
+            client.commit.is_empty()
+                && !past.author.commit.is_empty()
+                && self.specs.get(&past.config).is_some_and(|old| old.without_marks() == spec.without_marks())
+        };
+        let source = versions.iter().find(is_same).map_or(client, |past| &past.author);
+        Author { commit: source.commit.clone(), ..client.clone() }
+    }
+
     /// Keeps the last failure of the current definition with its newest version.
     fn record_failure(&mut self) {
         let Some(newest) = self.record.versions.first_mut() else { return };

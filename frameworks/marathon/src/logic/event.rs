@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{DeploymentId, InstanceId, PathId, Version};
+use model::history::Author;
 use model::image_pull::{ImageInfo, PullResponse};
 pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
@@ -52,6 +53,7 @@ pub enum Request {
         scale: bool,
         /// Remove the apps from other deployments.
         force: bool,
+        author: Author,
     },
     /// Kill some instances and destroy their persistent volumes. They are replaced by instances with empty ones. An
     /// instance that has terminated names the volumes that it had last.
@@ -63,7 +65,7 @@ pub enum Request {
     /// Stop a deployment and keep the instances as they are.
     Cancel(DeploymentId),
     /// Return the deployment's apps to their goals before it.
-    RollBack(DeploymentId),
+    RollBack(DeploymentId, Author),
     /// Reset the launch backoff of an app, or of all apps in a group.
     ResetDelay(PathId),
 }
@@ -80,6 +82,7 @@ pub struct Change {
     pub force: bool,
     /// When to give up the deployment.
     pub limits: Option<Limits>,
+    pub author: Author,
 }
 
 #[derive(Clone, Debug)]

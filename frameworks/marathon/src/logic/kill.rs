@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::{InstanceId, PathId, Version};
+use model::history::Author;
 use model::{CollectTree as _, TaskState, Timestamp};
 
 use super::deploy::{Goals, NewDeployment};
@@ -18,12 +19,12 @@ use super::{Accepted, Effect, RequestError};
 const MIN_KILL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl State {
-    /// Kills instances on a user's request. The kill budget doesn't apply.
+    /// Kills instances on a user's request. The kill budget doesn't apply. With `scaled_by` they aren't replaced.
     pub(super) fn kill_chosen(
         &mut self,
         now: Timestamp,
         mut instances: Vec<InstanceId>,
-        scale: bool,
+        scaled_by: Option<Author>,
         force: bool,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
@@ -32,11 +33,12 @@ impl State {
         instances.dedup();
         let version = self.last_version.next(now);
         let mut deployment = None;
-        if scale {
+        let scale = scaled_by.is_some();
+        if let Some(author) = scaled_by {
             let goals = self.scaled_down(&instances, version);
             self.check_locks(goals.keys(), force)?;
             // Stored first: otherwise the next leader would replace the instances.
-            deployment = Some(self.start_deployment(now, NewDeployment::of(version, goals), out));
+            deployment = Some(self.start_deployment(now, NewDeployment::of(version, goals, author), out));
         }
         for id in &instances {
             self.dirty.insert(id.app.clone());

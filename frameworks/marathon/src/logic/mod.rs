@@ -93,7 +93,6 @@ pub use state::{
 pub use survivors::Hold;
 pub use unfit::Unfit;
 
-use rollback::Rollback;
 use state::Timer;
 
 impl State {
@@ -270,12 +269,14 @@ impl State {
     ) -> Result<Accepted, RequestError> {
         match request {
             Request::Change(change) => self.change(now, change, out),
-            Request::Kill { instances, scale, force } => self.kill_chosen(now, instances, scale, force, out),
+            Request::Kill { instances, scale, force, author } => {
+                self.kill_chosen(now, instances, scale.then_some(author), force, out)
+            }
             Request::Wipe(instances) => Ok(self.wipe(now, instances, out)),
             Request::CreateVolumes(creation) => self.create_volumes(now, *creation, out),
             Request::AdoptVolumes(adoption) => self.adopt_volumes(now, *adoption, out),
             Request::Cancel(id) => self.cancel(now, id, "It was cancelled", out),
-            Request::RollBack(id) => self.roll_back(now, id, Rollback::Requested, "It was rolled back", out),
+            Request::RollBack(id, author) => self.roll_back(now, id, author, "It was rolled back", out),
             Request::ResetDelay(app) => self.reset_delay(&app, out),
         }
     }

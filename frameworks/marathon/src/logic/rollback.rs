@@ -2,6 +2,7 @@
 
 use api::{DeploymentId, PathId};
 use model::Timestamp;
+use model::history::Author;
 
 use super::deploy::{Goals, Groups, NewDeployment};
 use super::event::Limits;
@@ -9,14 +10,6 @@ use super::reservations::has_data;
 use super::spec::Count;
 use super::state::{RolloutLimit, State};
 use super::{Accepted, Effect, Goal, RequestError};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rollback {
-    /// Requested by a user. Marathon: returns to the goals before the deployment, reached or not.
-    Requested,
-    /// To the last goals that were reached: only these are known to work.
-    Automatic,
-}
 
 impl State {
     /// Stops replacing instances. Missing instances are still launched.
@@ -45,7 +38,7 @@ impl State {
         &mut self,
         now: Timestamp,
         id: DeploymentId,
-        kind: Rollback,
+        author: Author,
         reason: &str,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
@@ -59,17 +52,16 @@ impl State {
                 let desired = self.desired(app).filter(|_| has_data(&self.reservations, app))?;
                 Some(Goal { count: Count::Number(0), ..desired.clone() })
             };
-            let earlier = match kind {
-                Rollback::Requested => rollout.goal_before(),
-                Rollback::Automatic => rollout.previous.as_ref(),
-            };
+            // Marathon: a user's rollback returns to the goals before the deployment, reached or not. An automatic one
+            // needs goals that are known to work.
+            let earlier = if author.is_automatic { rollout.previous.as_ref() } else { rollout.goal_before() };
             let previous = earlier.cloned().or_else(suspended).map(|goal| Goal { version, ..goal });
             goals.insert(app.clone(), previous);
             groups.extend(rollout.groups.clone());
         }
         // Only an admin may disable `enforceRole`, but any editor can make a deployment fail, or roll back the app that
         // implicitly created a group.
-        if kind == Rollback::Automatic || self.settings.new_groups_enforce_role {
+        if author.is_automatic || self.settings.new_groups_enforce_role {
             for (id, earlier) in &mut groups {
                 if self.groups.get(id).is_some_and(|group| group.enforce_role) {
                     earlier.get_or_insert_default().enforce_role = true;
@@ -81,7 +73,7 @@ impl State {
         let groups = self.set_groups(groups, out);
         // A rollback is never aborted automatically.
         let limits = Some(Limits { timeout: None, failures: None, roll_back: false });
-        let new = NewDeployment { version, goals, groups, limits, reason: reason.to_owned() };
+        let new = NewDeployment { version, goals, groups, limits, reason: reason.to_owned(), author };
         let deployment = self.start_deployment(now, new, out);
         Ok(Accepted { deployment: Some(deployment), version })
     }
@@ -138,7 +130,10 @@ impl State {
         let Some(earlier) = self.goal_before_update(id).cloned() else { return };
         let version = self.last_version.next(now);
         let goals = Goals::from([(id.clone(), Some(Goal { version, ..earlier }))]);
-        let new = NewDeployment { reason: reason.to_owned(), ..NewDeployment::of(version, goals) };
+        let new = NewDeployment {
+            reason: reason.to_owned(),
+            ..NewDeployment::of(version, goals, Author::automatic())
+        };
         self.start_deployment(now, new, out);
         let Some(app) = self.apps.get_mut(id) else { return };
         let record = &mut app.record;
@@ -176,7 +171,7 @@ impl State {
         // New apps have no earlier goal. They stay, with their last failures.
         let mut apps = self.deployments.get(&id).into_iter().flat_map(|deployment| deployment.apps.iter());
         let returns = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));
-        if !returns || self.roll_back(now, id, Rollback::Automatic, reason, out).is_err() {
+        if !returns || self.roll_back(now, id, Author::automatic(), reason, out).is_err() {
             // The deployment may have ended meanwhile.
             let _ = self.cancel(now, id, reason, out);
         }

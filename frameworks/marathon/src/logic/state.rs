@@ -2,6 +2,7 @@
 
 use api::{DeploymentId, InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
+use model::history::Author;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -147,6 +148,8 @@ pub struct PastGoal {
     /// Why an instance of this definition failed, if the definition was given up after that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    #[serde(default, skip_serializing_if = "Author::is_empty")]
+    pub author: Author,
 }
 
 /// An app's part in a deployment. Deployments have no record of their own.

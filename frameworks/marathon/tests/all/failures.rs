@@ -224,7 +224,12 @@ fn users_kill_instances_with_and_without_scaling() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "instances": 3}));
     let ids: Vec<_> = scheduler.run_all().into_iter().map(|launch| launch.id).collect();
-    let kill = |ids: &[_], scale| Request::Kill { instances: ids.to_vec(), scale, force: false };
+    let kill = |ids: &[_], scale| Request::Kill {
+        instances: ids.to_vec(),
+        scale,
+        force: false,
+        author: Default::default(),
+    };
     let (answer, effects) = scheduler.request(kill(&ids[..2], false));
     assert_eq!((answer.unwrap().deployment, kills(&effects).len()), (None, 2));
     ids[..2].iter().for_each(|id| drop(scheduler.report(id, TaskState::Killed)));

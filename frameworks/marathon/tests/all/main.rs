@@ -11,6 +11,7 @@ mod failing_agents;
 mod failures;
 mod gpus;
 mod groups;
+mod history;
 mod image_volumes;
 mod json;
 mod messy;

@@ -119,7 +119,7 @@ fn a_rollback_suspends_a_new_app_with_data() {
     fixture.run();
     assert_eq!(launches(&fixture.offer(&[0])).len(), 1);
     let deployment = *fixture.scheduler.view().deployments.keys().next().unwrap();
-    let (_, effects) = fixture.scheduler.request(Request::RollBack(deployment));
+    let (_, effects) = fixture.scheduler.request(Request::RollBack(deployment, Default::default()));
     fixture.end(&effects);
     fixture.run();
     assert!(!fixture.scheduler.is_deploying() && fixture.scheduler.view().app(&db()).is_some());

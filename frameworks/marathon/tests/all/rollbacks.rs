@@ -11,7 +11,7 @@ const PLENTY: &str = "cpus:8;mem:8000;ports:[1000-2000]";
 
 fn roll_back(scheduler: &mut Scheduler) -> Result<(), RequestError> {
     let deployment = *scheduler.view().deployments.keys().next().unwrap();
-    scheduler.request(Request::RollBack(deployment)).0.map(drop)
+    scheduler.request(Request::RollBack(deployment, Default::default())).0.map(drop)
 }
 
 fn cmd(scheduler: &Scheduler, id: &str) -> Option<String> {
@@ -61,7 +61,7 @@ fn rollback_requires_the_app_path_to_be_free() {
     scheduler.delete("/web");
     scheduler.post(json!({"id": "/web/new", "cmd": "run 1"})).unwrap();
     let deleting = scheduler.view().apps.get(&PathId::new("/web")).unwrap().record.rollout.clone().unwrap();
-    let (answer, _) = scheduler.request(Request::RollBack(deleting.deployment));
+    let (answer, _) = scheduler.request(Request::RollBack(deleting.deployment, Default::default()));
     assert_eq!(answer, Err(RequestError::PathTaken(PathId::new("/web"))));
 }
 

@@ -116,7 +116,7 @@ fn scaling_restart_and_rollback_are_not_delayed() {
     launch(&mut scheduler);
     // The earlier definition is known to work.
     let deployment = *scheduler.view().deployments.keys().next().unwrap();
-    let (_, effects) = scheduler.request(marathon::logic::Request::RollBack(deployment));
+    let (_, effects) = scheduler.request(marathon::logic::Request::RollBack(deployment, Default::default()));
     let killed = kills(&effects);
     assert_eq!(killed.len(), 6);
     killed.iter().for_each(|id| drop(scheduler.report(id, TaskState::Killed)));

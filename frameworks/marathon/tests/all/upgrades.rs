@@ -67,7 +67,7 @@ fn a_rollback_keeps_old_instances() {
     let new = scheduler.offer(&["cpus:8;mem:8000;ports:[1000-2000]"; 4]);
     assert_eq!(new.len(), 2);
     let deployment = *scheduler.view().deployments.keys().next().unwrap();
-    let (answer, effects) = scheduler.request(Request::RollBack(deployment));
+    let (answer, effects) = scheduler.request(Request::RollBack(deployment, Default::default()));
     assert_ne!(answer.unwrap().deployment, Some(deployment));
     let (mut killed, mut expected) = (kills(&effects), new.iter().map(|l| l.id.clone()).collect::<Vec<_>>());
     killed.sort();

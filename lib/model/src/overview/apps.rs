@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::or_default;
+use crate::history::Author;
 
 /// A request header, with its value, for clients that treat pods as apps: Marathon's `/v2/apps` then has the pods, too,
 /// in the form of apps. Other clients don't expect them there.
@@ -200,6 +201,8 @@ answers! {
         /// Why an instance failed, if the version was given up after that.
         #[serde(skip_serializing_if = "Option::is_none")]
         failure: Option<String>,
+        #[serde(skip_serializing_if = "Author::is_empty")]
+        author: Author,
     }
 
     /// A changed field of a definition.
@@ -214,6 +217,51 @@ impl AppRow {
     /// Whether no instance is running, though the app should have some.
     pub fn is_outage(&self) -> bool {
         self.running == 0 && self.instances > 0 && ["delayed", "waiting"].contains(&self.state.as_str())
+    }
+}
+
+/// What became of a version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VersionResult {
+    /// It is current, and its instances fail.
+    Failing,
+    /// It is being rolled out.
+    Deploying,
+    /// It was given up after a failure.
+    Failed,
+    /// It was cancelled or replaced during its rollout.
+    NotCompleted,
+    /// It is current.
+    Deployed,
+    /// It was rolled out, and has a successor.
+    Replaced,
+}
+
+impl VersionResult {
+    /// The result in words.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            VersionResult::Failing => "failing",
+            VersionResult::Deploying => "deploying",
+            VersionResult::Failed => "failed",
+            VersionResult::NotCompleted => "not completed",
+            VersionResult::Deployed => "deployed",
+            VersionResult::Replaced => "replaced",
+        }
+    }
+}
+
+impl VersionChanges {
+    /// The result of this version. `app` tells the state of the current one.
+    pub fn result(&self, is_current: bool, app: &AppRow) -> VersionResult {
+        match (is_current, self.finished) {
+            (true, _) if app.is_crash_looping || app.state == "delayed" => VersionResult::Failing,
+            (true, _) if app.is_deploying => VersionResult::Deploying,
+            _ if self.failure.is_some() => VersionResult::Failed,
+            (_, false) => VersionResult::NotCompleted,
+            (true, true) => VersionResult::Deployed,
+            (false, true) => VersionResult::Replaced,
+        }
     }
 }
 

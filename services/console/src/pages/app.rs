@@ -13,7 +13,9 @@ use client::delegated::RequestError;
 use client::masking::Passwords;
 use client::{AddressList, App, Instance, SingleApp, VersionHistory};
 use http::StatusCode;
-use model::overview::{AppRow, Apps, Deployment, EndedInstance, Explanation, VersionChanges, VolumeRow};
+use model::overview::{
+    AppRow, Apps, Deployment, EndedInstance, Explanation, VersionChanges, VersionResult, VolumeRow,
+};
 use serde_json::Value;
 use wire::query::encode;
 
@@ -181,16 +183,13 @@ impl AppPage {
     }
 
     fn version_status(&self, version: &VersionChanges) -> Status {
-        let is_current = version.version == self.app.version;
-        match (is_current, version.finished) {
-            (true, _) if self.row.is_crash_looping || self.row.state == "delayed" => {
-                Status::new(Look::Bad, "Failing")
-            }
-            (true, _) if self.row.is_deploying => Status::new(Look::Run, "Deploying"),
-            _ if version.failure.is_some() => Status::new(Look::Bad, "Failed"),
-            (_, false) => Status::new(Look::Warn, "Not completed"),
-            (true, true) => Status::new(Look::Ok, "Deployed"),
-            (false, true) => Status::new(Look::Off, "Replaced"),
+        match version.result(version.version == self.app.version, &self.row) {
+            VersionResult::Failing => Status::new(Look::Bad, "Failing"),
+            VersionResult::Deploying => Status::new(Look::Run, "Deploying"),
+            VersionResult::Failed => Status::new(Look::Bad, "Failed"),
+            VersionResult::NotCompleted => Status::new(Look::Warn, "Not completed"),
+            VersionResult::Deployed => Status::new(Look::Ok, "Deployed"),
+            VersionResult::Replaced => Status::new(Look::Off, "Replaced"),
         }
     }
 
@@ -320,7 +319,7 @@ mod tests {
             versions: serde_json::from_value(json!({
                 "changes": [
                     {"version": "v", "finished": true, "changes": [{"field": "env.A", "old": "1", "new": evil}]},
-                    {"version": evil, "failure": evil, "changes": [{"field": evil}]},
+                    {"version": evil, "failure": evil, "author": {"user": evil, "commit": evil}, "changes": [{"field": evil}]},
                 ],
             }))
             .unwrap(),

@@ -30,6 +30,7 @@ impl View {
                 replaces_instances: old.is_some_and(|old| old.config != new.config),
                 finished: !new.unfinished,
                 failure: new.failure.clone(),
+                author: new.author.clone(),
             }
         };
         Some(versions.iter().zip(older).map(one).collect())

@@ -7,13 +7,15 @@ use api::{PathId, Version};
 use crate::logic::spec::{Count, SharedSpec, Spec};
 use crate::logic::state::{PastGoal, View};
 
-/// A definition without the labels that stops and restarts of a stack change.
-fn without_marks(spec: &Spec) -> Spec {
-    let mut spec = spec.clone();
-    spec.labels.remove(STOPPED_LABEL);
-    spec.labels.remove(STOPPED_FOR_VOLUME_LABEL);
-    spec.labels.remove(GENERATION_LABEL);
-    spec
+impl Spec {
+    /// The definition without the labels that stops and restarts of a stack change.
+    pub(in crate::logic) fn without_marks(&self) -> Spec {
+        let mut spec = self.clone();
+        spec.labels.remove(STOPPED_LABEL);
+        spec.labels.remove(STOPPED_FOR_VOLUME_LABEL);
+        spec.labels.remove(GENERATION_LABEL);
+        spec
+    }
 }
 
 impl View {
@@ -35,13 +37,13 @@ impl View {
     pub fn rollback_version(&self, id: &PathId) -> Option<Version> {
         let (app, goal) = self.run_spec(id)?;
         let versions = &app.record.versions;
-        let current = without_marks(&goal.spec);
+        let current = goal.spec.without_marks();
         let is_stopped = |spec: &Spec| spec.labels.contains_key(STOPPED_LABEL);
         if let Some(rollout) = app.record.rollout.as_ref().filter(|rollout| !rollout.cancelled) {
             let before = rollout.earlier_goals().next()?;
             let is_restart = before.config != goal.config
                 && before.count == goal.count
-                && without_marks(&before.spec) == current;
+                && before.spec.without_marks() == current;
             let is_skipped = goal.spec.is_compose_service() && (is_restart || is_stopped(&before.spec));
             if !is_skipped {
                 return versions.iter().any(|past| past.version == before.version).then_some(before.version);
@@ -50,7 +52,7 @@ impl View {
         let differs = |past: &PastGoal| {
             app.specs
                 .get(&past.config)
-                .is_some_and(|spec| !is_stopped(spec) && without_marks(spec) != current)
+                .is_some_and(|spec| !is_stopped(spec) && spec.without_marks() != current)
         };
         let earlier = versions.iter().find(|past| !past.unfinished && differs(past));
         earlier.map(|past| past.version)

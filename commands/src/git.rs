@@ -1,0 +1,38 @@
+//! Finds the git commit of a user's files, for the history of apps and stacks.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use model::history::{DIRTY_SUFFIX, is_commit};
+
+/// The commit of a file or a directory. Empty without git, and if git tracks nothing there.
+pub(crate) fn commit_of(path: &Path) -> String {
+    find_commit(path).unwrap_or_default()
+}
+
+fn find_commit(path: &Path) -> Option<String> {
+    let path = path.canonicalize().ok()?;
+    let directory = if path.is_dir() { &path } else { path.parent()? };
+    directory.ancestors().find(|parent| parent.join(".git").exists())?;
+    let git = |arguments: &[&str], path: Option<&Path>| {
+        let mut command = Command::new("git");
+        command.args(["--no-optional-locks", "--literal-pathspecs"]).args(arguments).args(path);
+        // Hooks set these for their own repository.
+        command.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
+        let output = command.current_dir(directory).stdin(Stdio::null()).output().ok()?;
+        output.status.success().then_some(output.stdout)
+    };
+    git(&["ls-files", "--error-unmatch", "--"], Some(&path))?;
+    let hash = String::from_utf8(git(&["rev-parse", "HEAD"], None)?).ok()?;
+    let changes = git(&["status", "--porcelain", "--untracked-files=no", "--"], Some(&path))?;
+    let commit = format!("{}{}", hash.trim(), if changes.is_empty() { "" } else { DIRTY_SUFFIX });
+    is_commit(&commit).then_some(commit)
+}
+
+/// Adds a commit to the query of a request to Marathon.
+pub(crate) fn with_commit(target: &str, commit: &str) -> String {
+    if commit.is_empty() {
+        return target.to_owned();
+    }
+    format!("{target}{}commit={commit}", if target.contains('?') { '&' } else { '?' })
+}
