@@ -9,6 +9,7 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
 use compose::Options;
 use compose::stack::LABEL;
+use model::stacks::INTERRUPTED;
 use serde_json::{Value, json};
 
 use super::project::Scope;
@@ -16,7 +17,6 @@ use super::ps::app_rows;
 use super::services::all_jobs;
 use super::{format_argument, is_json, redundant, switch, with_clients};
 use crate::stack::Clients;
-use crate::stack::record::INTERRUPTED;
 
 pub(super) use super::ps::FLAGS;
 

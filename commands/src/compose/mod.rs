@@ -6,6 +6,7 @@ mod cp;
 mod down;
 mod earlier_logs;
 mod exec;
+mod history;
 mod kill;
 mod list;
 pub(crate) mod logs;
@@ -50,8 +51,9 @@ macro_rules! verbs {
     };
 }
 
-const VERBS: &[Verb] =
-    verbs![up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list];
+const VERBS: &[Verb] = verbs![
+    up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list, history
+];
 
 /// A flag without a value that only the command line sets.
 fn switch(name: &'static str, help: &'static str) -> Arg {

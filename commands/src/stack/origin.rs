@@ -11,14 +11,16 @@ use super::files::Source;
 /// Maximum number of services in a record.
 const MAX_SERVICES: usize = 200;
 
+/// The origin with its commit.
 pub(super) fn of(source: &Source) -> Origin {
-    match source {
+    let origin = match source {
         Source::Compose(project) => of_project(project),
         Source::Native(native) => of_path(
             native.files.iter().find(|path| path.exists()).map_or(Path::new("."), |path| path.as_path()),
             native.stack.objects.iter().map(|object| &object.id).collect(),
         ),
-    }
+    };
+    Origin { commit: crate::git::commit_of(Path::new(&origin.directory)), ..origin }
 }
 
 pub(crate) fn of_project(project: &compose::Project) -> Origin {
@@ -35,6 +37,7 @@ fn of_path(path: &Path, mut services: Vec<&String>) -> Origin {
         repository: repository(&directory).unwrap_or_default(),
         directory: directory.display().to_string(),
         services: services.into_iter().take(MAX_SERVICES).cloned().collect_tree(),
+        commit: String::new(),
     }
 }
 
@@ -91,6 +94,7 @@ mod tests {
             repository: repository.to_owned(),
             directory: directory.to_owned(),
             services: [service.to_owned()].into(),
+            commit: String::new(),
         };
         let recorded = origin("r", "/a", "web");
         assert_eq!(find_other(&recorded, &origin("r", "/b", "db")), None);

@@ -10,11 +10,9 @@ use client::{Error, Master, Outage, json_request};
 use command_line::print;
 use command_line::signals::Signals;
 use http::StatusCode;
-use model::stacks::{LEASE_TIME, StackChange, StackRequest};
+use model::stacks::{INTERRUPTED, LEASE_TIME, StackChange, StackRequest};
 use serde_json::json;
 
-/// The result of a command that got a signal.
-pub(crate) const INTERRUPTED: &str = "interrupted";
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of characters of a stored error.

@@ -20,6 +20,7 @@ use super::snapshot::Key;
 use super::watch::{self, Feed, Target, Wait};
 use super::{Clients, secrets, teardown};
 use crate::app::{expose, status};
+use crate::git::with_commit;
 use crate::job::run::run_once;
 use crate::volume;
 
@@ -176,14 +177,15 @@ async fn deploy(
     }
     // Pods go first, since apps can depend on them.
     for (pod, _) in changed(Kind::Pod) {
-        let path = format!("{}?force={force}", pod_path(&PathId::new(&pod.id)));
+        let path =
+            with_commit(&format!("{}?force={force}", pod_path(&PathId::new(&pod.id))), &plan.origin.commit);
         let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition.to_json())).await;
         started.insert(pod.id.clone(), Some(accepted.with_context(|| failed_to_send(pod))?.version));
     }
     let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
-        let path = format!("/v2/apps?partialUpdate=false&force={force}");
+        let path = with_commit(&format!("/v2/apps?partialUpdate=false&force={force}"), &plan.origin.commit);
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
         started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));
     }

@@ -5,6 +5,7 @@ use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL};
 use api::published::{Published, of_mapping};
 use api::responses::{App, Instance, WithJson};
 use model::overview::STACK_LABEL;
+use model::stacks::{StackRecord, StackResult};
 use serde_json::{Value, json};
 
 api::responses! {
@@ -74,6 +75,20 @@ pub fn change_pod(mut pod: Value, change: &Value) -> Value {
     pod["labels"] = change["labels"].clone();
     pod["scaling"]["instances"] = change["instances"].clone();
     pod
+}
+
+/// The last results of a stack, newest first. `compose up -d` records its result before the watch for failures is over,
+/// so the newest one is corrected by the state of the stack's apps.
+pub fn history(record: &StackRecord, apps: &[WithJson<App>]) -> Vec<StackResult> {
+    let mut results: Vec<StackResult> = record.history().cloned().collect();
+    if let Some(last) = results.first_mut().filter(|last| last.is_success && record.last_result.is_some())
+        && let Some((id, why)) =
+            apps.iter().find_map(|app| Some((&app.id, app.progress.rolled_back.as_ref()?)))
+    {
+        last.is_success = false;
+        last.message = format!("{id}: the change was rolled back: {why}");
+    }
+    results
 }
 
 #[cfg(test)]

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// A lease that isn't renewed for this long can be taken by another client.
 pub const LEASE_TIME: Duration = Duration::from_secs(20);
 
+/// Maximum number of entries in the history of a stack.
+pub const MAX_HISTORY: usize = 20;
+
 /// Maximum number of host paths that an agent is asked about at once.
 pub const MAX_LOCATED_PATHS: usize = 1000;
 
@@ -45,6 +48,34 @@ pub struct StackRecord {
     pub lease: Option<Lease>,
     /// The outcome of the last `apply` that passed validation; `None` after `delete`.
     pub last_result: Option<StackResult>,
+    /// The outcomes before `last_result`, newest first. They include deletions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_results: Vec<StackResult>,
+    /// The host names and paths that the stack keeps while its apps are deleted, as claims. Only the master sets them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub claims: BTreeSet<String>,
+}
+
+impl StackRecord {
+    /// The last outcomes, newest first.
+    pub fn history(&self) -> impl Iterator<Item = &StackResult> {
+        self.last_result.iter().chain(&self.earlier_results).take(MAX_HISTORY)
+    }
+
+    /// Whether the last `apply` has defined this app or pod below the stack's path.
+    pub fn has_app(&self, id: &str) -> bool {
+        let below = id.strip_prefix('/').and_then(|id| id.strip_prefix(&self.name)?.strip_prefix('/'));
+        let Some(name) = below else { return false };
+        // The id of a Compose service differs from its name in case and punctuation, and in a suffix for reserved words.
+        let letters = |name: &str| -> String {
+            let name = name.strip_suffix("-service").unwrap_or(name);
+            name.chars().filter(char::is_ascii_alphanumeric).map(|one| one.to_ascii_lowercase()).collect()
+        };
+        let own = letters(name);
+        let is_service = |service: &String| !service.contains('/') && letters(service) == own;
+        self.origin.services.contains(id)
+            || !name.contains('/') && self.origin.services.iter().any(is_service)
+    }
 }
 
 /// The project that a stack comes from.
@@ -57,6 +88,9 @@ pub struct Origin {
     pub directory: String,
     /// The names of its services, or the ids of its native definitions.
     pub services: BTreeSet<String>,
+    /// The git commit of its files; empty outside of a repository.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
 }
 
 /// What one command leaves for the next. Flags stay in effect until they are given again.
@@ -101,6 +135,9 @@ pub struct Lease {
     pub since: f64,
     /// When it expires unless it is renewed.
     pub expires: f64,
+    /// Whether the record's `last_result` is that of this command.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_begun: bool,
 }
 
 /// The outcome of an `apply`.
@@ -115,6 +152,25 @@ pub struct StackResult {
     pub user: String,
     /// When it finished.
     pub time: f64,
+    /// The git commit of the files.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
+}
+
+/// The message of an `apply` that still runs, or whose client has died.
+pub const NOT_FINISHED: &str = "not finished";
+/// The message of an `apply` that got a signal.
+pub const INTERRUPTED: &str = "interrupted";
+
+impl StackResult {
+    /// The outcome in one line.
+    pub fn summary(&self) -> String {
+        let line = self.message.lines().next().unwrap_or_default();
+        if self.is_success || [NOT_FINISHED, INTERRUPTED].contains(&line) {
+            return line.to_owned();
+        }
+        format!("failed: {line}")
+    }
 }
 
 /// The body of `POST /stacks`.
@@ -161,6 +217,6 @@ pub enum StackChange {
     KeepImages(BTreeMap<String, String>),
     /// Adds to [`StackSettings::hosts`].
     KeepHosts(BTreeMap<String, String>),
-    /// Removes the record. If these volumes, its hosts or its images remain, it stays without a result.
+    /// Removes the record. If these volumes, its hosts, images or claims remain, it stays without a result.
     Delete(BTreeSet<String>),
 }

@@ -1,11 +1,15 @@
 //! `/claims`: lists and changes the names that belong to top-level paths.
 
+use std::collections::BTreeSet;
+
 use http::{Method, Response};
 use security::Caller;
-use security::access::{Action, Object};
-use serde_json::json;
+use security::access::{Action, Object, Path};
+use serde_json::{Value, json};
 
-use super::{Api, Body, HttpRequest, HttpResult, is_read, json_response, not_allowed, operator, routes};
+use super::{
+    Api, Body, HttpRequest, HttpResult, is_read, json_response, not_allowed, operator, query_of, routes,
+};
 use crate::logic::{ClaimAction, ClaimRow, OperatorAction};
 use crate::view::ClientView;
 
@@ -13,7 +17,10 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     api.need_leader(request.uri())?;
     routes::need_exact_path(request.uri().path())?;
     if is_read(request.method()) {
-        return api.encode(&api.encoders, caller, |_, view| list(view)).await;
+        let team = query_of(request.uri()).get("holders").map(Path::of);
+        let respond =
+            move |view: &ClientView<'_>| team.as_ref().map_or_else(|| list(view), |team| holders(view, team));
+        return api.encode(&api.encoders, caller, move |_, view| respond(view)).await;
     }
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "GET, POST"));
@@ -25,13 +32,41 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
             serving::audit::set_target(declaration.apps.keys());
         }
         ClaimAction::Share { name, path } => serving::audit::set_target([format!("share {name} {path}")]),
-        ClaimAction::Release { name, .. } => serving::audit::set_target([format!("release {name}")]),
+        ClaimAction::Release { name, path: Some(path) } => {
+            serving::audit::set_target([format!("release {name} {path}")]);
+        }
+        ClaimAction::Release { name, path: None } => serving::audit::set_target([format!("release {name}")]),
     }
     operator::operate(api, OperatorAction::Claims(action.into()), caller).await
 }
 
+fn may_view(view: &ClientView<'_>, path: &Path) -> bool {
+    view.rights.may(Action::ViewApp, &Object::at(path.clone()))
+}
+
+/// The rows, and the names that stacks keep without an app.
 fn list(view: &ClientView<'_>) -> Response<Body> {
-    let is_shown = |row: &&ClaimRow| view.rights.may(Action::ViewApp, &Object::at(row.holder.path.clone()));
-    let rows: Vec<&ClaimRow> = view.whole.claims.rows().filter(is_shown).collect();
-    json_response(&json!({ "claims": rows }))
+    let rows: Vec<&ClaimRow> =
+        view.whole.claims.rows().filter(|row| may_view(view, &row.holder.path)).collect();
+    let ownable = rows.iter().filter(|row| row.name.is_ownable());
+    let used: BTreeSet<(String, &str)> =
+        ownable.map(|row| (row.name.to_string(), row.holder.path.as_str())).collect();
+    let mut claims: Vec<Value> = rows.iter().map(|row| json!(row)).collect();
+    for stack in view.whole.stacks.values().filter(|stack| may_view(view, &Path::of(&stack.name))) {
+        let is_used = |name: &String| {
+            let mut users = used.range((name.clone(), "")..).take_while(|(other, _)| other == name);
+            users.any(|(_, app)| stack.has_app(app))
+        };
+        let path = Path::of(&stack.name);
+        let kept = stack.claims.iter().filter(|name| !is_used(name));
+        claims
+            .extend(kept.map(|name| json!({"framework": "", "source": "stack", "path": path, "name": name})));
+    }
+    json_response(&json!({ "claims": claims }))
+}
+
+fn holders(view: &ClientView<'_>, team: &Path) -> Response<Body> {
+    let is_wanted = |path: &Path| team.covers(path) && may_view(view, path);
+    let mut teams = view.whole.claims.holders(&view.whole.stacks, &is_wanted);
+    json_response(&json!(teams.remove(team).unwrap_or_default()))
 }

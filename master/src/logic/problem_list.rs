@@ -16,6 +16,7 @@ impl State {
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,
             super::volumes::problems,
+            super::claims::shared_names,
             super::agent_problems::of_stranded_workloads,
             super::teams::restrict::problems,
         ];

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use model::history::is_commit;
 use model::stacks::{
-    LEASE_TIME, Lease, Origin, StackChange, StackRecord, StackRequest, StackResult, StackSettings,
+    LEASE_TIME, Lease, MAX_HISTORY, NOT_FINISHED, Origin, StackChange, StackRecord, StackRequest,
+    StackResult, StackSettings,
 };
 use model::{CowMap, Timestamp};
 use security::access::Path;
@@ -17,6 +19,8 @@ use super::state::State;
 
 const MAX_NAME_LENGTH: usize = 200;
 const MAX_RECORD_BYTES: usize = 64 << 10;
+/// Maximum number of characters of an earlier result.
+const MAX_EARLIER_MESSAGE: usize = 200;
 /// Maximum number of stacks below a top-level path.
 const MAX_NESTED_STACKS: usize = 1000;
 
@@ -37,6 +41,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
     let name = request.name.clone();
     let is_renewal = matches!(request.change, StackChange::Renew);
     let is_deletion = matches!(request.change, StackChange::Delete(_));
+    let is_start = matches!(request.change, StackChange::Acquire | StackChange::Seize);
     let user = call.caller.subject().name.unwrap_or_else(|| "anonymous".to_owned());
     if let Some(deleted) = find_evicted(&state.stacks, &name) {
         write(state, deleted, None, None);
@@ -47,7 +52,10 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
             state.stacks.insert(name, record);
             state.answer(call.id, Ok(()));
         }
-        Ok(record) => {
+        Ok(mut record) => {
+            if let Some(record) = record.as_mut().filter(|_| is_start) {
+                state.claims.table.keep_names(record);
+            }
             if is_deletion {
                 super::volumes::backups::on_stack_deleted(state, &Path::of(&name));
             }
@@ -62,13 +70,39 @@ fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
     let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
     siblings().nth(MAX_NESTED_STACKS - 1)?;
     siblings()
-        .find(|one| {
+        .filter(|one| {
             one.lease.is_none()
                 && one.last_result.is_none()
                 && one.settings.volumes.is_empty()
                 && one.settings.hosts.is_empty()
         })
+        // A stack that was deleted a moment ago may be about to return.
+        .min_by(|one, other| deletion_time(one).total_cmp(&deletion_time(other)))
         .map(|one| one.name.clone())
+}
+
+fn deletion_time(record: &StackRecord) -> f64 {
+    record.history().next().map_or(0.0, |last| last.time)
+}
+
+/// Stores a record that the master has changed itself.
+pub(super) fn replace(state: &mut State, record: StackRecord) {
+    write(state, record.name.clone(), is_needed(&record).then_some(record), None);
+}
+
+fn is_needed(record: &StackRecord) -> bool {
+    record.lease.is_some()
+        || record.last_result.is_some()
+        || record.settings != StackSettings::default()
+        || !record.claims.is_empty()
+}
+
+/// Moves the last result to the earlier ones.
+fn archive_result(record: &mut StackRecord) {
+    let Some(mut result) = record.last_result.take() else { return };
+    result.message = result.message.chars().take(MAX_EARLIER_MESSAGE).collect();
+    record.earlier_results.insert(0, result);
+    record.earlier_results.truncate(MAX_HISTORY);
 }
 
 /// Removes the records of a deleted team.
@@ -108,21 +142,31 @@ fn decide(
             return Err(CallError::Conflict(format!("{} is changing the stack {name}", other.user)));
         }
         (_, StackChange::Acquire | StackChange::Seize) => {
-            Lease { id, user: user.clone(), since: time, expires }
+            Lease { id, user: user.clone(), since: time, expires, has_begun: false }
         }
         _ => return Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
     });
+    let has_begun = record.lease.as_ref().is_some_and(|lease| lease.has_begun);
+    if !has_begun
+        && matches!(change, StackChange::Begin { .. } | StackChange::Finish { .. } | StackChange::Delete(_))
+    {
+        archive_result(&mut record);
+    }
+    let result = |is_success, message: &str, origin: &Origin| {
+        let commit = if is_commit(&origin.commit) { origin.commit.clone() } else { String::new() };
+        Some(StackResult { is_success, message: message.to_owned(), user: user.clone(), time, commit })
+    };
     match change {
         StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
         StackChange::Begin { origin, settings } => {
+            // This remains if the client dies.
+            record.last_result = result(false, NOT_FINISHED, &origin);
             record.origin = origin;
             record.settings = settings;
-            // This remains if the client dies.
-            let message = "not finished".to_owned();
-            record.last_result = Some(StackResult { is_success: false, message, user, time });
+            record.lease = record.lease.map(|lease| Lease { has_begun: true, ..lease });
         }
         StackChange::Finish { is_success, message } => {
-            record.last_result = Some(StackResult { is_success, message, user, time });
+            record.last_result = result(is_success, &message, &record.origin);
             record.lease = None;
         }
         StackChange::Release => record.lease = None,
@@ -138,14 +182,17 @@ fn decide(
             pulled.retain(|_| !images.is_empty());
             record.settings =
                 StackSettings { volumes, pulled, images, hosts, addresses, ..StackSettings::default() };
-            record.last_result = None;
+            record.last_result = result(true, "deleted", &Origin::default());
+            archive_result(&mut record);
             record.lease = None;
         }
     }
-    if record.lease.is_none() && record.last_result.is_none() && record.settings == StackSettings::default() {
+    if !is_needed(&record) {
         return Ok(None);
     }
-    if serde_json::to_vec(&record).is_ok_and(|json| json.len() > MAX_RECORD_BYTES) {
+    // The other fields have limits of their own.
+    let of_client = (&record.origin, &record.settings, &record.lease, &record.last_result);
+    if serde_json::to_vec(&of_client).is_ok_and(|json| json.len() > MAX_RECORD_BYTES) {
         return Err(CallError::Invalid(format!(
             "the record of a stack is limited to {MAX_RECORD_BYTES} bytes"
         )));
@@ -199,6 +246,33 @@ mod tests {
         assert!(send(table, 39.0, "anna", StackChange::Release));
         assert!(table.is_empty(), "a refused apply leaves no record");
         assert!(!send(table, 40.0, "ben", StackChange::Renew));
+    }
+
+    #[test]
+    fn history_has_one_entry_for_each_of_the_last_applies_and_outlasts_a_deletion() {
+        let table = &mut StackTable::new();
+        for run in 0..25 {
+            let (second, user) = (f64::from(run), format!("user{run}"));
+            let origin = Origin { commit: format!("{run:07}"), ..Origin::default() };
+            let begin = StackChange::Begin { origin, settings: StackSettings::default() };
+            let finish = StackChange::Finish { is_success: true, message: "applied".to_owned() };
+            // The client of run 23 dies.
+            for change in
+                [StackChange::Seize, begin.clone(), begin].into_iter().chain((run != 23).then_some(finish))
+            {
+                assert!(send(table, second, &user, change));
+            }
+        }
+        for change in [StackChange::Acquire, StackChange::Release, StackChange::Acquire] {
+            assert!(send(table, 30.0, "ben", change));
+        }
+        assert!(send(table, 31.0, "ben", StackChange::Delete(["/shop/data".to_owned()].into())));
+        let record = table.get("shop").unwrap();
+        let history: Vec<_> =
+            record.history().map(|one| format!("{} {} {}", one.user, one.commit, one.message)).collect();
+        assert_eq!(history[..3], ["ben  deleted", "user24 0000024 applied", "user23 0000023 not finished"]);
+        assert_eq!(history[19..], ["user6 0000006 applied"]);
+        assert_eq!(record.last_result, None);
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! Checks the names that a change claims: host names, paths, ports, VIPs, service and DNS names.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use routing::claims::{Claim, Kind};
+use routing::claims::{Claim, Kind, NameHolders};
 use routing::dns_labels::LabelRule;
 use routing::labels;
+use scheduling::stack_volumes;
+use security::access::Path;
+use wire::query::encode;
 
 use super::Refusal;
 use super::server::{Api, ApiRequest};
@@ -13,6 +17,7 @@ use crate::service::AppClaims;
 
 /// marathon-lb: apps with the same value share their routes.
 const DEPLOYMENT_GROUP: &str = "HAPROXY_DEPLOYMENT_GROUP";
+const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Api {
     /// Refuses a change that exceeds the limits of an app, or adds a name that its team can't have. Names that an app has
@@ -45,7 +50,9 @@ impl Api {
             return Ok(());
         }
         request.check_change(change)?;
-        let Some(why) = client.refusal(&added).await else { return Ok(()) };
+        let Some(why) = client.refusal(&added).await else {
+            return Box::pin(self.check_stack_names(request, &added)).await;
+        };
         if request.is_dry_run() {
             // The master's objection is only a text, so the app is found by asking for each one.
             for (id, claims) in added {
@@ -56,6 +63,31 @@ impl Api {
             }
         }
         Err(Refusal::rule("/", why))
+    }
+
+    /// Refuses new host names whose stack the client may not edit.
+    async fn check_stack_names(&self, request: &ApiRequest, added: &AppClaims) -> Result<(), Refusal> {
+        let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
+        let mut teams = BTreeMap::<Path, NameHolders>::new();
+        for (id, names) in added {
+            let team = Path::of(id.as_str()).top_level();
+            if may_edit(team.as_str()) || !names.iter().any(Claim::is_ownable) {
+                continue;
+            }
+            if !teams.contains_key(&team) {
+                let path = format!("/claims?holders={}", encode(team.as_str()));
+                let Some(holders) = self.context.master.get(&path, MASTER_TIMEOUT).await else {
+                    let why = format!(
+                        "the master doesn't say whether a stack owns the host names of {id}; try again"
+                    );
+                    return Err(Refusal::new(503, why));
+                };
+                teams.insert(team.clone(), holders);
+            }
+            let checked = names.iter().try_for_each(|name| teams[&team].check(name, &may_edit));
+            checked.map_err(|owned| Refusal::new(403, owned.to_string()).about(id))?;
+        }
+        Ok(())
     }
 }
 

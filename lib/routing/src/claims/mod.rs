@@ -1,5 +1,6 @@
 //! Claims: the names that tasks and frameworks ask for, and which of them overlap. The master stores their owners.
 
+mod holders;
 mod requested;
 mod standing;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::labels::{HostPattern, PathPattern};
 
+pub use holders::{NameHolder, NameHolders, OwnedName};
 pub use requested::{MAX_PER_APP, TaskClaims, of_aliases, of_dns_names, of_framework, service_name};
 pub use standing::Standing;
 

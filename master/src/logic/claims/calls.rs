@@ -8,7 +8,7 @@ use security::access::{Action, Denied, Object, Path, Rights};
 use serde::Deserialize;
 
 use super::table::{ClaimRow, Holder, Source, Vips};
-use super::{frameworks, touch_tasks, write};
+use super::{frameworks, persist, stacks, touch_tasks, write};
 use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
 use crate::logic::effect::Effect;
@@ -39,17 +39,21 @@ pub struct Declaration {
 /// Handles a call. It is answered when its changes are stored.
 pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, action: ClaimAction) {
     let rights = state.policy.rights(call.caller.subject());
+    let is_release = matches!(action, ClaimAction::Release { .. });
     let outcome = match action {
         ClaimAction::Check(declaration) => check(state, &rights, declaration),
         ClaimAction::Declare(declaration) => declare(state, &rights, declaration),
         ClaimAction::Share { name, path } => share(state, &rights, name, &path),
         ClaimAction::Release { name, path } => release(state, &rights, &name, path.as_ref()),
     };
-    write(state, Some(Effect::Answer { call: call.id, outcome }));
+    // A release may change only the records of stacks, and its answer follows their writes.
+    let store = if is_release && outcome.is_ok() { persist } else { write };
+    store(state, Some(Effect::Answer { call: call.id, outcome }));
 }
 
 fn require_edit(rights: &Rights, path: &Path) -> Result<(), Denied> {
-    rights.require(Action::EditApp, &Object::at(path.clone()))
+    let allowed = rights.require(Action::EditApp, &Object::at(path.clone()));
+    allowed.map_err(|denied| denied.attempting("claim or release this name"))
 }
 
 /// The rows of each app of a declaration.
@@ -91,6 +95,7 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     let table = &mut state.claims.table;
     let mut outcome = Ok(());
+    let mut dropped = Vec::new();
     for (holder, rows) in &apps {
         for row in rows {
             if let Err(refused) = table.acquire(row.clone(), vips) {
@@ -103,8 +108,13 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
         let is_outdated =
             |row: &&ClaimRow| !rows.contains(&ClaimRow { holder: holder.clone(), name: row.name.clone() });
         let outdated = table.rows_held_by(holder).chain(table.rows_held_by(&of_tasks)).filter(is_outdated);
+        let outdated: Vec<&ClaimRow> = outdated.collect();
+        // An app that isn't deleted has at least its DNS name.
+        if !rows.is_empty() {
+            dropped.extend(outdated.iter().filter(|row| row.name.is_ownable()).copied().cloned());
+        }
         let replaced = table.rows_held_by(&of_tasks).filter(|row| table.is_declared(row));
-        for row in outdated.chain(replaced).cloned().collect::<Vec<_>>() {
+        for row in outdated.into_iter().chain(replaced).cloned().collect::<Vec<_>>() {
             table.remove(&row);
         }
     }
@@ -112,6 +122,7 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
         let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect_tree();
         touch_tasks(state, |path| paths.contains(path));
     }
+    dropped.iter().for_each(|row| stacks::on_dropped(state, row));
     outcome
 }
 
@@ -144,12 +155,10 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
 
 fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>) -> Result<(), CallError> {
     path.into_iter().try_for_each(|path| require_edit(rights, path))?;
-    let is_meant = |row: &&ClaimRow| {
-        let at = &row.holder.path;
-        row.name == *name && path.is_none_or(|path| path.covers(at)) && require_edit(rights, at).is_ok()
-    };
-    let rows: Vec<ClaimRow> = state.claims.table.rows().filter(is_meant).cloned().collect();
-    if rows.is_empty() {
+    let is_meant = |at: &Path| path.is_none_or(|path| path.covers(at)) && require_edit(rights, at).is_ok();
+    let rows = state.claims.table.rows().filter(|row| row.name == *name && is_meant(&row.holder.path));
+    let rows: Vec<ClaimRow> = rows.cloned().collect();
+    if !stacks::release(state, name, &is_meant) && rows.is_empty() {
         let name = name.to_string();
         let why =
             format!("there is no claim {} that you may release; see `tepui claim list`", name.escape_debug());

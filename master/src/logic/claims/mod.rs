@@ -9,6 +9,7 @@
 
 mod calls;
 mod frameworks;
+mod stacks;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use model::{CollectTree as _, Timestamp};
 use routing::claims::{self, Claim, Standing, TaskClaims};
 use routing::dns_labels::ALIASES_LABEL;
-use security::access::{AccessRecord, PATH_LABEL, Path};
+use security::access::{AccessRecord, Action, Object, PATH_LABEL, Path};
 use wire::v1;
 
 use super::effect::Effect;
@@ -33,6 +34,7 @@ use super::validate::LaunchContext;
 pub use calls::ClaimAction;
 pub(super) use calls::on_call;
 pub(super) use frameworks::{on_framework, on_framework_removed};
+pub(super) use stacks::shared_names;
 pub use table::{ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 
 use table::{Holder, Source, Vips};
@@ -125,7 +127,21 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     let has_room = table.check_room(&owner, new.len());
     has_room
         .and_then(|()| new.iter().try_for_each(|name| table.check(&owner, name, vips)))
-        .map_err(|refused| refused.to_string())
+        .map_err(|refused| refused.to_string())?;
+    if !wanted.explicit.iter().any(Claim::is_ownable) {
+        return Ok(());
+    }
+    let subject = state.subject_of(context.framework);
+    let may_edit = |path: &str| state.policy.may(&subject, Action::EditApp, &Object::at(Path::of(path)));
+    if may_edit(owner.as_str()) {
+        return Ok(());
+    }
+    let holders = table.holders(&state.stacks, &|path| owner.covers(path)).remove(&owner).unwrap_or_default();
+    wanted
+        .explicit
+        .iter()
+        .try_for_each(|name| holders.check(name, &may_edit))
+        .map_err(|owned| owned.to_string())
 }
 
 impl State {
@@ -216,6 +232,10 @@ fn write(state: &mut State, answer: Option<Effect>) {
     if state.claims.table.unwritten.is_empty() || state.has_stepped_down() {
         return state.effects.extend(answer);
     }
+    persist(state, answer);
+}
+
+fn persist(state: &mut State, answer: Option<Effect>) {
     let change = RegistryOperation::ChangeClaims(take(&mut state.claims.table.unwritten));
     state.persist(change, PendingWrite::Claims(answer));
 }

@@ -1,15 +1,15 @@
-//! The parts of a stack's page that the overviews of its apps and jobs lack: ports, the log and the last result.
+//! The parts of a stack's page that the overviews of its apps and jobs lack: ports, the log and the history.
 
 use std::collections::BTreeSet;
 
 use api::published::Published;
 use client::delegated::RequestError;
-use client::stack_apps::{StackApps, ports_of, stopped_count};
+use client::stack_apps::{StackApps, history, ports_of, stopped_count};
 use client::{App, History, WithJson, escape};
 use futures_util::future::join_all;
 use model::CollectTree as _;
 use model::overview::{Apps, Jobs, Task};
-use model::stacks::{StackList, StackResult};
+use model::stacks::{StackList, StackRecord, StackResult};
 
 use super::app_log::{self, MAX_TASKS, MergedLog};
 use super::app_state;
@@ -17,7 +17,8 @@ use crate::session::PageRequest;
 
 pub struct Details {
     pub ports: Vec<PortRow>,
-    pub last_result: Option<StackResult>,
+    /// Newest first.
+    pub history: Vec<StackResult>,
     /// The user whose command is changing the stack.
     pub changed_by: Option<String>,
     /// Whether an app can be started again.
@@ -36,15 +37,7 @@ pub async fn apps(request: &PageRequest, stack: &str) -> Result<Vec<WithJson<App
 }
 
 impl Details {
-    pub fn new(apps: &[WithJson<App>], mut last_result: Option<StackResult>) -> Details {
-        // `compose up -d` records its result before the watch for failures is over.
-        if let Some(result) = last_result.as_mut().filter(|result| result.is_success)
-            && let Some((id, why)) =
-                apps.iter().find_map(|app| Some((&app.id, app.progress.rolled_back.as_ref()?)))
-        {
-            result.is_success = false;
-            result.message = format!("{id}: the change was rolled back: {why}");
-        }
+    pub fn new(apps: &[WithJson<App>], record: &StackRecord) -> Details {
         let mut ports = Vec::new();
         for app in apps {
             let instances = app.tasks.iter().map(Some).chain([None]);
@@ -61,20 +54,22 @@ impl Details {
         }
         Details {
             ports,
-            last_result,
-            changed_by: None,
+            history: history(record, apps),
+            changed_by: record
+                .lease
+                .as_ref()
+                .filter(|lease| lease.expires > crate::time::now())
+                .map(|lease| lease.user.clone()),
             has_stopped: apps.iter().any(|app| stopped_count(app).is_some()),
         }
     }
 
     pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
         // Earlier masters have no records.
-        let records = request.master().get::<StackList>("/stacks").await.map(|list| list.stacks);
+        let path = format!("/stacks?name={}", escape(stack));
+        let records = request.master().get::<StackList>(&path).await.map(|list| list.stacks);
         let record = records.unwrap_or_default().into_iter().find(|record| record.name == stack);
-        let record = record.unwrap_or_default();
-        let changed_by =
-            record.lease.filter(|lease| lease.expires > crate::time::now()).map(|lease| lease.user);
-        Details { changed_by, ..Details::new(apps, record.last_result) }
+        Details::new(apps, &record.unwrap_or_default())
     }
 }
 

@@ -188,15 +188,23 @@ mod tests {
         let web =
             json!({"id": evil, "container": {"portMappings": [{"containerPort": 80, "labels": labels}]}});
         let result = json!({"is_success": false, "message": evil, "user": "anna", "time": 0.0});
-        let details = Details::new(&[client::view(&web)], Some(from_value(result).unwrap()));
+        let earlier = json!({"is_success": true, "message": "applied", "user": evil, "commit": "0123456789"});
+        let record = json!({"last_result": result, "earlier_results": [earlier]});
+        let details = Details::new(&[client::view(&web)], &from_value(record).unwrap());
         let log = MergedLog::default();
         let page =
             StackPage { frame: frame(), summary, members, networks: Vec::new(), details, log, now: 0.0 };
         assert_eq!(page.volumes()[evil], ["/shop/db"]);
         let html = page.render().unwrap();
-        for text in
-            ["Crash loop", "2 more", "18080/tcp", "8080 was unavailable", "every agent", "by anna, failed"]
-        {
+        for text in [
+            "Crash loop",
+            "2 more",
+            "18080/tcp",
+            "8080 was unavailable",
+            "every agent",
+            "by anna, failed",
+            ">0123456<",
+        ] {
             assert!(html.contains(text), "{text}: {html}");
         }
         assert!(!html.contains("<script>") && !list.contains("<script>"));

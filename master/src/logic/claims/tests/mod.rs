@@ -1,5 +1,7 @@
 //! Tests of claims with a whole master and its registry. `anna` edits `/shop`, `ben` edits `/bank`, and `ops` everything.
 
+mod inside_a_team;
+
 use std::time::Duration;
 
 use model::{AgentId, FrameworkId, Role, resources};

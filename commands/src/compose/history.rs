@@ -1,0 +1,60 @@
+//! `tepui compose history`: lists the last applies of a stack with their authors, commits and results.
+
+use anyhow::Context as _;
+use clap::{ArgMatches, Command};
+use client::stack_apps::{StackApps, history};
+use command_line::flags::Flags;
+use command_line::invocation::{CommandResult, finish};
+use command_line::print::{self, TextTable, visible};
+use compose::Options;
+use model::history::short_commit;
+use model::stacks::StackResult;
+use serde_json::json;
+
+use super::project::Scope;
+use super::{format_argument, is_json, with_clients};
+
+pub(super) use super::ps::FLAGS;
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("List the last 20 applies of a stack, with who ran them, the git commit and the result")
+        .after_help("`tepui compose -p NAME history` needs no files, and also works for native definitions.")
+        .arg(format_argument())
+}
+
+fn time(result: &StackResult) -> String {
+    let since_epoch = jiff::SignedDuration::try_from_secs_f64(result.time).unwrap_or_default();
+    jiff::Timestamp::from_second(since_epoch.as_secs()).unwrap_or_default().to_string()
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
+    let scope = Scope::select(Vec::new(), options)?;
+    let name = &scope.stack;
+    let results = with_clients(flags, async |clients| {
+        scope.check_origin(&clients.master).await?;
+        let record =
+            clients.master.find_stacks(name).await?.unwrap_or_default().pop().with_context(|| {
+                format!(
+                    "there is no stack {} that you may view; `tepui compose ls` lists them",
+                    visible(name)
+                )
+            })?;
+        let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(name);
+        Ok(history(&record, &apps))
+    })?;
+    if is_json(matches) {
+        let objects = results.iter().map(|one| {
+            json!({
+                "Time": time(one), "Author": one.user, "Commit": one.commit, "Success": one.is_success,
+                "Result": one.message,
+            })
+        });
+        return finish(print::json(&objects.collect()));
+    }
+    let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT"]);
+    for one in &results {
+        table.row([time(one), one.user.clone(), short_commit(&one.commit), one.summary()]);
+    }
+    finish(table.print())
+}

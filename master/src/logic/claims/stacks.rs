@@ -1,0 +1,137 @@
+//! The host names of stacks, to which [`NameHolders`] applies its rule.
+//!
+//! A stack owns the names of its apps. Each command that takes its lease copies them into its record, where they outlast
+//! a `down`. A name leaves the record when an app is updated without it, or when it is released.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::CollectTree as _;
+use model::problems::{Problem, Subject};
+use model::stacks::StackRecord;
+use routing::claims::{Claim, Kind, NameHolders};
+use security::access::{Grant, Grants, Path};
+
+use super::table::{ClaimRow, ClaimTable, Source};
+use crate::logic::stacks::{self, StackTable};
+use crate::logic::state::State;
+
+/// Maximum number of claims in the record of a stack.
+const MAX_KEPT: usize = 200;
+
+/// The stacks that have defined an app.
+fn stacks_of<'a>(stacks: &'a StackTable, app: &'a Path) -> impl Iterator<Item = &'a StackRecord> {
+    let id = app.as_str();
+    let above = id.match_indices('/').skip(1).filter_map(|(end, _)| stacks.get(&id[1..end]));
+    above.map(|stack| &**stack).filter(|stack| stack.has_app(id))
+}
+
+impl ClaimTable {
+    /// The host names and paths that workloads use.
+    fn used_names(&self) -> impl Iterator<Item = &ClaimRow> {
+        self.rows()
+            .filter(|row| row.name.is_ownable() && matches!(row.holder.source, Source::App | Source::Task))
+    }
+
+    /// The holders at the paths that `is_wanted` selects, by their top-level paths.
+    pub fn holders(
+        &self,
+        stacks: &StackTable,
+        is_wanted: &dyn Fn(&Path) -> bool,
+    ) -> BTreeMap<Path, NameHolders> {
+        let mut teams = BTreeMap::<Path, NameHolders>::new();
+        let mut add = |name: Claim, path: &Path, is_stack: bool| {
+            if is_wanted(path) {
+                teams.entry(path.top_level()).or_default().add(name, path.to_string(), is_stack);
+            }
+        };
+        for row in self.used_names() {
+            add(row.name.clone(), &row.holder.path, false);
+            for stack in stacks_of(stacks, &row.holder.path) {
+                add(row.name.clone(), &Path::of(&stack.name), true);
+            }
+        }
+        for stack in stacks.values() {
+            for name in stack.claims.iter().filter_map(|name| name.parse().ok()) {
+                add(name, &Path::of(&stack.name), true);
+            }
+        }
+        teams
+    }
+
+    /// Adds the names of a stack's apps to its record.
+    pub(in crate::logic) fn keep_names(&self, stack: &mut StackRecord) {
+        let own = self.used_names().filter(|row| stack.has_app(row.holder.path.as_str()));
+        // Host names sort before paths.
+        let names: BTreeSet<String> = own.map(|row| row.name.to_string()).collect_tree();
+        stack.claims = stack.claims.union(&names).take(MAX_KEPT).cloned().collect_tree();
+    }
+}
+
+/// Removes a name that an app no longer has from the record of its stack.
+pub(super) fn on_dropped(state: &mut State, row: &ClaimRow) {
+    let name = row.name.to_string();
+    let owners = stacks_of(&state.stacks, &row.holder.path).filter(|stack| stack.claims.contains(&name));
+    for mut stack in owners.cloned().collect::<Vec<_>>() {
+        stack.claims.remove(&name);
+        stacks::replace(state, stack);
+    }
+}
+
+/// Removes a name, and the paths of a host name, from the records of some stacks. Returns whether any had it.
+pub(super) fn release(state: &mut State, name: &Claim, is_meant: &dyn Fn(&Path) -> bool) -> bool {
+    let text = name.to_string();
+    let paths = text.strip_prefix("host:").map(|host| format!("path:{host}/"));
+    let owners = state.stacks.values().filter(|stack| stack.claims.contains(&text));
+    let owners: Vec<StackRecord> = owners
+        .filter(|stack| is_meant(&Path::of(&stack.name)))
+        .map(|stack| StackRecord::clone(stack))
+        .collect();
+    let is_found = !owners.is_empty();
+    for mut stack in owners {
+        stack
+            .claims
+            .retain(|other| *other != text && paths.as_ref().is_none_or(|start| !other.starts_with(start)));
+        stacks::replace(state, stack);
+    }
+    is_found
+}
+
+/// The host names of stacks that a grant without the stack's path reaches.
+pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
+    let grants: &Grants = (*state.policy.grants).as_ref();
+    let narrow: Vec<&Grant> = grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
+    let teams: BTreeSet<Path> = narrow.iter().map(|grant| grant.path.top_level()).collect_tree();
+    if teams.is_empty() {
+        return Vec::new();
+    }
+    let describe = |holders: &NameHolders, name: &Claim, stack: Path| {
+        let others = holders.overlapping(name).into_iter().flat_map(|(_, holders)| holders);
+        let (other, grant) = others
+            .map(|other| Path::of(&other.path))
+            .filter(|other| !is_own(state, &stack, other))
+            .find_map(|other| {
+                let grant = narrow.iter().find(|row| row.edits_without(&other, &stack))?;
+                Some((other, grant))
+            })?;
+        let cause = format!(
+            "{other} uses it too, so the role edit at {} reaches this host name of the stack {stack}",
+            grant.path
+        );
+        let remedy = format!("if that isn't intended, give {other} another host name");
+        let subject = Subject::new("host name", name.to_string().trim_start_matches("host:"));
+        Some(Problem::advice("host_name_shared", subject, cause, remedy).owned_by(stack))
+    };
+    let mut problems = Vec::new();
+    for holders in
+        state.claims.table.holders(&state.stacks, &|path| teams.contains(&path.top_level())).values()
+    {
+        let hosts = holders.owned().filter(|(name, _)| name.kind() == Kind::Host);
+        problems.extend(hosts.filter_map(|(name, stack)| describe(holders, name, Path::of(stack))));
+    }
+    problems
+}
+
+/// Whether a path is an app of the stack, which a grant for this one app reaches on purpose.
+fn is_own(state: &State, stack: &Path, app: &Path) -> bool {
+    stacks_of(&state.stacks, app).any(|own| own.name == stack.as_str()[1..])
+}
