@@ -180,7 +180,8 @@ pub(super) fn purge(flags: &Flags, wanted: &str, one: Option<&str>, is_confirmed
     let (volume, count, due) = with_session(flags, async |session| {
         let (volume, current) = session.resolve(&session.volumes().await?, wanted).await?;
         let agent = session.reader(current.as_ref()).await?;
-        let all = session.list(&agent, &volume).await?;
+        let all = session.list(&agent, &volume).await;
+        let all = all.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
         let (count, what, step) = match one {
             None => {
                 (all.len(), format!("all backups of {volume} ({}), from every host", all.len()), Step::Purge)

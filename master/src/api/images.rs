@@ -38,6 +38,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let request: PullRequest = api.read_json(request, example).await?;
     let key = key_of(&request)?;
     audit::set_target([&key.image]);
+    audit::set_summary(format!("pull the image {} for {}", key.image, key.path));
     authorize(&api.policy(), &caller, &key.path)
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
     // Clients poll, so only the requests that start a pull are recorded.
@@ -119,7 +120,11 @@ fn authorize(policy: &AccessPolicy, caller: &Caller, path: &Path) -> Result<(), 
     let subject = caller.subject();
     let require = |user: &str| policy.require(&subject, Action::RunTask, &Object::user(user, path.clone()));
     let mut named = policy.acls.iter().flat_map(|acls| acls.task_users());
-    if named.any(|user| require(user).is_ok()) { Ok(()) } else { require("") }
+    if named.any(|user| require(user).is_ok()) {
+        Ok(())
+    } else {
+        require("").map_err(|denied| denied.attempting("pull images for this path"))
+    }
 }
 
 /// Resolves ids and host names. An unknown name counts as an id, so that the response has a row for it. Returns none

@@ -21,6 +21,8 @@ use crate::view::ClientView;
 const MAX_NAME: usize = 256;
 /// The length of restic's ids.
 const BACKUP_ID: usize = 64;
+/// These commands share their steps, so a refusal names them all.
+const REPLACE_DATA: &str = "import, restore or move this volume";
 /// As for `--backup_passphrase_file`.
 const PASSPHRASE_BYTES: RangeInclusive<usize> = 12..=1024;
 
@@ -40,6 +42,18 @@ fn refusal(error: TransferError) -> ErrorResponse {
 fn to_edit(volume: &VolumeRef) -> [(Action, Object); 2] {
     let object = || Object::role(&volume.role);
     [(Action::CreateVolume, object()), (Action::DestroyVolume, Object { name: None, ..object() })]
+}
+
+/// What a refusal says that the client has tried.
+fn attempt(step: &Step) -> &'static str {
+    match step {
+        Step::Backup => "back up this volume",
+        Step::List => "list this volume's backups",
+        Step::Purge | Step::Forget { .. } => "delete this volume's backups",
+        Step::Scan | Step::Verify => "check the backup target",
+        Step::Export => "export this volume",
+        _ => REPLACE_DATA,
+    }
 }
 
 pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) -> HttpResult {
@@ -85,7 +99,8 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     };
     let policy = api.policy();
     let rights = policy.rights(caller.subject());
-    needs.iter().try_for_each(|(action, object)| rights.require(*action, object))?;
+    let allowed = needs.iter().try_for_each(|(action, object)| rights.require(*action, object));
+    allowed.map_err(|denied| denied.attempting(attempt(&transfer.step)))?;
     let service = service(api);
     let is_admin = rights.may(Action::ChangeGrants, &Object::role(&volume.role));
     match transfer.step {
@@ -131,7 +146,8 @@ async fn delay_purge(
 
 fn require_edit(api: &Api, caller: &Caller, volume: &VolumeRef) -> Result<(), ErrorResponse> {
     for (action, object) in to_edit(volume) {
-        api.policy().require(&caller.subject(), action, &object)?;
+        let allowed = api.policy().require(&caller.subject(), action, &object);
+        allowed.map_err(|denied| denied.attempting(REPLACE_DATA))?;
     }
     Ok(())
 }
@@ -224,7 +240,8 @@ pub(super) async fn set_target(api: &Api, target: Option<NewTarget>, caller: Cal
         "backup target {}",
         target.as_ref().map_or_else(|| "none".to_owned(), |new| new.target.shown())
     )]);
-    api.policy().require(&caller.subject(), Action::ManageServers, &Object::cluster())?;
+    let allowed = api.policy().require(&caller.subject(), Action::ManageServers, &Object::cluster());
+    allowed.map_err(|denied| denied.attempting("set the backup target"))?;
     let stored = match target {
         Some(NewTarget { cluster_passphrase: Some(text), .. }) if !PASSPHRASE_BYTES.contains(&text.len()) => {
             return Err(bad_request("The cluster's passphrase must have 12 to 1024 bytes"));

@@ -62,7 +62,7 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
     let mut paths = framework.paths().chain(tasks.map(|task| task.object(&framework.info).path));
     paths
         .try_for_each(|path| rights.require(Action::EditApp, &Object::at(path)))
-        .map_err(Denied::without_path)
+        .map_err(|denied| denied.attempting("control this framework").without_path())
 }
 
 /// Checks a SUBSCRIBE.
@@ -172,7 +172,8 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         // `operations/permissions.rs` checks its resources when they are parsed.
         OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
         OperatorAction::Stack(request) => {
-            rights.require(Action::EditApp, &Object::at(security::access::Path::of(&request.name)))
+            let allowed = rights.require(Action::EditApp, &Object::at(Path::of(&request.name)));
+            allowed.map_err(|denied| denied.attempting("change this stack"))
         }
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
@@ -183,7 +184,8 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         OperatorAction::Backups(change) => match &**change {
             // Retention deletes data.
             super::BackupChange::Schedule(path, _) => {
-                rights.require(Action::DestroyVolume, &Object::at(path.clone()))
+                let allowed = rights.require(Action::DestroyVolume, &Object::at(path.clone()));
+                allowed.map_err(|denied| denied.attempting("change this backup schedule"))
             }
             _ => in_cluster(Action::ManageServers),
         },

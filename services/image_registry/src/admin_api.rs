@@ -38,7 +38,7 @@ async fn list(
     Extension(caller): Extension<Caller>,
     uri: http::Uri,
 ) -> Result<Json<ImageList>> {
-    registry.require(&caller, Action::ViewCluster, "/").await?;
+    registry.require(&caller, Action::ViewCluster, "/", "list images").await?;
     let _ = tokio::time::timeout(LIST_TIMEOUT, registry.refresh()).await;
     let catalog = registry.catalog();
     let gaps = registry.gaps().await;
@@ -48,7 +48,7 @@ async fn list(
     paths.extend(query.get("path").map(|path| Path::of(path).top_level().to_string()));
     for repository in catalog.repositories.keys() {
         let directory = repository.directory();
-        if registry.require(&caller, Action::ViewApp, &directory).await.is_err() {
+        if registry.require(&caller, Action::ViewApp, &directory, "list images").await.is_err() {
             continue;
         }
         paths.insert(repository.top_level());
@@ -65,7 +65,7 @@ async fn list(
     }
     list.images.sort_by(|a, b| (&a.name, a.pushed).cmp(&(&b.name, b.pushed)));
     for path in paths {
-        if registry.require(&caller, Action::ViewApp, &path).await.is_ok() {
+        if registry.require(&caller, Action::ViewApp, &path, "list images").await.is_ok() {
             list.quotas.insert(path.clone(), registry.blocking(move |own| own.quota(&path)).await?);
         }
     }
@@ -76,13 +76,13 @@ async fn missing(
     State(registry): State<Arc<Registry>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<String>>> {
-    registry.require(&caller, Action::ViewCluster, "/").await?;
+    registry.require(&caller, Action::ViewCluster, "/", "list images").await?;
     // One of two servers is removed without a majority.
     let _ = tokio::time::timeout(LIST_TIMEOUT, registry.refresh()).await;
     let mut visible = Vec::new();
     for name in registry.missing().await {
         let repository: Repository = split(&name).unwrap_or_default().0.parse().map_err(invalid)?;
-        if registry.require(&caller, Action::ViewApp, &repository.directory()).await.is_ok() {
+        if registry.require(&caller, Action::ViewApp, &repository.directory(), "list images").await.is_ok() {
             visible.push(name);
         }
     }
@@ -97,7 +97,7 @@ async fn prune(
     let path = Path::parse(&request.path).map_err(invalid)?.to_string();
     serving::audit::set_target([&path]);
     serving::audit::set_is_change(!request.dry_run);
-    registry.require(&caller, Action::EditApp, &path).await?;
+    registry.require(&caller, Action::EditApp, &path, "prune these images").await?;
     Ok(Json(registry.prune(Prune { path, ..request }).await?))
 }
 
@@ -106,7 +106,7 @@ async fn set_quota(
     Extension(caller): Extension<Caller>,
     Json(quota): Json<NewQuota>,
 ) -> Result<()> {
-    registry.require(&caller, Action::ManageServers, "/").await?;
+    registry.require(&caller, Action::ManageServers, "/", "change image quotas").await?;
     let path = Path::parse(&quota.path).map_err(invalid)?;
     serving::audit::set_target([&path]);
     if path != path.top_level() {

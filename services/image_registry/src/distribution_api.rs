@@ -49,9 +49,13 @@ async fn of_user(
     let (head, body) = request.into_parts();
     let call = Call::parse(registry, head)?;
     let is_read = call.head.method.is_safe() && call.kind != Kind::Upload;
-    let action = if is_read { Action::ViewApp } else { Action::EditApp };
+    let (action, attempt) = match call.kind {
+        _ if is_read => (Action::ViewApp, "read this image"),
+        Kind::Manifest if call.head.method == http::Method::DELETE => (Action::EditApp, "delete this image"),
+        _ => (Action::EditApp, "push this image"),
+    };
     audit::set_target([format!("/{}", call.repository)]);
-    call.registry.require(&caller, action, &call.repository.directory()).await?;
+    call.registry.require(&caller, action, &call.repository.directory(), attempt).await?;
     if call.kind == Kind::Upload {
         // The manifest stands for the whole push.
         audit::set_is_change(false);

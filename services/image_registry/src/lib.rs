@@ -141,14 +141,20 @@ impl Registry {
         background::spawn_blocking(move || work(&own)).await.map_err(io::Error::other)?
     }
 
-    async fn require(&self, caller: &Caller, action: Action, path: &str) -> Result<()> {
+    async fn require(
+        &self,
+        caller: &Caller,
+        action: Action,
+        path: &str,
+        attempt: &'static str,
+    ) -> Result<()> {
         if is_server(caller) {
             return Ok(());
         }
         for _ in 0..POLICY_ATTEMPTS {
             if let Some(policy) = self.cluster.policy() {
                 let allowed = policy.require(&caller.subject(), action, &Object::at(access::Path::of(path)));
-                return allowed.map_err(|denied| Error::Denied(denied.to_string()));
+                return allowed.map_err(|denied| Error::Denied(denied.attempting(attempt).to_string()));
             }
             tokio::time::sleep(POLICY_PAUSE).await;
         }

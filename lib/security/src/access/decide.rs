@@ -112,16 +112,18 @@ pub fn allows<G: AsRef<Grants>>(
     }
 }
 
-/// Error: an action isn't allowed. The text names the client, the action and the rule that decided.
+/// Error: an action isn't allowed. The text names the client, what it has tried, and the rule that decided.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{text}")]
+#[error("{client} is not allowed to {attempt}: {why}")]
 pub struct Denied {
     pub action: Action,
     pub reason: Reason,
     /// Whether authenticating might help: a role is missing, and the client has no name.
     pub needs_login: bool,
-    text: String,
-    /// The length of the object's path, if the text ends with it.
+    client: Box<str>,
+    attempt: &'static str,
+    why: String,
+    /// The length of the object's path, if `why` ends with it.
     path_length: Option<usize>,
 }
 
@@ -129,9 +131,14 @@ impl Denied {
     /// The refusal without the path of its object, for a client that hasn't named this path and may not view it.
     pub fn without_path(mut self) -> Denied {
         if let Some(length) = self.path_length.take() {
-            self.text.replace_range(self.text.len() - length.., "another path");
+            self.why.replace_range(self.why.len() - length.., "another path");
         }
         self
+    }
+
+    /// The refusal with other words for what the client has tried, such as "push this image".
+    pub fn attempting(self, attempt: &'static str) -> Denied {
+        Denied { attempt, ..self }
     }
 
     /// Whether the ACL file decided. Mesos' routes then answer with Mesos' text.
@@ -161,7 +168,6 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
             return Ok(());
         }
         let client = subject.name.as_deref().unwrap_or("An unauthenticated client").escape_debug();
-        let (name, why) = (action.row().name, self.explain(reason, action, object));
         let needs_login = subject.name.is_none() && matches!(reason, Reason::NoGrant(_));
         let names_path = matches!(reason, Reason::NoGrant(_) | Reason::Token(_))
             && matches!(action.row().needs, Needs::AtPath(_))
@@ -172,7 +178,9 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
             reason,
             needs_login,
             path_length,
-            text: format!("{client} is not allowed to {name}: {why}"),
+            client: client.to_string().into(),
+            attempt: action.attempt(),
+            why: self.explain(reason, action, object),
         })
     }
 

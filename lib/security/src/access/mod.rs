@@ -7,6 +7,7 @@ mod acl_file;
 mod acls;
 mod actions;
 mod admission;
+mod attempts;
 mod copies;
 mod decide;
 mod delegation;

@@ -48,9 +48,13 @@ struct Plan {
 pub(super) fn authorize(policy: &AccessPolicy, author: &Subject, change: &TeamChange) -> Result<(), Denied> {
     match change {
         TeamChange::Update(settings) if settings.is_only_about_members() => {
-            policy.require_team_admin(author, &settings.name)
+            let allowed = policy.require_team_admin(author, &settings.name);
+            allowed.map_err(|denied| denied.attempting("change this team's members"))
         }
-        _ => policy.require(author, Action::ChangeGrants, &Object::cluster()),
+        _ => {
+            let allowed = policy.require(author, Action::ChangeGrants, &Object::cluster());
+            allowed.map_err(|denied| denied.attempting("create, change or delete teams"))
+        }
     }
 }
 

@@ -15,7 +15,6 @@ use coordination::HostPort;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use security::Caller;
-use security::access::Action;
 use serde_json::Value;
 use serving::{ErrorResponse, Json};
 use wire::media::JSON;
@@ -56,7 +55,7 @@ async fn snapshot(
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, ErrorResponse> {
     serving::audit::set_summary("download a backup with all keys");
-    handle.require(&caller, Action::ManageServers).await?;
+    handle.require_admin(&caller, "back up the cluster").await?;
     let json = fetch_snapshot(&handle, &stores).await;
     let json =
         json.map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")))?;
@@ -68,7 +67,7 @@ async fn record(
     Extension(handle): Extension<Handle>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Backup>, cluster::ApiError> {
-    handle.require(&caller, Action::ManageServers).await?;
+    handle.require_admin(&caller, "back up the cluster").await?;
     let backup = Backup { time: authority::now(), server: handle.address(), interval: None };
     handle.record_backup(backup.clone()).await?;
     Ok(Json(backup))

@@ -55,7 +55,7 @@ async fn remove_host(
     Path(address): Path<IpAddr>,
     uri: Uri,
 ) -> Response<HostInfo> {
-    handle.require(&caller, Action::ManageServers).await?;
+    handle.require_admin(&caller, "remove hosts").await?;
     let kind = match Query::parse(uri.query().unwrap_or_default()).get("kind") {
         None => None,
         Some("agent") => Some(HostKind::Agent),

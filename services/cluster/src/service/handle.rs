@@ -122,6 +122,20 @@ impl Handle {
 
     /// Requires that the grants allow the caller an action for the whole cluster.
     pub async fn require(&self, caller: &Caller, action: Action) -> Result<(), ErrorResponse> {
+        self.check(caller, action, None).await
+    }
+
+    /// Requires an admin of the cluster. A refusal names `attempt`, such as "rotate keys".
+    pub async fn require_admin(&self, caller: &Caller, attempt: &'static str) -> Result<(), ErrorResponse> {
+        self.check(caller, Action::ManageServers, Some(attempt)).await
+    }
+
+    async fn check(
+        &self,
+        caller: &Caller,
+        action: Action,
+        attempt: Option<&'static str>,
+    ) -> Result<(), ErrorResponse> {
         // Servers need no grants, so that they can repair a cluster without a master.
         if caller.principal.as_deref() == Some(SERVER_PRINCIPAL) {
             return Ok(());
@@ -129,8 +143,13 @@ impl Handle {
         let policy = self.policy().await;
         let policy =
             policy.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.message))?;
-        let allowed = policy.require(&caller.subject(), action, &Object::cluster());
-        allowed.map_err(|denied| ErrorResponse::new(StatusCode::FORBIDDEN, &denied.to_string()))
+        let Err(mut denied) = policy.require(&caller.subject(), action, &Object::cluster()) else {
+            return Ok(());
+        };
+        if let Some(attempt) = attempt {
+            denied = denied.attempting(attempt);
+        }
+        Err(ErrorResponse::new(StatusCode::FORBIDDEN, &denied.to_string()))
     }
 
     /// The caller's rights; none until a master has sent the grants.

@@ -82,7 +82,7 @@ async fn change(
         KeyRequest::Rotate { key, .. } => format!("rotate {key} key"),
         KeyRequest::Finish { key } => format!("retire old {key} key"),
     });
-    handle.require(&caller, Action::ManageServers).await?;
+    handle.require_admin(&caller, "rotate keys").await?;
     let call = match request {
         KeyRequest::Rotate { key, overlap_seconds } => {
             Call::Rotate(key, generate(&handle, key, overlap_seconds)?)

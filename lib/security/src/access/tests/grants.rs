@@ -140,6 +140,21 @@ fn token_scopes_only_narrow_access_and_groups_map_to_teams() {
 }
 
 #[test]
+fn refusals_name_the_attempt_in_plain_words() {
+    let policy = shop();
+    let refuse = |action| policy.require(&Subject::named("stranger"), action, &Object::at(Path::of("/bank")));
+    let refusals: Vec<_> = Action::ALL.iter().filter_map(|action| refuse(*action).err()).collect();
+    assert_eq!(refusals.len(), Action::ALL.len() - 1, "only agents need no role");
+    for denied in refusals {
+        assert!(!denied.to_string().contains('_'), "{denied}");
+    }
+    assert_eq!(
+        refuse(Action::EditApp).unwrap_err().attempting("push this image").without_path().to_string(),
+        "stranger is not allowed to push this image: this needs the role edit at another path"
+    );
+}
+
+#[test]
 fn both_the_acl_file_and_the_grants_must_allow() {
     let file = r#"{"run_tasks": [{"principals": {"values": ["marathon", "anna"]}, "users": {"values": ["nobody"]}},
                                  {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
@@ -150,11 +165,11 @@ fn both_the_acl_file_and_the_grants_must_allow() {
     assert_eq!(run(&Subject::named("marathon"), "nobody"), Ok(()));
     assert_eq!(
         run(&Subject::named("marathon"), "root").unwrap_err().to_string(),
-        "marathon is not allowed to run_tasks: rule run_tasks[1] of the ACL file forbids it"
+        "marathon is not allowed to run this task: rule run_tasks[1] of the ACL file forbids it"
     );
     assert_eq!(
         run(&Subject::named("anna"), "nobody").unwrap_err().to_string(),
-        "anna is not allowed to run_tasks: this needs the role edit at /bank"
+        "anna is not allowed to run this task: this needs the role edit at /bank"
     );
     // A principal without a login passes the file, but has no grants.
     let claimed = Subject { claimed: Some("marathon".to_owned()), ..Subject::default() };
