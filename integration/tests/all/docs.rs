@@ -15,6 +15,7 @@ use crate::manual::{pages_in, product_sources, written_pages};
 const ISOLATION_PAGE: &str = "integration/transcripts/isolation.md";
 const SIGNATURES_PAGE: &str = "docs/security/image-signatures.md";
 const BACKUPS_GUIDE: &str = "docs/guides/backups.md";
+const TEAM_GUIDE: &str = "docs/guides/team.md";
 const DOCKER_GUIDE: &str = "docs/guides/from-docker.md";
 
 #[track_caller]
@@ -34,7 +35,7 @@ macro_rules! pages {
             }
         )*
         /// The pages whose commands are run.
-        const PAGES: &[&str] = &[ISOLATION_PAGE, SIGNATURES_PAGE, BACKUPS_GUIDE, DOCKER_GUIDE, $($page),*];
+        const PAGES: &[&str] = &[ISOLATION_PAGE, SIGNATURES_PAGE, BACKUPS_GUIDE, TEAM_GUIDE, DOCKER_GUIDE, $($page),*];
     };
 }
 
@@ -59,6 +60,12 @@ mod system {
     }
 
     #[test]
+    #[ignore = "needs root, idmapped mounts"]
+    fn team_guide() {
+        super::run_page(super::TEAM_GUIDE);
+    }
+
+    #[test]
     #[ignore = "needs root, Docker"]
     fn docker_guide() {
         integration::needs!("iptables");
@@ -78,6 +85,7 @@ pages! {
     apps: "docs/workloads/apps.md",
     jobs: "docs/workloads/jobs.md",
     tasks: "docs/workloads/tasks.md",
+    logs: "docs/workloads/logs.md",
     volumes: "docs/workloads/volumes.md",
     volume_backups: "docs/operations/volume-backups.md",
     secrets: "docs/workloads/secrets.md",
@@ -89,11 +97,13 @@ pages! {
     hosts: "docs/operations/hosts.md",
     backup: "docs/operations/backup.md",
     recovery: "docs/operations/recovery.md",
+    console: "docs/operations/console.md",
     problems: "docs/operations/problems.md",
     monitoring: "docs/operations/monitoring.md",
     troubleshooting: "docs/operations/troubleshooting.md",
     users: "docs/security/users.md",
     keys: "docs/security/keys.md",
+    container_isolation: "docs/security/isolation.md",
     teams: "docs/security/teams.md",
     audit: "docs/security/audit.md",
     migration: "docs/mesos/migration.md",
