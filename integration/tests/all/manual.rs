@@ -1,4 +1,4 @@
-//! Checks the manual's size, its table of contents, and all links to its pages and headings.
+//! Checks the manual's size and style, its table of contents, and all links to its pages and headings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,12 @@ use integration::docs::{Page, repository};
 
 use crate::docs::fail_if_any;
 
-const MAX_MANUAL_WORDS: usize = 45_000;
+/// Limits for the pages outside reference/ and mesos/. Corner cases belong into reference/.
+const MAX_MANUAL_WORDS: usize = 30_500;
+const MAX_EXCEPTIONS_PER_10_000_WORDS: usize = 8;
+const MIN_CODE_BLOCKS_PER_10_000_WORDS: usize = 80;
+
+const MAX_MESOS_WORDS: usize = 12_000;
 const MAX_README_WORDS: usize = 900;
 
 /// All files below a directory, sorted, without hidden ones and build output.
@@ -41,7 +46,9 @@ pub(crate) fn pages_in(directory: &str) -> Vec<Page> {
 
 /// The pages of the manual that are not generated.
 pub(crate) fn written_pages() -> Vec<Page> {
-    pages_in("docs").into_iter().filter(|page| !page.name.starts_with("docs/reference/")).collect()
+    let generated =
+        ["commands", "endpoints", "fields", "metrics"].map(|name| format!("docs/reference/{name}.md"));
+    pages_in("docs").into_iter().filter(|page| !generated.contains(&page.name)).collect()
 }
 
 /// Path and text of the product's Rust files, without tests and with continued string literals joined.
@@ -143,10 +150,57 @@ fn both_tables_of_contents_list_every_page() {
     fail_if_any("unlisted pages", &missing);
 }
 
+/// What some pages consist of.
+#[derive(Debug, PartialEq, Eq)]
+struct Figures {
+    words: usize,
+    /// Occurrences of "unless", "except" and "only if".
+    exceptions: usize,
+    code_blocks: usize,
+}
+
+impl Figures {
+    fn of_text(text: &str) -> Figures {
+        let plain = |word: &str| word.trim_matches(|c: char| !c.is_alphabetic()).to_lowercase();
+        let words: Vec<String> = text.split_whitespace().map(plain).collect();
+        let single = words.iter().filter(|word| ["unless", "except"].contains(&word.as_str())).count();
+        let pairs = words.windows(2).filter(|pair| *pair == ["only", "if"]).count();
+        let fences = text.lines().filter(|line| line.trim_start().starts_with("```")).count();
+        Figures { words: words.len(), exceptions: single + pairs, code_blocks: fences / 2 }
+    }
+
+    fn of_pages(pages: &[Page]) -> Figures {
+        Figures::of_text(&pages.iter().map(|page| page.text.as_str()).collect::<Vec<_>>().join("\n"))
+    }
+}
+
 #[test]
-fn the_manual_stays_within_its_word_limit() {
-    let words: usize = written_pages().iter().map(|page| page.text.split_whitespace().count()).sum();
-    assert!(words <= MAX_MANUAL_WORDS, "the manual has {words} words outside reference/");
+fn figures_count_whole_words_across_lines() {
+    let text = "Unless (except) an exception, only\nif only.\n```sh\nls\n```\n";
+    assert_eq!(Figures::of_text(text), Figures { words: 10, exceptions: 3, code_blocks: 1 });
+}
+
+#[test]
+fn the_manual_is_short_and_has_more_examples_than_exceptions() {
+    let mut pages = pages_in("docs");
+    pages.retain(|page| !page.name.starts_with("docs/reference/") && !page.name.starts_with("docs/mesos/"));
+    let figures = Figures::of_pages(&pages);
+    let Figures { words, exceptions, code_blocks } = figures;
+    assert!(words <= MAX_MANUAL_WORDS, "too many words: {figures:?}");
+    assert!(
+        exceptions * 10_000 <= words * MAX_EXCEPTIONS_PER_10_000_WORDS,
+        "too many exceptions: {figures:?}"
+    );
+    assert!(
+        code_blocks * 10_000 >= words * MIN_CODE_BLOCKS_PER_10_000_WORDS,
+        "too few examples: {figures:?}"
+    );
+}
+
+#[test]
+fn the_mesos_section_stays_within_its_word_limit() {
+    let words = Figures::of_pages(&pages_in("docs/mesos")).words;
+    assert!(words <= MAX_MESOS_WORDS, "docs/mesos has {words} words");
 }
 
 #[test]
