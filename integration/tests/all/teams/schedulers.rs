@@ -270,7 +270,7 @@ fn editors_can_change_their_apps_and_jobs_without_a_master() {
         }
     }
     let refused = send("ben", marathon, "POST", "/v2/apps", &idle("/shopping")).expect(403).json();
-    let why = "ben is not allowed to edit_apps: this needs the role edit at /shopping";
+    let why = "ben is not allowed to deploy or change this workload: this needs the role edit at /shopping";
     assert_eq!(refused["message"], format!("{why}; ids that you may edit look like /shop/shopping"));
     send("ben", marathon, "PUT", "/v2/groups/shop", &json!({"apps": [idle("api")]})).expect(200);
 
