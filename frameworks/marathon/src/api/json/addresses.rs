@@ -7,6 +7,7 @@ use model::CollectTree as _;
 use model::overview::VirtualAddresses;
 use model::virtual_addresses::{self, DOMAIN, VirtualName, VirtualPort};
 use routing::dns_labels::{ALIASES_LABEL, LabelRule, alias_names};
+use routing::labels::{self, EntryPoints, Exposure, HostPattern};
 use sdk::launch;
 use serde_json::{Value, json};
 
@@ -28,8 +29,13 @@ pub fn addresses(
     known: &VirtualAddresses,
 ) -> Value {
     let tasks = spec.named_tasks();
-    let hosts = tasks.iter().flat_map(|task| host_names(&task.labels));
-    let mut all: Vec<Value> = hosts.map(|(host, path)| host_name(host, path, gateway)).collect();
+    let mut all = Vec::new();
+    for task in &tasks {
+        let routes = labels::read(&task.labels, "*").http;
+        for (host, path) in host_names(&task.labels) {
+            all.push(host_name(scheme(&routes, host, path), host, path, gateway));
+        }
+    }
     all.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, known)));
     json!({ "addresses": all })
 }
@@ -93,13 +99,28 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
     all
 }
 
-fn host_name(host: &str, path: &str, gateway: Option<SocketAddr>) -> Value {
+/// `https` if the gateway redirects plain requests for this address.
+fn scheme(routes: &[Exposure], host: &str, path: &str) -> &'static str {
+    let has_host = |route: &&Exposure| HostPattern::parse(host).is_ok_and(|host| route.hosts.contains(&host));
+    let mut own: Vec<&Exposure> = routes.iter().filter(has_host).collect();
+    // The paths of Traefik's rules are not a part of the address.
+    let has_path = |route: &&Exposure| route.paths.iter().any(|pattern| pattern.matches(path));
+    if own.iter().any(has_path) {
+        own.retain(has_path);
+    }
+    let is_plain =
+        |route: &&Exposure| route.entry_points != EntryPoints::Https && !route.options.redirects_to_https;
+    if own.is_empty() || own.iter().any(is_plain) { "http" } else { "https" }
+}
+
+/// Of a `gateway` only the HTTP port is known.
+fn host_name(scheme: &str, host: &str, path: &str, gateway: Option<SocketAddr>) -> Value {
     let address = format!("{host}{}", path.trim_end_matches('/'));
     // Browsers and curl resolve this name to 127.0.0.1.
     let is_local = host.rsplit('.').next() == Some("localhost");
     match gateway {
         _ if host.contains('*') => json!({"address": address}),
-        None => json!({"address": address, "url": format!("http://{host}{path}")}),
+        None => json!({"address": address, "url": format!("{scheme}://{host}{path}")}),
         Some(gateway) if is_local => {
             json!({"address": address, "url": format!("http://{host}:{}{path}", gateway.port())})
         }
@@ -146,6 +167,27 @@ mod tests {
         ];
         let gateway = "127.0.0.1:8081".parse().ok();
         assert_eq!(addresses(&spec, "marathon", gateway, &known)["addresses"], json!(expected));
+    }
+
+    #[test]
+    fn a_route_that_redirects_to_https_has_an_https_url() {
+        let rule = ("traefik.http.routers.a.rule", "Host(`a.example`)");
+        let redirect = ("traefik.http.middlewares.s.redirectscheme.scheme", "https");
+        let other = ("traefik.http.routers.b.rule", "Host(`b.example`)");
+        let vhost = ("HAPROXY_0_VHOST", "a.example");
+        for (pairs, expected) in [
+            (
+                vec![rule, other, redirect, ("traefik.http.routers.a.middlewares", "s")],
+                "https://a.example/ http://b.example/",
+            ),
+            (vec![rule, ("traefik.http.routers.a.tls", "true")], "https://a.example/"),
+            (vec![vhost, ("HAPROXY_0_REDIRECT_TO_HTTPS", "true")], "https://a.example/"),
+        ] {
+            let spec = Spec { labels: labels(&pairs), ..Spec::default() };
+            let all = addresses(&spec, "marathon", None, &VirtualAddresses::default());
+            let urls = all["addresses"].as_array().unwrap().iter().filter_map(|one| one["url"].as_str());
+            assert_eq!(Vec::from_iter(urls).join(" "), expected);
+        }
     }
 
     #[test]
