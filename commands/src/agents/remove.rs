@@ -67,6 +67,8 @@ pub(super) struct Volume {
     pub app: Option<String>,
     /// Whether its app has left it for another copy.
     pub is_replaced: bool,
+    /// Whether the master knows a backup of it.
+    pub has_backup: bool,
 }
 
 /// The removal of agents by one command.
@@ -195,15 +197,25 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
     if !volumes.is_empty() {
         text += &format!("; the data of these volumes remains on its disk:{}", list(volumes));
     }
-    if volumes.iter().any(|one| one.app.is_some() && !one.is_replaced) {
-        text += "\nApps restart with empty persistent volumes, unless `tepui server` knows backups of those; if the host \
-                 joins again, `tepui volume restore` gets the old ones.";
+    let (saved, unsaved): (Vec<&Volume>, Vec<&Volume>) =
+        volumes.iter().filter(|one| !one.is_replaced).partition(|one| one.has_backup);
+    for one in saved {
+        let volume = visible(&one.volume);
+        text +=
+            &format!("\n{volume} has backups; `tepui volume restore {volume} --to=AGENT` brings it back.");
     }
-    if volumes.iter().any(|one| one.volume.starts_with('/')) {
-        text += "\nWorkloads wait for their named volumes; `tepui volume forget` lets them start over.";
+    if !unsaved.is_empty() {
+        let names = Vec::from_iter(unsaved.iter().map(|one| visible(&one.volume))).join(", ");
+        text += &format!(
+            "\nNo backup is known of {names}; `tepui volume backups --scan` searches the backup target."
+        );
     }
-    if volumes.iter().any(|one| !one.is_replaced) {
-        text += "\nIf a volume has backups, `tepui volume restore VOLUME --to=AGENT` brings it back.";
+    if unsaved.iter().any(|one| one.app.is_some()) {
+        text += "\nApps without a backup restart with empty persistent volumes; if the host joins again, \
+                 `tepui volume restore` gets the old ones.";
+    }
+    if unsaved.iter().any(|one| one.volume.starts_with('/')) {
+        text += "\nWorkloads wait for their named volumes; without a backup, `tepui volume forget` lets them start over.";
     }
     text
 }
@@ -268,13 +280,14 @@ pub(super) async fn fetch_volumes(
             volume: row.persistence_id,
             app: Some(app.id.clone()),
             is_replaced: row.state == model::overview::VolumeState::Replaced,
+            has_backup: false,
         }));
     }
     for volume in
         reservation::fetch(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
     {
         if volumes.iter().all(|known| known.volume != volume) {
-            volumes.push(Volume { volume, app: None, is_replaced: false });
+            volumes.push(Volume { volume, app: None, is_replaced: false, has_backup: false });
         }
     }
     let records = Records::fetch(master).await?;
@@ -287,7 +300,14 @@ pub(super) async fn fetch_volumes(
         volume: record.path.clone(),
         app: None,
         is_replaced: false,
+        has_backup: false,
     }));
+    let statuses = records.list.backups.as_ref().map_or(&[][..], |backups| &backups.statuses);
+    for one in &mut volumes {
+        one.has_backup = statuses
+            .iter()
+            .any(|status| status.volume.name == one.volume && status.history.succeeded.is_some());
+    }
     Ok(volumes)
 }
 
@@ -312,7 +332,7 @@ fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
 }
 
 fn list(volumes: &[Volume]) -> String {
-    let line = |Volume { volume, app, is_replaced }: &Volume| match app {
+    let line = |Volume { volume, app, is_replaced, .. }: &Volume| match app {
         Some(app) if *is_replaced => {
             format!("\n  {} (replaced; {} no longer uses it)", visible(volume), visible(app))
         }
@@ -373,12 +393,33 @@ mod tests {
     }
 
     #[test]
+    fn only_volumes_without_backups_are_to_be_forgotten() {
+        let volume = |name: &str, has_backup| Volume {
+            volume: name.to_owned(),
+            app: None,
+            is_replaced: false,
+            has_backup,
+        };
+        let saved = describe_removal("a1", &[volume("/a", true)]);
+        assert!(
+            saved.contains("`tepui volume restore /a --to=AGENT`") && !saved.contains("forget"),
+            "{saved}"
+        );
+        let mixed = describe_removal("a1", &[volume("/a", true), volume("/b", false)]);
+        assert!(mixed.contains("No backup is known of /b;") && mixed.contains("forget"), "{mixed}");
+    }
+
+    #[test]
     fn removing_an_agent_with_volumes_or_tasks_requires_force() {
         let lost = agent("S1", 1, "unreachable");
         assert!(check_empty(&lost, &[]).is_ok());
         assert!(check_empty(&agent("S1", 1, "active"), &[]).is_err());
-        let volume =
-            Volume { volume: "db#data#1".to_owned(), app: Some("/db".to_owned()), is_replaced: false };
+        let volume = Volume {
+            volume: "db#data#1".to_owned(),
+            app: Some("/db".to_owned()),
+            is_replaced: false,
+            has_backup: false,
+        };
         assert!(check_empty(&lost, &[volume]).unwrap_err().to_string().ends_with("\n  db#data#1 (app /db)"));
     }
 }

@@ -71,8 +71,8 @@ pub(super) fn transfer(agent: &str, volume: &VolumeRef, job: &str, step: Step) -
 }
 
 pub(super) fn confirm(consequence: &str, is_confirmed: bool) -> anyhow::Result<()> {
-    print::note(visible(consequence));
     if !is_confirmed {
+        print::note(visible(consequence));
         ensure!(io::stdin().is_terminal(), "give --yes to confirm. Nothing was changed");
         print::note("Continue? [y/N]");
         let answer = io::stdin().lines().next().transpose()?.unwrap_or_default();
