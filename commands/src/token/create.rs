@@ -11,6 +11,7 @@ use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, run_async, usage};
 use command_line::print;
+use coordination::HostPort;
 use model::time::format_duration;
 use security::access::{Path, Role};
 use serde_json::{Value, json};
@@ -37,6 +38,8 @@ model::flags! {
         /// HOST[:PORT] at which the token's holder reaches the cluster, such as a DNS name or a public address;
         /// comma-separated for several. Default: the servers' own addresses.
         server: Option<String>,
+        /// For a user: print the invitation as a link that signs in to the console. `tepui login --join` accepts it too.
+        link: bool,
         api: TokenApiFlags,
     }
 }
@@ -63,6 +66,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if own.path.text().is_some_and(|path| path.trim().is_empty()) {
         return Err(usage("--path is empty; the whole cluster is /"));
     }
+    let as_link = own.link.get()?;
+    if as_link && !kind.eq_ignore_ascii_case("user") {
+        return Err(usage("--link is only for user tokens"));
+    }
     if kind.eq_ignore_ascii_case("ci") {
         return create_for_ci(flags, &own, servers);
     }
@@ -79,7 +86,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 own.path.refuse("needs --role, too, unless the user has a role already")?;
             }
         }
-        create_join_token(&api, &new, servers, as_json).await.map_err(failed)?;
+        create_join_token(&api, &new, servers, as_json, as_link).await.map_err(failed)?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -89,6 +96,7 @@ async fn create_join_token(
     new: &NewToken,
     servers: Option<Vec<ServerAddress>>,
     as_json: bool,
+    as_link: bool,
 ) -> anyhow::Result<()> {
     let mut created: CreatedToken = api.post(JOIN_TOKENS, new).await?;
     if let Some(servers) = servers {
@@ -96,6 +104,26 @@ async fn create_join_token(
         token.set_servers(servers);
         created.token = token.reveal();
     }
+    let mut result = json!(created);
+    let token: JoinToken = created.token.parse()?;
+    if let Some(link) = token.reveal_link() {
+        if as_link && !as_json {
+            return Ok(print::line(&link)?);
+        }
+        // A script that captures the token must not find its secret in its log.
+        if io::stdout().is_terminal() && !as_json {
+            print::note(format_args!(
+                "The invitation works once. For the console, open this link:\n  {link}\n"
+            ));
+        }
+        result["link"] = link.into();
+    }
+    let servers = token.endpoints();
+    let purpose = match new.kind {
+        TokenKind::User => "On a Linux machine without tepui, first install it:",
+        _ => "On a host without tepui, first install it, as root:",
+    };
+    Box::pin(offer_binary(api, &servers, purpose, as_json.then_some(&mut result))).await;
     if io::stdout().is_terminal() && !as_json {
         let valid = format_duration(Duration::from_secs(new.valid_seconds));
         print::note(format_args!(
@@ -103,7 +131,19 @@ async fn create_join_token(
             new.kind.command()
         ));
     }
-    Ok(print::result(as_json, &json!(created), &created.token)?)
+    Ok(print::result(as_json, &result, &created.token)?)
+}
+
+/// Adds the command that installs the servers' binary to a JSON result, or else shows it on a terminal. Scripts may read
+/// the token from both output streams.
+async fn offer_binary(api: &ClusterApi, servers: &[HostPort], purpose: &str, result: Option<&mut Value>) {
+    if let Some(result) = result {
+        result["install"] = api.install_command(servers).await.into();
+    } else if io::stderr().is_terminal()
+        && let Some(command) = api.install_command(servers).await
+    {
+        print::note(format_args!("{purpose}\n  {command}\n"));
+    }
 }
 
 /// Separate daemons have no common address, so their token is the plain JWT.
@@ -127,8 +167,11 @@ fn create_for_ci(flags: &Flags, own: &CreateFlags, servers: Option<Vec<ServerAdd
             let port = gateways.first().and_then(|gateway| gateway.port);
             let mut servers = servers.unwrap_or(gateways);
             servers.iter_mut().for_each(|server| server.port = server.port.or(port));
-            created["token"] =
-                CiToken { servers, fingerprint: cluster.fingerprint().to_owned(), jwt }.reveal().into();
+            let token = CiToken { servers, fingerprint: cluster.fingerprint().to_owned(), jwt };
+            created["token"] = token.reveal().into();
+            let purpose = "This command, which has no secret, installs tepui in a pipeline:";
+            Box::pin(offer_binary(cluster, &token.endpoints(), purpose, as_json.then_some(&mut created)))
+                .await;
             if io::stdout().is_terminal() && !as_json {
                 print::note("Store this token in your CI as the secret variable TEPUI_TOKEN:");
             }

@@ -59,9 +59,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
     ("/cluster/audit", "like `/audit`, for tokens, hosts and backups on all servers"),
     ("/cluster/backups", "records that a backup was taken"),
+    ("/cluster/binary", "the [running binary](hosts.md#download-of-the-binary); needs no authentication"),
     ("/cluster/ca.pem", "the CA certificate; needs no authentication"),
     ("/cluster/hosts", "the hosts that have joined"),
     ("/cluster/images", "the [pushed images](../workloads/builds.md), whose content is below `/v2/`"),
+    ("/cluster/install.sh", "the script that installs that binary; needs no authentication"),
     ("/cluster/keys", "[key rotation](../security/keys.md)"),
     ("/cluster/local_problems", "the [problems](../operations/problems.md) of the server that answers"),
     ("/cluster/login", "exchanges a user's join token for a JWT"),
@@ -77,6 +79,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/create-volumes", "creates [persistent volumes](../mesos/roles.md#reservations-and-volumes)"),
     ("/destroy-volumes", "destroys persistent volumes"),
     ("/files", "sandboxes and logs"),
+    ("/files/search", "[searches a log](logs.md#search) backwards"),
     ("/flags", "flags with their values"),
     ("/frameworks", "frameworks and their tasks"),
     ("/health", "200 if the process responds"),
@@ -147,12 +150,13 @@ const REQUESTS: &[(&str, &str)] = &[
         "/access/tokens",
         "GET. POST: `{name, role, path, valid_seconds}`. PATCH: `{revoke: {id}}`, `{revoke_user: {name}}`, `{adopt: {id}}` or `{restored: {keep}}`",
     ),
-    ("/audit", "`q`, `state=refused`, `offset`, `limit`"),
+    ("/audit", "`q`, `state=refused`, `offset`, `limit`; `search=true` with [more filters](audit.md#search)"),
     (
         "/claims",
-        "GET. POST: `share` or `release` with `{name, path}`; `declare` or `check` with \
-         `{framework, apps: {PATH: [NAME]}}`; 409 on conflict",
+        "GET; `?holders=/TEAM` lists who has its host names. POST: `share` or `release` with `{name, path}`; \
+         `declare` or `check` with `{framework, apps: {PATH: [NAME]}}`; 409 on conflict",
     ),
+    ("/cluster/binary", "`platform`, such as `Linux-x86_64`; the header `Tepui-Sha256` has its checksum"),
     ("/cluster/hosts", "GET. DELETE `/ADDRESS?kind=agent` or `server`"),
     (
         "/cluster/images",
@@ -165,6 +169,11 @@ const REQUESTS: &[(&str, &str)] = &[
     (
         "/cluster/tokens",
         "GET, POST. DELETE `/ID`. POST `/ID` takes one over. GET `/uses` has the last use of logins",
+    ),
+    (
+        "/files/search",
+        "`path`, `text`, the offsets `start` and `end`, and the limits `lines`, `line_length` and `bytes`; returns \
+         `lines`, and `stop` with the `limit` that was reached and the `offset` that is the next request's `end`",
     ),
     (
         "/images/pull",

@@ -11,7 +11,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use security::tls::{FIRST_ADDRESS_URI, HOST_URI, KEY_FILE, SERVER_URI};
+use security::tls::{FIRST_ADDRESS_URI, HOST_URI, KEY_FILE, SERVER_NAME, SERVER_URI};
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::{self, Names, PublicKey};
@@ -132,6 +132,7 @@ impl Signer {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         if subject.is_server {
             params.subject_alt_names.push(SanType::URI(SERVER_URI.try_into()?));
+            params.subject_alt_names.push(SanType::DnsName(SERVER_NAME.try_into()?));
         }
         self.sign(&params, subject.key, now)
     }

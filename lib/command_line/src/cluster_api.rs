@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
+use authority::install::{self, Pin, SCRIPT_PATH};
+use authority::messages::CA_PATH;
+use authority::rotation::RotatedKey;
 use authority::{ClusterView, HostKind, Layout, Membership};
 use client::{MASTER_PREFIX, Masters};
 use coordination::{HostPort, MasterLocator};
@@ -105,6 +108,18 @@ impl ClusterApi {
     /// The fingerprint of the cluster's CA.
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
+    }
+
+    /// The shell command that installs the binary of one of these servers. None if this server is too old to hand it
+    /// out, or doesn't answer.
+    pub async fn install_command(&self, servers: &[HostPort]) -> Option<String> {
+        self.send(HttpRequest::get(SCRIPT_PATH)).await.ok()?;
+        let path = match self.view.keys.rotation(RotatedKey::Ca) {
+            Some(_) => format!("{CA_PATH}?fingerprint={}", self.fingerprint),
+            None => CA_PATH.to_owned(),
+        };
+        let ca = self.send(HttpRequest::get(path.clone())).await.ok()?;
+        Some(install::command(servers, &Pin { path: &path, pem: &ca.body }))
     }
 
     /// Sends a request. If the cluster refuses it, the error is the cluster's message.

@@ -178,7 +178,9 @@ async fn serve_joined(
             ports::check_tcp(address, flags.port.name()).map_err(failed)?;
         }
         let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
-        return Box::pin(installer.start(address, former, Some(&flags))).await.map_err(failed);
+        Box::pin(installer.start(address, former, Some(&flags))).await.map_err(failed)?;
+        super::install::await_registration(layout.root());
+        return Ok(());
     }
     Box::pin(serve(config, follower.detector(), Some(&membership), follower.ended())).await
 }

@@ -3,6 +3,7 @@
 
 pub mod authentication;
 mod certificates;
+pub mod downloads;
 mod firewalls;
 mod host;
 mod joins;

@@ -4,6 +4,7 @@ use integration::images::busybox;
 use integration::{FreshHost, eventually};
 use serde_json::json;
 
+use super::downloads;
 use super::site::{Site, Size, start_first_server};
 
 /// Runs a command with the uid 1501. The user namespace keeps the test's files accessible.
@@ -100,17 +101,29 @@ fn client_commands_work_through_one_forwarded_port() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_agent_joins_and_restarts_by_a_public_name() {
+fn an_agent_downloads_the_binary_joins_and_restarts_by_a_public_name() {
     let site = Site::new();
     let mut server = site.host(1);
-    site.user.run(&start_first_server(&mut server, "tepui server").login);
+    site.user.run(&start_first_server(&mut server, &downloads::replaced_server()).login);
     let mut nat = Nat::new(&site);
     nat.forward(15055, &server, 5055);
+    nat.forward(443, &server, 443);
     nat.forward(5050, &server, 5050);
     let agent = &mut nat.outside;
     assert_fails(agent, &site.join_command("agent"), "write it into the token");
-    let token = site.user.run("tepui token create agent --server=cluster.example:15055");
-    agent.start(&format!("tepui agent --join={token} & echo $! >pid; wait; touch stopped; exec tepui agent"));
+    let address = "cluster.example:15055";
+    let create = format!("tepui token create agent --server={address}");
+    let install = site.user.run(&format!("{create} --json | jq -r .install"));
+    // On a terminal the command goes to standard error.
+    let shown = site.user.run(&format!("script -qec '{create} >token' /dev/null"));
+    assert!(shown.contains(&install), "{shown}");
+    let token = site.user.run("cat token");
+    assert!(token.starts_with("tepui-agent@") && !token.contains(char::is_whitespace), "{token}");
+    downloads::assert_failures_install_nothing(agent, &install, address, "cluster.example:443");
+    downloads::install(agent, &install, address);
+    agent.start(&format!(
+        "local/tepui agent --join={token} & echo $! >pid; wait; touch stopped; exec tepui agent"
+    ));
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
     site.user.run("tepui run -d --name=idle -- sleep 1000");
     assert_eq!(site.user.run("tepui exec idle hostname"), "h3");

@@ -30,6 +30,8 @@ pub const KEY_FILE: &str = "key.pem";
 pub const REVOKED_FILE: &str = "revoked-keys";
 /// The URI SAN that marks the certificate of a host that runs `tepui server`.
 pub const SERVER_URI: &str = "urn:tepui:server";
+/// The same marker as a DNS name, for curl. No other certificate of the cluster's CA may have it.
+pub const SERVER_NAME: &str = "tepui.internal";
 /// Prefix of the URI with a host's id, which stays the same when its address changes.
 pub const HOST_URI: &str = "urn:tepui:host:";
 /// Prefix of the URI with the address at which a host first joined.

@@ -8,7 +8,7 @@ use rustls::CommonState;
 use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
-use super::{FIRST_ADDRESS_URI, SERVER_URI};
+use super::{FIRST_ADDRESS_URI, SERVER_NAME, SERVER_URI};
 
 /// Maximum number of names of a certificate, and maximum length of a name in bytes.
 const MAX_NAMES: usize = 100;
@@ -64,8 +64,8 @@ impl Certificate {
     pub fn names(&self, address: IpAddr) -> Vec<String> {
         // This can't fail, since the certificate was verified with the same code.
         let Ok(certificate) = EndEntityCert::try_from(&*self.0) else { return Vec::new() };
-        let hosts = certificate.valid_dns_names().filter(|name| !name.eq_ignore_ascii_case("localhost"));
-        let hosts = hosts.map(str::to_ascii_lowercase);
+        let hosts = certificate.valid_dns_names().map(str::to_ascii_lowercase);
+        let hosts = hosts.filter(|name| name != "localhost" && name != SERVER_NAME);
         // Several hosts can have the same marker or first address, so these identify none of them.
         let uris = certificate
             .valid_uri_names()

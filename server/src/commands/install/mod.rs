@@ -32,6 +32,7 @@ pub(super) use files::{Settings, Unit};
 pub(super) use systemd::report_started;
 
 const HOST_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 model::flags! {
     pub struct InstallFlag {
@@ -168,6 +169,14 @@ fn report_host_check(flags: &agent::Flags, since: SystemTime) -> anyhow::Result<
         print::note(format_args!("the host check found a problem: {}", problem.details()));
     }
     Ok(())
+}
+
+/// Waits for a new agent's first registration, so that the next command finds it in the cluster. The agent listens
+/// before that, and on a server it starts before the master.
+pub(super) fn await_registration(work_dir: &Path) {
+    if runtime::wait_until(REGISTRATION_TIMEOUT, || agent::has_registered(work_dir).then_some(())).is_none() {
+        print::note("the agent has not registered with the master yet; see `tepui status`");
+    }
 }
 
 /// `--install` logs like a command, not like the service.

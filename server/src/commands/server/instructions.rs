@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
+use authority::host_port;
 use cluster::{NewToken, User};
+use command_line::cluster_api::ClusterApi;
 
 /// For a server that has printed no tokens.
 pub const TOKEN_HINT: &str =
@@ -25,11 +27,18 @@ impl Tokens {
         })
     }
 
-    /// `host_flags` are appended to the commands for hosts.
-    pub fn instructions(&self, gateway: SocketAddr, host_flags: &str) -> String {
+    /// `host_flags` are appended to the commands for hosts. Each token appears once, since scripts search for them.
+    pub async fn instructions(&self, api: &ClusterApi, gateway: SocketAddr, host_flags: &str) -> String {
         let Tokens { agent, user, server } = self;
+        // A firewall may let users reach only the first port, and hosts only the second.
+        let servers =
+            [gateway.port(), api.view().settings.ports.cluster].map(|port| host_port(gateway.ip(), port));
+        let install = Box::pin(api.install_command(&servers)).await.map(|command| {
+            format!("On a Linux machine without tepui, first install this server's binary; on a host, as root:\n  {command}\n\n")
+        });
+        let install = install.unwrap_or_default();
         format!(
-            "The cluster is running. Its console is at https://{gateway}/\n\n\
+            "The cluster is running. Its console is at https://{gateway}/\n\n{install}\
              Run this on each host that should run tasks:\n  tepui agent --join={agent}{host_flags}\n\n\
              Run this on your own machine, to log in as the administrator:\n  tepui login --join={user}\n\n\
              For high availability, run this on two more hosts:\n  tepui server --join={server}{host_flags}\n\n\

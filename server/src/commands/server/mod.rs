@@ -29,17 +29,17 @@ use command_line::print;
 use command_line::process::ShutdownSignal;
 use image_registry::Registry;
 use model::flags::FlagValues;
-use serving::audit::AuditSettings;
+use serving::audit::{AuditLog, AuditSettings};
 use serving::client_limits::RateLimits;
 
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
-use super::install::{Former, Installer, Unit, keep_work_dir, log_level, report_started};
+use super::install::{Former, Installer, Unit, await_registration, keep_work_dir, log_level, report_started};
 use super::removal;
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
 use crate::process::Running;
-use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, ServiceFlags};
+use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, GATEWAY, ServiceFlags};
 use crate::settings::component_flags;
 use components::Components;
 use control::Control;
@@ -172,6 +172,9 @@ async fn install(
     }
     let former = Former { address: SocketAddr::new(membership.address, stored.ports.gateway), stored_flags };
     installer.start(gateway, former, agent).await.map_err(failed)?;
+    if agent.is_some() {
+        await_registration(&membership.layout.agent());
+    }
     // The service has stored them by now.
     membership.view.settings = settings;
     if !should_print_tokens(membership) {
@@ -181,7 +184,7 @@ async fn install(
     let api = ClusterApi::of_server(membership)?;
     let create = async |new| Ok(api.post::<CreatedToken>("/cluster/tokens", &new).await?.token);
     let tokens = Tokens::create(create).await.map_err(failed)?;
-    print::line(&tokens.instructions(gateway, " --install")).map_err(failed)
+    print::line(&tokens.instructions(&api, gateway, " --install").await).map_err(failed)
 }
 
 async fn serve(
@@ -234,8 +237,9 @@ async fn serve(
     if should_print_tokens(membership) {
         let tokens =
             Tokens::create(async |new| Ok(handle.create_token(new).await?.reveal())).await.map_err(failed)?;
-        print::line(&tokens.instructions(SocketAddr::new(handle.address(), handle.ports().gateway), ""))
-            .map_err(failed)?;
+        let gateway = SocketAddr::new(handle.address(), handle.ports().gateway);
+        let api = ClusterApi::of_server(membership)?;
+        print::line(&tokens.instructions(&api, gateway, "").await).map_err(failed)?;
     } else {
         tracing::info!(address = %handle.address(), "the server is running; {TOKEN_HINT}");
     }
@@ -301,7 +305,11 @@ fn start_service(
     let dir = membership.layout.store(Component::Cluster.name());
     let own = ServiceFlags::from(&CLUSTER.values(values, defaults));
     let audit = AuditSettings::from_flags(&own.audit, Some(&dir), "cluster")?;
+    let gateway = ServiceFlags::from(&GATEWAY.values(values, defaults));
+    let gateway = AuditSettings::from_flags(&gateway.audit, Some(&membership.layout.gateway()), "gateway")?;
     let config = ServiceConfig {
+        // The gateway itself creates the file.
+        gateway_audit: AuditLog::open(&AuditSettings { is_named: false, ..gateway }).map_err(failed)?,
         membership: membership.clone(),
         names: ServerFlags::from(values).host()?.names,
         routes,

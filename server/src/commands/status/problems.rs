@@ -210,16 +210,25 @@ fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
     facts.hosts.iter().flatten().filter(is_missing).map(problem).collect()
 }
 
-/// A cluster without workloads needs no agent.
+/// It is an outage only once a workload needs an agent.
 fn no_ready_agent(facts: &Facts, others: &[Problem]) -> Option<Problem> {
     let counts = facts.agent_counts().filter(|counts| counts.ready == 0)?;
     let remedy = match counts.total {
-        0 => "join one with a token from `tepui token create agent`",
+        0 if facts.hosts.iter().flatten().any(|host| host.kind == HostKind::Agent) => {
+            "wait for the host that has joined to register"
+        }
+        0 => "join one with a token from `tepui token create agent`, or start a server with --agent",
         _ => "see `tepui agents list`, and start one or run `tepui agents reactivate AGENT`",
     };
     let is_needed = others.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind.as_str()));
     let cause = "no agent is ready, so no task can start";
-    is_needed.then(|| Problem::critical("no_ready_agent", Subject::cluster(), cause, remedy))
+    if is_needed {
+        return Some(Problem::critical("no_ready_agent", Subject::cluster(), cause, remedy));
+    }
+    let cause = "there is no agent yet, so no task can start";
+    let is_explained = others.iter().any(|problem| problem.kind == "agent_down");
+    (counts.total == 0 && !is_explained)
+        .then(|| Problem::advice("no_agent", Subject::cluster(), cause, remedy))
 }
 
 fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {

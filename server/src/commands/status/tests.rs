@@ -164,6 +164,21 @@ fn components_report_their_problems() {
 }
 
 #[test]
+fn a_cluster_without_agents_gets_advice_but_does_not_fail() {
+    let mut facts = Facts { agents: Some(Vec::new()), ..healthy(1) };
+    let check = |facts: &Facts, remedy: &str| {
+        let status = status(facts, &Reader::Operator, NOW - 3590);
+        let shown = screen(&status);
+        assert!(shown.contains("no agent yet") && shown.contains(remedy), "{shown}");
+        assert!(status.problems.is_empty() && !shown.contains("Nothing needs attention"), "{shown}");
+    };
+    check(&facts, "to register");
+    assert_eq!(status(&facts, &Reader::Operator, NOW).advice, [], "the host is reported as down");
+    facts.hosts = Some(vec![host(1, HostKind::Server)]);
+    check(&facts, "`tepui token create agent`");
+}
+
+#[test]
 fn agent_problems_fit_one_screen() {
     let mut facts = Facts { agents: Some(Vec::new()), ..healthy(1) };
     assert_attention(&facts, NOW - 3590, &[]);

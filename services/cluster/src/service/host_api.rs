@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use authority::install::{BINARY_PATH, SCRIPT_PATH};
 use authority::rotation::RotatedKey;
 use authority::{
     Claim, HostIdentity, Issued, JoinRequest, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files,
@@ -33,6 +34,8 @@ use crate::{ApiError, CERTIFICATE_LIFETIME, ClusterError, HostKind, KeyFile, Key
 /// The last are the image registry's routes for agents.
 pub(super) const PATHS: &[&str] = &[
     CA_PATH,
+    SCRIPT_PATH,
+    BINARY_PATH,
     LOGIN_PATH,
     JOIN_PATH,
     RENEW_PATH,

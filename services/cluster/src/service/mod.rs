@@ -9,7 +9,9 @@
 
 mod admin_api;
 mod audit_api;
+mod audit_search;
 mod backend;
+mod download;
 mod former_servers;
 mod handle;
 mod host_api;
@@ -26,7 +28,7 @@ use axum::{Extension, Router};
 use background::JoinSet;
 use coordination::LeaderDetector as _;
 use security::access::AccessPolicy;
-use serving::audit::AuditSettings;
+use serving::audit::{AuditLog, AuditSettings};
 use serving::client_limits::RateLimits;
 use serving::{HttpFlags, HttpServer, HttpSettings};
 use tokio::sync::watch;
@@ -47,6 +49,8 @@ pub struct ServiceConfig {
     /// Further routes. They run after authentication, and find the [`Handle`] in the request's extensions.
     pub routes: Router,
     pub audit: AuditSettings,
+    /// The log of this server's gateway, which searches read.
+    pub gateway_audit: AuditLog,
     pub rate_limits: RateLimits,
 }
 
@@ -68,8 +72,10 @@ impl Service {
         let handle = Handle(Arc::new(handle::Shared::new(config.membership)?));
         let router = host_api::routes()
             .merge(admin_api::routes())
+            .merge(download::routes())
             .merge(token_api::routes())
             .merge(keys::routes())
+            .layer(Extension(audit_search::GatewayLog(config.gateway_audit)))
             .with_state(handle.clone());
         let router = router.merge(config.routes).layer(Extension(handle.clone()));
         let grants = handle.0.grants.clone();

@@ -180,10 +180,11 @@ async fn the_cluster_ca_certifies_only_routed_names() {
     std::fs::write(&key, authority::Signer::generate(now).unwrap().key).unwrap();
     let mut cluster = Cluster::start_with(|settings| settings.ca_key = Some(key.clone()));
     let app = App::start("one").await;
-    cluster.add("1", &app, &[SHOP], 1).await;
+    cluster.add("1", &app, &[("HAPROXY_0_VHOST", "shop.example,tepui.internal")], 1).await;
     assert_eq!(cluster.get_encrypted("shop.example", "/").await, "200 one /");
     let issuer = Issuer::load(&key, cluster.ingress.metrics.routes.clone()).unwrap();
     assert!(issuer.certificate("other.example", now).is_none());
+    assert!(issuer.certificate("tepui.internal", now).is_none(), "the name of the servers");
     let at = |time| issuer.certificate("shop.example", time).unwrap();
     let first = at(now);
     assert!(Arc::ptr_eq(&first, &at(now + DAY - 1)));

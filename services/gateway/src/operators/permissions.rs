@@ -22,6 +22,8 @@ impl Route<'_> {
             Route::Providers | Route::Version | Route::UiConfig | Route::Authorities | Route::Health => {
                 Check::Open
             }
+            // The cluster service checks the invitation.
+            Route::Invitation => Check::Open,
             Route::Home | Route::Metadata | Route::BuildInfo => Check::Login,
             Route::AddSlash | Route::Unavailable(_) | Route::Unknown => Check::Login,
             Route::Metrics | Route::Prometheus => Check::Gate(&[ViewServers]),
@@ -30,6 +32,8 @@ impl Route<'_> {
             Route::Server(route) => match route.server {
                 // `tepui login --join` has no credentials yet. The cluster service checks its token.
                 ServerName::Cluster if matches!(route.path, "/ca.pem" | "/login") => Check::Open,
+                // Nor has a machine without tepui.
+                ServerName::Cluster if matches!(route.path, "/install.sh" | "/binary") => Check::Open,
                 // Nor has `tepui login` with SSO.
                 ServerName::Master if matches!(route.path, "/ui/oidc/device" | "/ui/oidc/token") => {
                     Check::Open

@@ -11,6 +11,8 @@ pub(super) enum Route<'a> {
     ConsoleFile,
     /// `/login`: the sign-in page. The console has links to `/ui/sign-in`.
     SignInPage,
+    /// The page of invitation links.
+    Invitation,
     /// The SSO redirect to the identity provider, and its callback.
     SingleSignOn,
     /// `/acs/api/v1/auth/login`
@@ -68,6 +70,7 @@ const PATHS: &[(&str, Route<'static>)] = &[
     ("/ui", Route::Console),
     ("/ui/sign-in", Route::SignInPage),
     (sso::SIGN_IN_PATH, Route::SingleSignOn),
+    (authority::token::INVITATION_PATH, Route::Invitation),
     ("/ui/sign-out", Route::SignOut),
     ("/login", Route::SignInPage),
     ("/logout", Route::SignOut),
@@ -240,6 +243,7 @@ mod tests {
             [
                 "/ui/sign-in",
                 "/ui/sign-in/oidc",
+                "/ui/invitation",
                 "/ui/sign-out",
                 "/login",
                 "/logout",
@@ -252,6 +256,7 @@ mod tests {
                 "/health",
             ]
         );
+        assert!(is_public(find("/cluster/install.sh")) && is_public(find("/cluster/binary")));
         assert!(is_public(find("/cluster/ca.pem")) && is_public(find("/cluster/login")));
         assert!(is_public(find("/mesos/ui/oidc/token")) && !is_public(find("/mesos/ui/oidc/token/../..")));
         assert!(!is_public(find("/cluster/tokens")) && !is_public(find("/cluster/login/x")));

@@ -10,6 +10,7 @@ use authority::{CaError, Names, Signer};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use security::tls::SERVER_NAME;
 use tokio::sync::watch;
 
 use crate::ingress::routes::RoutingTable;
@@ -49,7 +50,8 @@ impl Issuer {
 
     /// The certificate for a lower-case host name; none if the name has no route.
     pub(in crate::ingress) fn certificate(&self, name: &str, now: u64) -> Option<Arc<CertifiedKey>> {
-        if !self.routes.borrow().has_host(name) {
+        // With the servers' name, an app could hand its own program to new hosts.
+        if name.trim_end_matches('.') == SERVER_NAME || !self.routes.borrow().has_host(name) {
             return None;
         }
         let ca_version = std::fs::metadata(&self.ca_key).and_then(|file| file.modified()).ok();
