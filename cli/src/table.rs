@@ -100,6 +100,7 @@ pub const GROUPS: &[Group] = &[
             client!("team", team),
             client!("policy", policy),
             client!("claim", claim),
+            client!("audit", audit),
         ],
     },
     Group {

@@ -1,8 +1,11 @@
 //! The permission that each route and each call needs. The matches have no default arm, so a new route or call doesn't
 //! compile without a check.
 
+use api::labels::DETACHED_RUN;
 use http::{Response, Uri};
 use model::ContainerId;
+use model::audit::RUN_FRAMEWORK_PREFIX;
+use runtime::copy;
 use security::Caller;
 use security::access::{AccessPolicy, Action, Check, Denied, Needs, Object, ObjectKind, Path, Role, Subject};
 use serving::refusals::{self, METRICS_ENDPOINT};
@@ -19,6 +22,7 @@ use crate::logic::ContainerOwner;
 const STATE: Check =
     Check::Filter(&[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole]);
 const FILES: Check = Check::Objects(&[Action::AccessSandbox, Action::AccessMesosLog]);
+const RUN_VERB: &str = "run a command in";
 /// Port forwarding needs all that an interactive command in the container needs.
 pub(super) const FORWARD_ACTIONS: &[Action] = &[
     Action::LaunchSessionUnderParent,
@@ -39,8 +43,9 @@ impl Route {
             // Any user who may publish a port learns the same by trying.
             Route::Ports => Check::Login,
             Route::Operator => Check::ByCall,
-            Route::Audit => Check::Gate(&[Action::ViewRecord]),
+            Route::Audit => serving::audit::route_check(uri),
             Route::Process(page) => page.check(uri, FILES),
+            Route::Search => FILES,
             Route::Page(Page::State) => STATE,
             Route::Page(Page::Containers | Page::History | Page::Statistics) => {
                 Check::Filter(&[Action::ViewContainer])
@@ -120,6 +125,26 @@ fn command_user(call: &Call, kind: Type) -> Option<&str> {
         _ => return None,
     };
     command.as_ref()?.user.as_deref().filter(|user| !user.is_empty())
+}
+
+/// What a call does to a container, for the audit log.
+fn verb_of(call: &Call, kind: Type) -> &'static str {
+    let command = call.launch_nested_container_session.as_ref().and_then(|call| call.command.as_ref());
+    match (kind, command.map(|command| command.arguments.as_slice())) {
+        (Type::KillContainer | Type::KillNestedContainer, _) => "kill a container of",
+        (Type::RemoveContainer | Type::RemoveNestedContainer, _) => "remove a container of",
+        (Type::AttachContainerInput, _) => "attach to",
+        (Type::LaunchNestedContainerSession, Some([program, verb, ..]))
+            if program == copy::PROGRAM && command.is_some_and(|command| command.value() == program) =>
+        {
+            if verb == copy::GET {
+                "copy files from"
+            } else {
+                "copy files to"
+            }
+        }
+        _ => RUN_VERB,
+    }
 }
 
 /// The authorization of a request. A stream is closed when it is revoked.
@@ -209,15 +234,52 @@ impl Api {
         admitted.map_err(|denied| self.refusal(&denied, READWRITE))?;
         match (check, container) {
             (Check::Objects(actions), Some(id)) => {
-                self.check_container(caller, &containers::id_of(id), actions, command_user(call, kind)).await
+                let id = containers::id_of(id);
+                let user = command_user(call, kind);
+                let permit = self.check_container_to(verb_of(call, kind), caller, &id, actions, user).await?;
+                if kind == Type::LaunchNestedContainerSession {
+                    self.audit.open_session(caller, id.as_str());
+                } else if kind == Type::AttachContainerInput && self.is_own_session(caller, &id).await? {
+                    // The session has its entry, and the console sends a request for each keystroke.
+                    serving::audit::set_is_change(false);
+                }
+                Ok(permit)
             }
             _ => self.permit(caller, Vec::new()),
         }
     }
 
+    /// Whether a container is a command that this client has started, or the task of its waiting `tepui run`.
+    async fn is_own_session(&self, caller: &Caller, id: &ContainerId) -> Result<bool, ErrorResponse> {
+        if self.audit.is_own_session(caller, id.as_str()) {
+            return Ok(true);
+        }
+        let view = self.view(caller).await?;
+        let Some(framework) = view.workload_of(id).map(|workload| workload.framework) else {
+            return Ok(false);
+        };
+        let mut labels = framework.labels.iter().flat_map(|all| &all.labels);
+        Ok(view.is_task(id)
+            && framework.name.starts_with(RUN_FRAMEWORK_PREFIX)
+            && framework.principal == caller.principal
+            && !labels.any(|label| (label.key.as_str(), label.value()) == DETACHED_RUN))
+    }
+
     /// Requires actions on a container or its sandbox. `user` is that of a new command in it, if the call names one.
     pub(super) async fn check_container(
         &self,
+        caller: &Caller,
+        id: &ContainerId,
+        actions: &[Action],
+        user: Option<&str>,
+    ) -> Result<Permit, ErrorResponse> {
+        self.check_container_to(RUN_VERB, caller, id, actions, user).await
+    }
+
+    /// Like [`Api::check_container`], with the verb for the audit log.
+    async fn check_container_to(
+        &self,
+        verb: &str,
         caller: &Caller,
         id: &ContainerId,
         actions: &[Action],
@@ -230,12 +292,6 @@ impl Api {
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
         };
         if let (ContainerOwner::Executor(_), Some(object)) = (&owner, objects.first()) {
-            let verb = match actions.first() {
-                Some(Action::KillNested | Action::KillStandalone) => "kill a container of",
-                Some(Action::RemoveNested | Action::RemoveStandalone) => "remove a container of",
-                Some(Action::AttachInput) => "send input to",
-                _ => "run a command in",
-            };
             serving::audit::set_summary(format!("{verb} {}", object.path));
         }
         let mut needs = Vec::new();

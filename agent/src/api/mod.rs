@@ -11,6 +11,7 @@ mod dry_run;
 mod executor;
 mod images;
 mod launch;
+mod log_search;
 mod metrics;
 mod network;
 mod operator;
@@ -116,6 +117,7 @@ pub(crate) struct Api {
     recent_usage: RecentUsage,
     history: History,
     encoders: Encoders,
+    searches: Encoders,
     budget: ResponseBudget,
     bodies: BodyReader,
     executor_bodies: BodyReader,
@@ -143,6 +145,7 @@ impl Api {
             recent_usage: RecentUsage::default(),
             history: History::default(),
             encoders: Encoders::new(ENCODERS),
+            searches: Encoders::new(log_search::MAX_SEARCHES),
             budget: ResponseBudget::default(),
             bodies: BodyReader::new(MAX_BODY),
             executor_bodies: BodyReader::new(executor::MAX_BODY),
@@ -196,8 +199,9 @@ impl Api {
     ) -> Result<Response<Body>, ErrorResponse> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let found = found?;
-        // Following the logs of many tasks takes many reads. Operator calls are counted when their type is known.
-        let is_read = found.route == Route::Process(process_api::ProcessPage::Read);
+        // Following the logs of many tasks takes many reads. Operator calls and searches are counted when their
+        // type or size is known.
+        let is_read = matches!(found.route, Route::Process(process_api::ProcessPage::Read) | Route::Search);
         if !is_read
             && !matches!(found.route, Route::Operator | Route::Executor | Route::Health | Route::Images)
         {
@@ -207,13 +211,17 @@ impl Api {
         match found.route {
             Route::Operator => operator::handle(self, request, &query, caller, connection).await,
             Route::Executor => executor::handle(self, request, connection).await,
-            Route::Audit => self.audit.page(&query).await,
+            Route::Audit => {
+                let policy = self.context.policy.now();
+                Box::pin(self.audit.page(&query, &policy.rights(caller.subject()), policy.grants)).await
+            }
             Route::Health => Ok(empty(StatusCode::OK)),
             Route::Images => images::handle(self, request.into_parts().0, &found.rest, &query).await,
             Route::Process(page) => {
                 let pages = ClientPages { api: self, caller: &caller };
                 process_api::page(&pages, page, query, connection.clone()).await
             }
+            Route::Search => log_search::handle(self, &query, &caller).await,
             Route::Page(page) => self.page(page, &query, &caller).await,
             Route::Network { takes_name } => {
                 if takes_name {
@@ -267,7 +275,7 @@ impl Api {
     ) -> Result<Caller, ErrorResponse> {
         let same = |listed: &str| {
             let listed = serving::routes::find(ROUTES, PROCESS, listed);
-            found.is_some() && listed.ok().map(|listed| listed.route) == found
+            listed.is_ok_and(|listed| found.is_some_and(|found| found.is_disabled_with(listed.route)))
         };
         let realm = found.and_then(Route::realm);
         let Some(client) = client else {

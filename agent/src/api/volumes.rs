@@ -69,7 +69,7 @@ pub(super) async fn compare(
             vec![(Action::DestroyVolume, Object { name: None, ..Object::role(path.role()) })],
         )?;
     } else {
-        serving::audit::set_summary(format!("compare the volume {path} with a project"));
+        serving::audit::set_summary(format!("compare a project with the volume {path}"));
     }
     api.permit(caller, vec![(Action::CreateVolume, Object::role(path.role()))])?;
     let wanted: Listing = serde_json::from_slice(body).map_err(bad_request)?;
@@ -94,7 +94,7 @@ pub(super) async fn locate(
     body: &[u8],
 ) -> Result<Response<Body>, ErrorResponse> {
     let stack = required(query.get("stack"), "stack")?;
-    serving::audit::set_summary(format!("look for the host paths of the stack {stack}"));
+    serving::audit::set_summary(format!("look for the host paths of the stack /{stack}"));
     let object = Object::role(stack);
     let policy = api.context.policy.now();
     let dirs = host_paths::allowed(&api.config, policy.grants.restrictions_at(&object.path));

@@ -3,7 +3,7 @@
 mod lines;
 mod merge;
 mod printer;
-mod since;
+mod search;
 
 use api::InstanceId;
 use clap::{Arg, Command};
@@ -11,6 +11,7 @@ use client::Sandbox;
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print;
+use model::log_search::Pattern;
 use tokio::sync::watch;
 
 use super::run::output::{AccessLost, copy_to_end};
@@ -30,6 +31,9 @@ model::flags! {
         /// Print only output since this time: 10m for the last ten minutes, or a time such as
         /// 2026-01-31T08:00:00Z.
         since | since_time: Option<String>,
+        /// Print only lines that contain this literal text, ignoring case and colour codes. The agent searches the last
+        /// 64 MiB of each stream for up to 10,000 lines; --tail counts matching lines.
+        grep: Option<String>,
         /// Prefix each line with its timestamp.
         timestamps: bool,
     }
@@ -40,6 +44,7 @@ pub fn describe(command: Command) -> Command {
     command
         .mut_arg("follow", short('f'))
         .mut_arg("tail", |tail| tail.short('n').allow_negative_numbers(true))
+        .mut_arg("grep", |grep| grep.value_name("TEXT").allow_hyphen_values(true))
         .mut_arg("timestamps", short('t'))
 }
 
@@ -54,6 +59,8 @@ pub struct LogOptions {
     tail: Option<u64>,
     /// Show only output since this time, in milliseconds since 1970.
     since: Option<i64>,
+    /// Show only lines that match.
+    pattern: Option<Pattern>,
     has_times: bool,
     /// Print both streams to the standard output.
     is_merged: bool,
@@ -79,10 +86,20 @@ impl LogOptions {
         let since = own.since.text().map(|text| {
             let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
             let now = jiff::Timestamp::now().as_millisecond();
-            since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
+            model::since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
         });
+        let pattern =
+            own.grep.text().map(|text| Pattern::new(text).map_err(|why| own.grep.invalid_value(text, why)));
         let (follows, has_times) = (own.follow.get()?, own.timestamps.get()?);
-        Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times, is_merged: false })
+        Ok(LogOptions {
+            shown,
+            follows,
+            tail,
+            since: since.transpose()?,
+            pattern: pattern.transpose()?,
+            has_times,
+            is_merged: false,
+        })
     }
 
     /// All present and future output.
@@ -114,7 +131,11 @@ impl LogOptions {
         ended: watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
         let has_ended = *ended.borrow();
-        copy_to_end(LogPrinter::start(self, sandbox, label, has_ended).await?, ended).await
+        let printer = LogPrinter::start(self, sandbox, label, has_ended).await?;
+        if self.pattern.is_some() && !self.follows {
+            return Ok(());
+        }
+        copy_to_end(printer, ended).await
     }
 }
 

@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::Request;
+use axum::response::Response;
 use coordination::{RecordChange, StoreContents};
 use http::StatusCode;
 use model::CowMap;
 use sdk::grants::{GrantsCopy, UnknownGrants};
 use security::access::{AccessPolicy, AccessRecord, Check, Denied, Grants, PATH_LABEL, Rights, Subject};
 use serving::Caller;
+use serving::audit::{self, AuditLog};
 use tokio::sync::mpsc;
 
 use crate::{ApiError, Outgoing, SchedulerLogic, TermEnd};
@@ -49,6 +51,14 @@ impl Permissions {
         let policy = policy.map_err(|why| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))?;
         policy.admit(&subject, check, None)?;
         Ok(policy.rights(subject))
+    }
+
+    /// Answers `GET /audit` with the entries that the client may see.
+    pub async fn show_audit_log(&self, request: Request) -> Result<Response, ApiError> {
+        let check = audit::route_check(request.uri());
+        let subject = subject_of(&request);
+        let rights = self.admit(subject, check).await?;
+        Ok(AuditLog::page_for(request, &rights, self.current_grants()).await)
     }
 
     /// The client's rights right now; it has none while the grants are unknown.

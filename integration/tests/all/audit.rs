@@ -49,6 +49,15 @@ fn each_server_audits_changes_without_request_bodies() {
     assert!(button["target"] == agent.as_str() && button["forwarded_for"].is_string(), "{button}");
     let page = get(cluster.master(), "/ui/audit?q=deactivate").expect(200).text();
     assert!(page.contains("DEACTIVATE_AGENT") && !page.contains("SUBSCRIBE"), "{page}");
+    let flag = format!("--marathon={}", marathon.address());
+    let found = cluster.cli(&["audit", "--path=/web", "--json", &flag]).wait().expect(0).stdout;
+    let found: Value = serde_json::from_str(&found).unwrap();
+    let servers: Vec<&Value> =
+        found["entries"].as_array().unwrap().iter().map(|one| &one["server"]).collect();
+    assert!(servers == ["agent", "marathon"] && found["missing"][0]["components"][0] == "chronos", "{found}");
+    assert!(
+        get(cluster.master(), "/ui/audit?path=/web").expect(200).text().contains("run a command in /web")
+    );
     assert!(!before.to_string().contains(SECRET));
     assert!(!fs::read_to_string(cluster.work_dir().join("audit.log")).unwrap().contains(SECRET));
 

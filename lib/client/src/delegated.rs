@@ -86,6 +86,17 @@ impl Server {
         Server { address, client, login: None, user_address: None }
     }
 
+    /// A client for a fixed address, with the credentials of `client`.
+    pub fn at(address: HostPort, client: HttpClient) -> Server {
+        let leader = Leader { hostname: address.host.clone(), address };
+        Server::new(watch::channel(Some(leader)).1, client)
+    }
+
+    /// A client whose requests fail, since no leader is known.
+    pub(crate) fn without_leader(client: HttpClient) -> Server {
+        Server::new(watch::channel(None).1, client)
+    }
+
     /// A copy of this client that sends a user's credentials.
     pub fn with_login(&self, login: Option<&str>) -> Server {
         let mut login = login.and_then(|login| HeaderValue::from_str(login).ok());
@@ -105,7 +116,7 @@ impl Server {
         self.login.clone().map(|login| (AUTHORIZATION, login)).into_iter().chain(address)
     }
 
-    fn address(&self) -> Result<HostPort, RequestError> {
+    pub(crate) fn address(&self) -> Result<HostPort, RequestError> {
         let leader = self.address.borrow();
         leader.as_ref().map(|leader| leader.address.clone()).ok_or(RequestError::NoLeader)
     }

@@ -6,6 +6,7 @@
 
 mod admission;
 mod agent;
+pub mod audit;
 mod chronos;
 pub mod context;
 pub mod delegated;
@@ -22,7 +23,9 @@ mod scheduler;
 pub mod sso;
 pub mod stack_apps;
 pub mod status;
+pub mod teams;
 pub mod text;
+pub mod tokens;
 
 use std::time::Duration;
 

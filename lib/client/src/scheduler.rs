@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::identify::wrong_server;
 use super::{LEADER_TIMEOUT, MASTER_PREFIX, Master, Masters, json_request};
+use crate::delegated::Server;
 use crate::error::{Error, Result, error_code};
 use crate::text::visible;
 
@@ -162,6 +163,14 @@ impl SchedulerClient {
         }
         *self.last_address() = None;
         Err(Error::NoServer { server: self.name, attempts: refusals })
+    }
+
+    /// A client for each known address of the scheduler, for requests that each process answers itself.
+    pub async fn servers(&self) -> Vec<Server> {
+        match self.addresses().await {
+            Ok(all) => all.into_iter().map(|address| Server::at(address, self.http.clone())).collect(),
+            Err(_) => vec![Server::without_leader(self.http.clone())],
+        }
     }
 
     fn last_address(&self) -> MutexGuard<'_, Option<HostPort>> {

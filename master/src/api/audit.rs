@@ -1,8 +1,12 @@
 //! Audit log entries for the master's requests: their actions and targets.
 
+use std::collections::BTreeSet;
+
 use http::Uri;
-use model::FrameworkId;
+use model::audit::{RUN_FRAMEWORK_PREFIX, RUN_SUMMARY};
+use model::{CollectTree as _, FrameworkId};
 use security::Caller;
+use security::access::Path;
 use serving::audit::{self, AuditLog, Draft};
 use serving::process_api::ProcessPage;
 use wire::v1;
@@ -11,7 +15,14 @@ use wire::v1::master::call::Type;
 use wire::v1::task_status::Reason;
 
 use super::routes::Route;
+use super::{Api, HttpRequest, HttpResult, query_of};
 use crate::logic::{SchedulerAction, SchedulerEvent, SubscriptionError};
+
+/// Answers `GET /audit`.
+pub async fn page(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
+    let (policy, subject) = api.policy_for(Route::Audit, request.uri(), request.headers(), &caller).await?;
+    api.audit.page(&query_of(request.uri()), &policy.rights(subject), policy.grants).await
+}
 
 /// Marks the routes whose method doesn't show whether they change something. Mesos: pages accept any method.
 pub fn describe_route(route: Option<Route>, uri: &Uri) {
@@ -92,8 +103,12 @@ pub fn begin_scheduler_call(
     action: &SchedulerAction,
 ) -> Option<Draft> {
     audit::set_is_change(false);
+    let mut summary = None;
     let names = match action {
         SchedulerAction::Accept { operations, .. } if !operations.is_empty() => {
+            let verb = if log.is_own_session(caller, framework.as_str()) { RUN_SUMMARY } else { "launch" };
+            let tasks = operations.iter().flat_map(tasks_of);
+            summary = summarize(verb, &tasks.map(|task| path_of(task, caller)).collect_tree());
             operations.iter().flat_map(operation_names).collect()
         }
         SchedulerAction::Kill { task, .. } => vec![task.to_string()],
@@ -101,14 +116,29 @@ pub fn begin_scheduler_call(
         SchedulerAction::Teardown | SchedulerAction::UpdateFramework { .. } => Vec::new(),
         _ => return None,
     };
-    Some(log.begin(caller, action.kind().as_str_name(), [framework.to_string()].into_iter().chain(names)))
+    let names = [framework.to_string()].into_iter().chain(names);
+    Some(log.begin(caller, action.kind().as_str_name(), names).with_summary(summary))
+}
+
+fn summarize(verb: &str, paths: &BTreeSet<Path>) -> Option<String> {
+    let paths: Vec<&str> = paths.iter().map(Path::as_str).collect();
+    (!paths.is_empty()).then(|| format!("{verb} {}", paths.join(", ")))
+}
+
+fn tasks_of(operation: &v1::offer::Operation) -> impl Iterator<Item = &v1::TaskInfo> {
+    let single = operation.launch.iter().flat_map(|launch| &launch.task_infos);
+    single.chain(operation.launch_group.iter().flat_map(|group| &group.task_group.tasks))
+}
+
+fn path_of(task: &v1::TaskInfo, caller: &Caller) -> Path {
+    let role = task.resources.iter().find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref());
+    // A framework with a single role need not repeat it. The entry of its subscription has that role.
+    Path::of_task(task.labels.as_ref(), role.unwrap_or_default(), caller.principal.as_deref())
 }
 
 /// The ids of the tasks that an operation launches, or else its type.
 fn operation_names(operation: &v1::offer::Operation) -> Vec<String> {
-    let single = operation.launch.iter().flat_map(|launch| &launch.task_infos);
-    let group = operation.launch_group.iter().flat_map(|group| &group.task_group.tasks);
-    let tasks: Vec<String> = single.chain(group).map(|task| task.task_id.value.clone()).collect();
+    let tasks: Vec<String> = tasks_of(operation).map(|task| task.task_id.value.clone()).collect();
     if tasks.is_empty() { vec![operation.r#type().as_str_name().to_owned()] } else { tasks }
 }
 
@@ -118,18 +148,29 @@ pub struct SubscriptionAudit {
     log: AuditLog,
     caller: Caller,
     name: String,
+    /// The paths of the framework's roles.
+    paths: BTreeSet<Path>,
 }
 
 impl SubscriptionAudit {
     pub fn new(log: &AuditLog, caller: &Caller, info: &v1::FrameworkInfo) -> SubscriptionAudit {
         audit::set_is_change(false);
-        SubscriptionAudit { log: log.clone(), caller: caller.clone(), name: info.name.clone() }
+        #[allow(deprecated)]
+        let roles = info.roles.iter().chain(&info.role);
+        let paths = roles.map(|role| Path::of_role(role, caller.principal.as_deref())).collect_tree();
+        SubscriptionAudit { log: log.clone(), caller: caller.clone(), name: info.name.clone(), paths }
     }
 
     pub fn observe(&self, event: &SchedulerEvent) {
-        let begin = |action, names: &[&str]| self.log.begin(&self.caller, action, names);
+        let begin = |action, names: &[&str]| {
+            let verb = if action == "LAUNCH" { "launch a task at" } else { "register a framework at" };
+            self.log.begin(&self.caller, action, names).with_summary(summarize(verb, &self.paths))
+        };
         match event {
             SchedulerEvent::Subscribed { framework } => {
+                if self.name.starts_with(RUN_FRAMEWORK_PREFIX) {
+                    self.log.open_session(&self.caller, framework.as_str());
+                }
                 drop(begin("SUBSCRIBE", &[framework.as_str(), &self.name]));
             }
             SchedulerEvent::Error(SubscriptionError::Unauthorized(_)) => {

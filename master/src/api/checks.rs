@@ -3,7 +3,7 @@
 
 use http::{Method, Uri};
 use security::Caller;
-use security::access::{AccessPolicy, Action, Check};
+use security::access::{AccessPolicy, Action, Check, Subject};
 use serving::refusals::{self, METRICS_ENDPOINT};
 use wire::v1::master::call::Type;
 use wire::v1::offer::operation;
@@ -74,7 +74,7 @@ impl Route {
             }
             Route::Problems => Check::Filter(&[Action::ViewApp]),
             Route::Vips => TASKS,
-            Route::Audit => Check::Gate(&[Action::ViewRecord]),
+            Route::Audit => serving::audit::route_check(uri),
             Route::Maintenance(page) => call_check(match page {
                 MaintenancePage::Schedule if is_read(method) => Type::GetMaintenanceSchedule,
                 MaintenancePage::Schedule => Type::UpdateMaintenanceSchedule,
@@ -151,6 +151,19 @@ impl Api {
         if check.before_handler().is_empty() {
             return Ok(());
         }
+        let (policy, subject) = self.policy_for(route, uri, headers, caller).await?;
+        let admitted = policy.admit(&subject, check, route.endpoint());
+        admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, route.realm().unwrap_or(READONLY)))
+    }
+
+    /// The policy that decides about a request, and its client. A standby answers a few routes, by the leader's grants.
+    pub(super) async fn policy_for(
+        &self,
+        route: Route,
+        uri: &Uri,
+        headers: &http::HeaderMap,
+        caller: &Caller,
+    ) -> Result<(AccessPolicy, Subject), ErrorResponse> {
         let is_leading = *self.leading.borrow();
         let mut subject = caller.subject();
         let policy = if !is_leading && matches!(route, Route::Process(_) | Route::Prometheus | Route::Audit) {
@@ -166,8 +179,7 @@ impl Api {
             self.need_leader(uri)?;
             self.policy()
         };
-        let admitted = policy.admit(&subject, check, route.endpoint());
-        admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, route.realm().unwrap_or(READONLY)))
+        Ok((policy, subject))
     }
 
     /// Checks the permission that an operator call needs before it is executed.

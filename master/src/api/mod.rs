@@ -243,7 +243,7 @@ impl Api {
             }
             Route::Legacy(page) => legacy::page(self, page, request.uri(), request.headers(), caller).await,
             Route::Maintenance(page) => maintenance::handle(self, page, request, caller).await,
-            Route::Audit => self.audit.page(&query_of(request.uri())).await,
+            Route::Audit => Box::pin(audit::page(self, request, caller)).await,
             Route::Quota => quota::quota(self, request, caller).await,
             Route::Weights => quota::weights(self, request, caller).await,
             Route::Problems => overview::problems(self, request.uri(), caller).await,

@@ -25,6 +25,14 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let example = r#"{"name": "shop", "lease": "ID", "change": "acquire"}"#;
     let change: StackRequest = api.read_json(request, example).await?;
     serving::audit::set_target([format!("/{}", change.name)]);
+    let verb = match change.change {
+        StackChange::Begin { .. } => "apply",
+        StackChange::Finish { .. } => "record the result of",
+        StackChange::Delete(_) => "delete",
+        StackChange::Seize => "take the lease of",
+        _ => "update the record of",
+    };
+    serving::audit::set_summary(format!("{verb} the stack /{}", change.name));
     let is_routine =
         matches!(change.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
     let response = operator::operate(api, OperatorAction::Stack(change.into()), caller).await?;

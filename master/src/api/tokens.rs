@@ -202,7 +202,9 @@ impl Call<'_> {
                 TokenChange::RetireKey { time }
             }
             Update::Revoke { id } => {
-                audit::set_summary(format!("revoke token {id} of {}", self.find(&id)?.name));
+                let token = self.find(&id)?;
+                audit::set_target([token.path()]);
+                audit::set_summary(format!("revoke token {id} of {}", token.name));
                 TokenChange::Revoke { id }
             }
             Update::RevokeUser { name } => {
@@ -212,6 +214,7 @@ impl Call<'_> {
             }
             Update::Adopt { id } => {
                 let token = self.find(&id)?;
+                audit::set_target([token.path()]);
                 audit::set_summary(format!("take over token {id} of {}", token.name));
                 self.require_admin(token.path())?;
                 TokenChange::Adopt { id, maker: self.maker() }

@@ -56,6 +56,7 @@ async fn start(membership: Membership) -> Service {
         names: Vec::new(),
         routes: axum::Router::new(),
         audit: Default::default(),
+        gateway_audit: Default::default(),
     };
     let mut service = Service::start(config).unwrap();
     service.set_backend(store.map_or(Backend::Forward, Backend::Embedded)).await;

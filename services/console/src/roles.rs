@@ -53,6 +53,16 @@ impl Roles {
         self.has(Role::Admin, |at| at.covers(&Path::root()))
     }
 
+    /// Whether the user may read entries of the audit log, as an admin of the cluster or of a team.
+    pub fn may_read_audit_log(&self) -> bool {
+        self.has(Role::Admin, |_| true)
+    }
+
+    /// Whether the user has a role at any path.
+    pub fn may_view_some(&self) -> bool {
+        self.has(Role::View, |_| true)
+    }
+
     /// Whether the user may change something at any path.
     pub fn may_edit_some(&self) -> bool {
         self.has(Role::Edit, |_| true)

@@ -22,7 +22,7 @@ impl Route {
         let [read, change] = match self {
             Route::Ping => [Check::Open; 2],
             Route::Start => [Check::Login; 2],
-            Route::Audit => [Check::Gate(&[security::access::Action::ViewRecord]); 2],
+            Route::Audit => [Check::Filter(&[security::access::Action::ViewRecord]); 2],
             Route::Metrics | Route::Prometheus => [Check::Gate(&[ViewServers]); 2],
             Route::Leader | Route::Info => [Check::Gate(&[ViewCluster]); 2],
             Route::Jobs | Route::Summary | Route::Overview | Route::Problems | Route::Search => {
@@ -51,6 +51,22 @@ impl ApiRequest {
         Err(refusal.into())
     }
 
+    /// Adds the job's path to the audit entry. A job that changes its group has both paths.
+    fn summarize(&self, name: &JobName, request: &Request) {
+        let whole = self.leader.view();
+        let known = whole.jobs.get(name).map(|job| job.spec.path(name));
+        let (verb, path) = match request {
+            Request::Put(_, definition) => ("define the job", Some(definition.spec.path(name))),
+            Request::Delete(_) => ("delete the job", known.clone()),
+            Request::Run(..) => ("run the job", known.clone()),
+            Request::MarkSuccess(_) => ("record a success of the job", known.clone()),
+            Request::KillTasks(_) => ("kill the tasks of the job", known.clone()),
+        };
+        let Some(path) = path else { return };
+        let former = known.filter(|known| *known != path).map(|known| format!(", instead of {known}"));
+        serving::audit::set_summary(format!("{verb} {path}{}", former.unwrap_or_default()));
+    }
+
     /// Checks the permission for each job that a request changes. Jobs that the client may not see don't exist for it.
     pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
         let (Request::Put(name, _)
@@ -59,6 +75,7 @@ impl ApiRequest {
         | Request::MarkSuccess(name)
         | Request::KillTasks(name)) = request;
         serving::audit::set_target([name]);
+        self.summarize(name, request);
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
         }

@@ -64,8 +64,7 @@ impl Api {
         };
         let (subject, check) = (subject_of(&request), route.check(request.method()));
         if route == Route::Audit {
-            self.context.permissions.admit(subject, check).await?;
-            return Ok(serving::audit::AuditLog::page_for(request).await);
+            return Ok(self.context.permissions.show_audit_log(request).await?);
         }
         if let Some(response) = own {
             self.context.permissions.admit(subject, check).await?;

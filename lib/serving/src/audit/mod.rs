@@ -3,8 +3,12 @@
 //! A server runs each request in [`AuditLog::record`]. Every request with another method than GET, HEAD and OPTIONS gets
 //! an entry, so a new route can't be forgotten. Handlers refine theirs with the functions of this module. An entry has no
 //! query, header or body, which may contain secrets: only the path, and the names that a handler passes.
+//!
+//! A team's admin sees an entry if its summary or target ends with one of the team's paths; see [`model::audit`].
 
+mod reader;
 mod refusal_limit;
+mod sessions;
 mod shares;
 mod storage;
 #[cfg(test)]
@@ -13,23 +17,28 @@ mod tests;
 use std::cell::RefCell;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::{Method, Request, Response, StatusCode};
+use model::audit::{AuditFilter, AuditResults};
 use model::flags::BadFlag;
 use model::overview::{AuditEntries, AuditEntry, ListQuery};
 use model::size::parse_bytes;
 use model::time::format_millis;
 use security::Caller;
-use security::access::Rights;
+use security::access::{AccessRecord, Rights};
+use tokio::sync::Semaphore;
 use wire::query::Query;
 
 use crate::body::Body;
 use crate::client_limits::{Client, LimitExceeded, Rate, is_restricted, parse_rate};
-use crate::responses::{ErrorResponse, blocking, with_type};
+use crate::responses::{ErrorResponse, bad_request, with_type};
 use refusal_limit::RefusalLimit;
-use storage::Storage;
+use sessions::Sessions;
+use storage::{Storage, lock};
+
+pub use reader::{Reader, is_search, route_check};
 
 model::flags! {
     /// Flags of the audit log.
@@ -54,6 +63,9 @@ const MAX_TEXT: usize = 1000;
 const MAX_NAMES: usize = 10;
 /// Pause of a change while the disk is behind.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
+
+/// Limits the searches that run in parallel in this process, since each may read whole files.
+static SEARCHES: Semaphore = Semaphore::const_new(4);
 
 /// Settings of an audit log. By default it is off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,12 +116,34 @@ pub struct AuditError {
     source: std::io::Error,
 }
 
+/// Error: a log can't be searched.
+#[derive(Debug, thiserror::Error)]
+pub enum SearchError {
+    /// The log is turned off.
+    #[error("The audit log is turned off by --audit_log_max_size=0")]
+    Off,
+    /// Its file can't be read.
+    #[error("The audit log can't be read: {0}")]
+    Unreadable(std::io::Error),
+}
+
+impl From<SearchError> for ErrorResponse {
+    fn from(error: SearchError) -> ErrorResponse {
+        let status = match error {
+            SearchError::Off => StatusCode::NOT_FOUND,
+            SearchError::Unreadable(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        ErrorResponse::new(status, &error.to_string())
+    }
+}
+
 /// The audit log of one server; cheap to clone. By default it is off.
 #[derive(Clone, Debug, Default)]
 pub struct AuditLog {
     server: Arc<str>,
     storage: Option<Arc<Storage>>,
     refusals: Option<Arc<RefusalLimit>>,
+    sessions: Arc<Mutex<Sessions>>,
 }
 
 /// An entry that is written when it is dropped, so also if the client disconnects before its answer.
@@ -144,7 +178,8 @@ impl AuditLog {
             storage::open(path).map_err(|source| AuditError { path: path.clone(), source })?;
         }
         let storage = Storage::new(settings.file.clone(), settings.max_size);
-        Ok(AuditLog { server: settings.server.as_str().into(), storage: Some(Arc::new(storage)), refusals })
+        let server = settings.server.as_str().into();
+        Ok(AuditLog { server, storage: Some(Arc::new(storage)), refusals, sessions: Arc::default() })
     }
 
     /// Answers a request from `peer` with `handle`, and writes its entry.
@@ -209,10 +244,19 @@ impl AuditLog {
         Draft { log: self.clone(), entry, is_change: true }
     }
 
+    /// Remembers that a client has opened a session, such as a shell.
+    pub fn open_session(&self, caller: &Caller, id: &str) {
+        lock(&self.sessions).open(caller.principal.as_deref(), id);
+    }
+
+    /// Whether this client has opened the session.
+    pub fn is_own_session(&self, caller: &Caller, id: &str) -> bool {
+        lock(&self.sessions).touch(caller.principal.as_deref(), id)
+    }
+
     fn write(&self, mut entry: AuditEntry, is_repeated: bool) {
         let Some(storage) = &self.storage else { return };
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        entry.time = format_millis(since_epoch.as_millis().try_into().unwrap_or(i64::MAX));
+        entry.time = format_millis(now_millis());
         entry.server = self.server.to_string();
         for text in
             [Some(&mut entry.action), entry.target.as_mut(), entry.summary.as_mut(), entry.who.as_mut()]
@@ -227,37 +271,81 @@ impl AuditLog {
     }
 
     /// Answers `GET /audit` of an [`HttpServer`](crate::HttpServer), whose log is in the extensions of the request.
-    pub async fn page_for<B>(request: Request<B>) -> axum::response::Response {
+    pub async fn page_for<B>(
+        request: Request<B>,
+        rights: &Rights,
+        grants: Arc<AccessRecord>,
+    ) -> axum::response::Response {
         set_is_change(false);
         let log = request.extensions().get::<AuditLog>().cloned().unwrap_or_default();
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        log.page(&query).await.unwrap_or_else(Into::into).map(axum::body::Body::new)
+        log.page(&query, rights, grants).await.unwrap_or_else(Into::into).map(axum::body::Body::new)
     }
 
-    /// Answers `GET /audit`, with the parameters `q`, `offset`, `limit`, and `state=refused`. The caller checks the
-    /// client's permission.
-    pub async fn page(&self, query: &Query) -> Result<Response<Body>, ErrorResponse> {
-        let json = serde_json::to_vec(&self.search(query).await?).unwrap_or_default();
-        Ok(with_type(StatusCode::OK, wire::media::JSON, json.into()))
-    }
-
-    /// The entries of [`AuditLog::page`].
-    pub async fn search(&self, query: &Query) -> Result<AuditEntries, ErrorResponse> {
-        let off = || {
-            ErrorResponse::new(StatusCode::NOT_FOUND, "The audit log is turned off by --audit_log_max_size=0")
+    /// Answers `GET /audit`: with `search=true` like [`AuditLog::find`], otherwise like [`AuditLog::list`]. The caller
+    /// applies [`route_check`].
+    pub async fn page(
+        &self,
+        query: &Query,
+        rights: &Rights,
+        grants: Arc<AccessRecord>,
+    ) -> Result<Response<Body>, ErrorResponse> {
+        let json = if is_search(query) {
+            let reader = Reader::new(rights, grants)?;
+            serde_json::to_vec(&self.find(&parse_filter(query).map_err(bad_request)?, &reader).await?)
+        } else {
+            serde_json::to_vec(&self.list(query).await?)
         };
-        let (storage, query) =
-            (self.storage.clone().ok_or_else(off)?, ListQuery::new(|name| query.get(name)));
-        blocking(move || storage.search(&query)).await?.map_err(|why| {
-            ErrorResponse::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                &format!("The audit log can't be read: {why}"),
-            )
-        })
+        Ok(with_type(StatusCode::OK, wire::media::JSON, json.unwrap_or_default().into()))
+    }
+
+    /// The entries as they are stored, by the parameters `q`, `offset`, `limit` and `state=refused`.
+    pub async fn list(&self, query: &Query) -> Result<AuditEntries, SearchError> {
+        let query = ListQuery::new(|name| query.get(name));
+        self.read(move |storage| storage.list(&query)).await
+    }
+
+    /// This log's part of a search of the cluster.
+    pub async fn find(&self, filter: &AuditFilter, reader: &Reader) -> Result<AuditResults, SearchError> {
+        let filter = filter.clone();
+        let reader = reader.clone();
+        self.read(move |storage| storage.find(&filter, &reader)).await
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Storage) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, SearchError> {
+        let storage = self.storage.clone().ok_or(SearchError::Off)?;
+        let permit = SEARCHES.acquire().await;
+        let finished = background::spawn_blocking(move || {
+            // Held here, since the work goes on if the client disconnects.
+            let _permit = permit;
+            read(&storage)
+        });
+        let result = finished.await.unwrap_or_else(|_| Err(std::io::Error::other("the search has failed")));
+        result.map_err(SearchError::Unreadable)
     }
 }
 
+fn now_millis() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    since_epoch.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+/// Reads the filter of a search.
+pub fn parse_filter(query: &Query) -> Result<AuditFilter, wire::InvalidInput> {
+    AuditFilter::parse(&|name| query.get(name), now_millis())
+}
+
 impl Draft {
+    /// Like [`set_summary`].
+    #[must_use]
+    pub fn with_summary(mut self, summary: Option<String>) -> Draft {
+        self.entry.summary = summary;
+        self
+    }
+
     /// Marks the change as not allowed.
     pub fn refuse(mut self) {
         self.entry.allowed = false;

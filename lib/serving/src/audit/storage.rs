@@ -11,9 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use model::audit::{AuditFilter, AuditResults};
 use model::overview::{AuditEntries, AuditEntry, ListQuery};
 use model::problems::{Problem, Subject};
 
+use super::Reader;
 use super::shares::Shares;
 use crate::client_limits::Bucket;
 
@@ -53,7 +55,7 @@ struct Queue {
 }
 
 /// No code panics while a part is locked.
-fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
     part.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -214,15 +216,10 @@ impl Storage {
     }
 
     /// Finds the newest entries that match a query. Blocks.
-    pub(super) fn search(&self, query: &ListQuery) -> io::Result<AuditEntries> {
-        let (problem, files) = {
-            let problem = self.flush_all();
-            let paths = self.path.iter().flat_map(|path| [path.clone(), predecessor(path)]);
-            (problem.clone(), paths.map(File::open).collect::<Vec<_>>())
-        };
-        let (mut found, mut skipped) = (AuditEntries { problem, ..AuditEntries::default() }, 0);
-        // Returns whether more lines are needed.
-        let mut add = |line: &[u8]| {
+    pub(super) fn list(&self, query: &ListQuery) -> io::Result<AuditEntries> {
+        let mut found = AuditEntries::default();
+        let mut skipped = 0;
+        found.problem = self.scan(&mut |line| {
             let is_wanted = |entry: &AuditEntry| query.state != "refused" || !entry.allowed;
             let entry = query.matches(|| String::from_utf8_lossy(line).into_owned());
             match entry.then(|| serde_json::from_slice(line).ok()).flatten().filter(is_wanted) {
@@ -231,6 +228,33 @@ impl Storage {
                 entry => found.entries.extend(entry),
             }
             !found.has_more
+        })?;
+        Ok(found)
+    }
+
+    /// Finds the newest entries that match a filter, and that the reader may see. Blocks.
+    pub(super) fn find(&self, filter: &AuditFilter, reader: &Reader) -> io::Result<AuditResults> {
+        let mut found = AuditResults { is_filtered: true, ..AuditResults::default() };
+        let problem = self.scan(&mut |line| {
+            let entry = serde_json::from_slice(line).ok();
+            match entry.and_then(|entry| filter.select(entry, &|one| reader.visible(one))) {
+                Some(_) if found.entries.len() == filter.limit => found.has_more = true,
+                entry => found.entries.extend(entry),
+            }
+            !found.has_more
+        })?;
+        // The full text names a file on the host.
+        found.problem =
+            problem.map(|text| if reader.sees_all() { text } else { "can't write its log".to_owned() });
+        Ok(found)
+    }
+
+    /// Passes the lines to `add`, the newest one first, while it returns true. Returns why the last write has failed.
+    fn scan(&self, mut add: &mut dyn FnMut(&[u8]) -> bool) -> io::Result<Option<String>> {
+        let (problem, files) = {
+            let problem = self.flush_all();
+            let paths = self.path.iter().flat_map(|path| [path.clone(), predecessor(path)]);
+            (problem.clone(), paths.map(File::open).collect::<Vec<_>>())
         };
         if self.path.is_none() {
             let entries = lock(&self.queue).entries.clone();
@@ -247,7 +271,7 @@ impl Storage {
                 }
             }
         }
-        Ok(found)
+        Ok(problem)
     }
 }
 

@@ -33,7 +33,7 @@ async fn send(log: &AuditLog, (method, uri): (&str, &str), status: u16, refine: 
 }
 
 async fn search(log: &AuditLog, query: &str) -> AuditEntries {
-    let response = log.page(&Query::parse(query)).await.unwrap();
+    let response = log.page(&Query::parse(query), &Rights::default(), Arc::default()).await.unwrap();
     let Body::Bytes(json) = response.body() else { panic!("a stream") };
     serde_json::from_slice(json).unwrap()
 }
@@ -69,6 +69,18 @@ async fn changes_and_refusals_are_recorded_without_their_query() {
     let file = directory.path().join(FILE_NAME);
     assert_eq!(fs::read_to_string(&file).unwrap().lines().count(), 2);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[tokio::test]
+async fn limit_of_a_search_counts_only_matching_entries() {
+    let log = AuditLog::open(&settings(&[]).unwrap()).unwrap();
+    for path in ["shop/a", "shop/b", "shop/c", "blog/d", "blog/e"] {
+        send(&log, ("PUT", &format!("/secrets/{path}")), 200, || ()).await;
+    }
+    let found = search(&log, "search=true&path=/shop&limit=2").await;
+    assert!(found.has_more && !search(&log, "search=true&path=/shop&limit=3").await.has_more);
+    let actions: Vec<_> = found.entries.iter().map(|entry| &entry.action).collect();
+    assert_eq!(actions, ["PUT /secrets/shop/c", "PUT /secrets/shop/b"]);
 }
 
 #[tokio::test]
@@ -138,5 +150,6 @@ async fn flags_are_checked() {
     }
     let off = AuditLog::open(&settings(&[("audit_log_max_size", "0")]).unwrap()).unwrap();
     send(&off, ("PUT", "/x"), 200, || set_call("X")).await;
-    assert_eq!(off.page(&Query::parse("")).await.unwrap_err().status(), StatusCode::NOT_FOUND);
+    let page = off.page(&Query::parse(""), &Rights::default(), Arc::default()).await;
+    assert_eq!(page.unwrap_err().status(), StatusCode::NOT_FOUND);
 }

@@ -4,33 +4,46 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
 use background::JoinSet;
 use coordination::HostPort;
-use http::Uri;
+use http::{HeaderMap, Uri};
 use model::overview::{AuditEntries, ListQuery};
 use sdk::http::HttpRequest;
 use security::Caller;
 use security::access::Action;
-use serving::audit::AuditLog;
+use serving::audit::{AuditLog, is_search};
 use serving::{ErrorResponse, Json};
 use wire::query::{Query, encode};
 
 use super::Handle;
+use super::audit_search::{GatewayLog, search};
 
 pub(super) const PATH: &str = "/cluster/audit";
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Takes the parameters of `/audit`. With `local=true`, only this server's entries are returned.
+/// Takes the parameters of `/audit`.
 pub(super) async fn entries(
     State(handle): State<Handle>,
     Extension(caller): Extension<Caller>,
     Extension(log): Extension<AuditLog>,
+    Extension(GatewayLog(gateway)): Extension<GatewayLog>,
+    headers: HeaderMap,
     uri: Uri,
-) -> Result<Json<AuditEntries>, ErrorResponse> {
-    handle.require(&caller, Action::ViewRecord).await?;
+) -> Result<Response, ErrorResponse> {
     let query = Query::parse(uri.query().unwrap_or_default());
+    if is_search(&query) {
+        let logs = [("cluster", log), ("gateway", gateway)];
+        return Ok(Json(search(&handle, &caller, &headers, &query, logs).await?).into_response());
+    }
+    handle.require(&caller, Action::ViewRecord).await?;
+    Ok(Json(list(&handle, &log, &query).await?).into_response())
+}
+
+/// With `local=true`, only this server's entries are returned.
+async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEntries, ErrorResponse> {
     if query.get("local") == Some("true") || handle.peers().is_empty() {
-        return Ok(Json(log.search(&query).await?));
+        return Ok(log.list(query).await?);
     }
     let ListQuery { words, state, offset, limit, .. } = ListQuery::new(|name| query.get(name));
     let end = offset.saturating_add(limit);
@@ -48,7 +61,7 @@ pub(super) async fn entries(
             })
         });
     }
-    let mut all = log.search(&Query::parse(&newest)).await?;
+    let mut all = log.list(&Query::parse(&newest)).await?;
     for more in requests.join_all().await {
         all.entries.extend(more.entries);
         all.has_more |= more.has_more;
@@ -57,5 +70,5 @@ pub(super) async fn entries(
     all.entries.sort_by(|a, b| b.time.cmp(&a.time));
     all.has_more |= all.entries.len() > end;
     all.entries = all.entries.into_iter().skip(offset).take(limit).collect();
-    Ok(Json(all))
+    Ok(all)
 }

@@ -57,11 +57,12 @@ pub(super) async fn require_maker(handle: &Handle, id: &str) -> Result<(), ApiEr
 }
 
 async fn require_admin(handle: &Handle, caller: &Caller, path: Path) -> Result<(), ApiError> {
+    let attempt = "create or take over this token";
     if path.is_root() || caller.subject().is_server() {
-        return Ok(handle.require(caller, Action::ManageServers).await?);
+        return Ok(handle.require_admin(caller, attempt).await?);
     }
     let allowed = handle.policy().await?.require(&caller.subject(), Action::ChangeGrants, &Object::at(path));
-    Ok(allowed.map_err(ErrorResponse::from)?)
+    Ok(allowed.map_err(|denied| ErrorResponse::from(denied.attempting(attempt)))?)
 }
 
 /// The unused tokens that a client manages.
@@ -183,6 +184,9 @@ async fn revoke(
     audit::set_summary(format!("revoke token {id}"));
     require_managed(&handle, &caller, &id).await?;
     let token: TokenInfo = handle.call(Call::RevokeToken { id }).await?;
+    if let Some(user) = &token.user {
+        audit::set_summary(format!("revoke token {} for {user}", token.id));
+    }
     tracing::info!(id = token.id, by = caller.name, "revoked a join token");
     Ok(Json(token))
 }
@@ -196,6 +200,7 @@ async fn adopt(
 ) -> Response<TokenInfo> {
     audit::set_summary(format!("take over token {id}"));
     let path = require_managed(&handle, &caller, &id).await?;
+    audit::set_target([&path]);
     require_admin(&handle, &caller, path).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
     Ok(Json(handle.call(Call::AdoptToken { id, maker }).await?))

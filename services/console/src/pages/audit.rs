@@ -1,12 +1,13 @@
-//! `/ui/audit`: the newest entries of the audit logs of the servers' components together, or those of one agent.
+//! `/ui/audit`: the search of `tepui audit`, over all servers and agents or over one agent.
 
 use askama::Template;
-use axum::Extension;
 use axum::response::Response;
+use client::audit::AuditServers;
+use client::delegated::RequestError;
 use http::StatusCode;
-use model::overview::{AuditEntries, AuditEntry};
-use serving::audit::AuditLog;
-use wire::query::{Query, encode};
+use model::audit::{AuditFilter, AuditMatch, AuditResults, MAX_LIMIT};
+use model::overview::AuditEntry;
+use wire::query::Query;
 
 use super::{Chip, Pager, ROWS, Search, link};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -14,11 +15,26 @@ use crate::parts::{Look, Status, Time};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Maximum number of entries that a server returns. Older ones need a search.
-const MAX_ENTRIES: usize = 1000;
+/// Name, label and hint of the fields below the search for words.
+const FIELDS: [[&str; 3]; 4] = [
+    ["user", "User or CI token", ""],
+    ["path", "Path", "/team/app"],
+    ["since", "Since", "2h or 2026-01-31"],
+    ["until", "Until", "2026-01-31 08:00"],
+];
+/// Most notes about missing logs.
+const MAX_NOTES: usize = 20;
+
+struct Field {
+    name: &'static str,
+    label: &'static str,
+    hint: &'static str,
+    value: String,
+}
 
 struct Row {
     time: Time,
+    host: String,
     entry: AuditEntry,
     result: Status,
 }
@@ -27,125 +43,134 @@ struct Row {
 #[template(path = "audit.html")]
 pub struct AuditPage {
     frame: Frame,
-    /// Id of the agent whose log is shown; empty for the other servers.
+    /// Id of the agent whose log is shown; empty for all logs.
     agent: String,
     search: Search,
+    fields: Vec<Field>,
+    /// Parameters that the form with the fields keeps.
+    kept: Vec<(&'static str, String)>,
     rows: Vec<Row>,
     pager: Pager,
 }
 
-pub async fn show(own_log: Option<Extension<AuditLog>>, request: PageRequest) -> Response {
-    let [text, state, agent] =
-        ["q", "state", "agent"].map(|name| request.parameter(name).unwrap_or_default());
+pub async fn show(request: PageRequest) -> Response {
     let offset = request.parameter("offset").and_then(|offset| offset.parse().ok()).unwrap_or(0);
-    let offset: usize = offset.min(MAX_ENTRIES - ROWS);
-    let path = link("/audit", &[("q", text), ("state", state), ("limit", &(offset + ROWS).to_string())]);
-    let of_master = if agent.is_empty() { path.clone() } else { format!("/agent/{}{path}", encode(agent)) };
-    let mut found = match request.master().get::<AuditEntries>(&of_master).await {
-        Ok(found) => found,
+    let offset: usize = offset.min(MAX_LIMIT - ROWS);
+    let (filter, found) = match search(&request, offset + ROWS).await {
+        Ok(searched) => searched,
         Err(why) => return error_page(&request, NavItem::Audit, "audit log", &why),
     };
-    let mut frame = Frame::load(&request, NavItem::Audit, "Audit log", format!("GET {of_master}")).await;
+    let source = format!("GET /audit?{}", filter.to_query());
+    let mut frame = Frame::load(&request, NavItem::Audit, "Audit log", source).await;
     // A search may read whole files.
     frame.is_live = false;
-    frame.notes.extend(found.problem.take());
-    let servers = [
-        ("Marathon", request.marathon().ok(), ""),
-        ("Chronos", request.chronos().ok(), ""),
-        ("the cluster service", request.cluster(), "/cluster"),
-    ];
-    for (name, server, prefix) in servers {
-        let Some(server) = server.filter(|_| agent.is_empty()) else { continue };
-        match server.get::<AuditEntries>(&format!("{prefix}{path}")).await {
-            Ok(more) => {
-                frame.notes.extend(more.problem.map(|problem| format!("{name}: {problem}")));
-                found.entries.extend(more.entries);
-                found.has_more |= more.has_more;
-            }
-            Err(why) => frame.add_missing(&format!("The entries of {name} are missing"), &why),
-        }
-    }
-    // The gateway has the sign-ins. The master has checked that this user may read audit logs.
-    if let Some(Extension(log)) = own_log.filter(|_| agent.is_empty() && request.cluster().is_some())
-        && let Ok(more) = log.search(&Query::parse(path.trim_start_matches("/audit?"))).await
-    {
-        found.entries.extend(more.entries.into_iter().filter(|entry| entry.server == "gateway"));
-        found.has_more |= more.has_more;
-    }
-    page(StatusCode::OK, &AuditPage::new(frame, found, [text, state, agent], offset))
+    page(StatusCode::OK, &AuditPage::new(frame, found, &request.query, offset))
+}
+
+async fn search(request: &PageRequest, limit: usize) -> Result<(AuditFilter, AuditResults), RequestError> {
+    let filter = serving::audit::parse_filter(&request.query);
+    let mut filter = filter.map_err(|why| RequestError::Refused(StatusCode::BAD_REQUEST, why.to_string()))?;
+    filter.limit = limit;
+    let schedulers = [("marathon", request.marathon()), ("chronos", request.chronos())];
+    let servers = AuditServers {
+        master: request.master(),
+        cluster: request.cluster(),
+        schedulers: schedulers.into_iter().filter_map(|(name, server)| Some((name, server.ok()?))).collect(),
+    };
+    let found = match request.parameter("agent") {
+        Some(agent) => servers.search_agent(agent, &filter).await?,
+        None => servers.search(&filter).await?,
+    };
+    Ok((filter, found))
 }
 
 impl AuditPage {
-    fn new(
-        frame: Frame,
-        mut found: AuditEntries,
-        [text, state, agent]: [&str; 3],
-        offset: usize,
-    ) -> AuditPage {
-        found.entries.sort_by(|a, b| b.time.cmp(&a.time));
-        let has_more = found.has_more || found.entries.len() > offset + ROWS;
+    fn new(mut frame: Frame, found: AuditResults, query: &Query, offset: usize) -> AuditPage {
+        frame.notes.extend(found.missing.iter().take(MAX_NOTES).map(ToString::to_string));
+        if found.missing.len() > MAX_NOTES {
+            let more = found.missing.len() - MAX_NOTES;
+            frame
+                .notes
+                .push(format!("Entries of {more} more hosts are missing; `tepui audit --json` lists them."));
+        }
+        let value = |name: &str| query.get(name).unwrap_or_default().trim();
+        let values =
+            |names: &[&'static str]| names.iter().map(|name| (*name, value(name).to_owned())).collect();
         let to = |state: &str, offset: usize| {
             let offset = if offset == 0 { String::new() } else { offset.to_string() };
-            link("/ui/audit", &[("agent", agent), ("q", text), ("state", state), ("offset", &offset)])
+            let kept = ["agent", "q", "user", "path", "since", "until"].map(|name| (name, value(name)));
+            link("/ui/audit", &[&kept[..], &[("state", state), ("offset", &offset)]].concat())
         };
+        let state = value("state");
         let chip = |(own, text): (&str, &str)| Chip {
             text: text.to_owned(),
             href: to(own, 0),
             is_current: own == state,
         };
-        let is_last = offset + ROWS >= MAX_ENTRIES;
+        let field = |[name, label, hint]: [&'static str; 3]| Field {
+            name,
+            label,
+            hint,
+            value: value(name).to_owned(),
+        };
+        let is_last = offset + ROWS >= MAX_LIMIT;
         AuditPage {
             frame,
-            agent: agent.to_owned(),
+            agent: value("agent").to_owned(),
             search: Search {
                 rows: "entries",
                 hint: "Name, address, action, app",
-                text: text.to_owned(),
-                kept: vec![("agent", agent.to_owned()), ("state", state.to_owned())],
-                chips: [("", "All"), ("refused", "Refused")].map(chip).into(),
+                text: value("q").to_owned(),
+                kept: values(&["agent", "state", "user", "path", "since", "until"]),
+                chips: [("", "Changes"), ("refused", "Refused"), ("all", "With schedulers")].map(chip).into(),
             },
-            rows: found.entries.into_iter().skip(offset).take(ROWS).map(row).collect(),
+            fields: FIELDS.map(field).into(),
+            kept: values(&["agent", "state", "q"]),
+            rows: found.entries.into_iter().skip(offset).map(row).collect(),
             pager: Pager {
-                text: if has_more && is_last { "A filter finds older entries" } else { "Newest first" }
+                text: if found.has_more && is_last { "A filter finds older entries" } else { "Newest first" }
                     .to_owned(),
                 before: (offset > 0).then(|| to(state, offset.saturating_sub(ROWS))),
-                after: (has_more && !is_last).then(|| to(state, offset + ROWS)),
+                after: (found.has_more && !is_last).then(|| to(state, offset + ROWS)),
             },
         }
     }
 }
 
-fn row(entry: AuditEntry) -> Row {
+fn row(AuditMatch { entry, host, .. }: AuditMatch) -> Row {
     let result = match entry.status {
         _ if !entry.allowed => Status::new(Look::Bad, "Refused"),
         Some(status @ 400..) => Status::new(Look::Warn, format!("Failed, {status}")),
         _ => Status::new(Look::Ok, "Allowed"),
     };
     let time = Time::parse(&entry.time, Time::ago, time::now()).unwrap_or_else(Time::unknown);
-    Row { time, entry, result }
+    Row { time, host, entry, result }
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use wire::query::encode;
 
     use super::*;
     use crate::frame::tests::frame;
 
     #[test]
-    fn audit_entries_are_escaped_and_newest_first() {
+    fn audit_page_escapes_texts_keeps_filters_and_names_missing_hosts() {
         let evil = "<script>alert(1)</script>";
-        let entries = json!({"has_more": true, "entries": [
-            {"time": "2026-02-28T10:00:00.000Z", "who": evil, "action": "older", "target": evil, "allowed": true},
-            {"time": "2026-02-28T11:00:00.000Z", "from": "10.0.0.5", "action": "newer", "status": 403, "omitted": 7},
-        ]});
-        let page = AuditPage::new(frame(), serde_json::from_value(entries).unwrap(), [evil, "", "S0"], 0);
-        let html = page.render().unwrap();
-        assert!(
-            !html.contains(evil) && html.find(">newer<").unwrap() < html.find(">older<").unwrap(),
-            "{html}"
-        );
-        for text in ["Refused", "10.0.0.5", "7 entries", "offset=100"] {
+        let found = json!({
+            "has_more": true,
+            "missing": [{"host": "a7", "components": ["agent"], "problem": evil}],
+            "entries": [
+                {"time": "2026-02-28T11:00:00.000Z", "from": "10.0.0.5", "action": "PUT", "status": 403, "omitted": 7},
+                {"time": "2026-02-28T10:00:00.000Z", "who": evil, "host": evil, "target": evil, "allowed": true},
+            ],
+        });
+        let query = Query::parse(&format!("q={0}&user={0}&since=2h", encode(evil)));
+        let html =
+            AuditPage::new(frame(), serde_json::from_value(found).unwrap(), &query, 0).render().unwrap();
+        assert!(!html.contains(evil), "{html}");
+        for text in ["Refused", "10.0.0.5", "7 entries", "since=2h&#38;offset=100", "a7 (agent)"] {
             assert!(html.contains(text), "{text}: {html}");
         }
     }

@@ -1,11 +1,12 @@
 //! The operators' port: Admin Router's routes, authentication, and the web console.
 //!
 //! `routes` maps a path to its destination. `logins` authenticates the user, and `sign_in` has the sign-in
-//! page and API. Requests to `servers` are forwarded with credentials. Requests to `services` are not,
+//! page and API, beside `invitation`. Requests to `servers` are forwarded with credentials. Requests to `services` are not,
 //! because any task or framework can be a service, and `isolation` sandboxes their pages. `permissions` has
 //! each route's RBAC check.
 
 mod cluster_server;
+mod invitation;
 mod isolation;
 mod links;
 mod location;
@@ -131,6 +132,10 @@ impl Operators {
                 is_encrypted,
                 master: Master::new(parts.directory.clone(), &config.master, is_encrypted),
                 client: config.client.without_login(),
+                cluster_service: config
+                    .cluster_server
+                    .as_ref()
+                    .map(|server| authority::host_port(server.service.ip(), server.service.port())),
             }),
             grants: parts.grants,
             directory: parts.directory,
@@ -256,6 +261,7 @@ impl Operators {
             Route::Service(path) => self.pass_to_service(None, path, exchange).await,
             Route::Console | Route::ConsoleFile => self.show_console(exchange).await,
             Route::SignInPage => sign_in::sign_in_page(&self.logins, exchange.request, connection).await,
+            Route::Invitation => invitation::invitation_page(&self.logins, exchange.request, client).await,
             Route::SingleSignOn => {
                 Ok(sign_in::single_sign_on(&self.logins, exchange.request, connection).await)
             }
@@ -498,7 +504,6 @@ impl Operators {
         let pages = self.console.as_ref().ok_or_else(|| unavailable("This gateway has no web console"))?;
         user.sign(request.headers_mut());
         request.extensions_mut().insert(Caller::new(user.subject.name, connection.peer().ip()));
-        request.extensions_mut().insert(self.audit.clone());
         Ok(Box::pin(serving::answer_by(pages, &self.logins.guard, request, connection)).await)
     }
 }

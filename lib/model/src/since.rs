@@ -2,7 +2,8 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use model::time::parse_duration;
+
+use crate::time::parse_duration;
 
 /// Parses `10m`, `1h30m`, `2026-01-31T08:00:00Z` or seconds since 1970 into milliseconds since 1970. A time without a
 /// zone is in UTC, like the times in the output.

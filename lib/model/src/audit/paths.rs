@@ -1,0 +1,102 @@
+//! Finds the paths that an audit entry is about. They decide which teams see it.
+//!
+//! The log has no key for them, so they are read from the summary, the target and the URL. Each of these texts is a list
+//! separated by ", ", and a path is the end of an item. Texts that a client can choose freely, such as the names of
+//! frameworks, tasks and failed sign-ins, are never read that way.
+
+use super::SERVER;
+use crate::overview::AuditEntry;
+
+/// The paths of an entry, without `/`.
+pub(super) fn of(entry: &AuditEntry) -> Vec<String> {
+    let mut found = listed(entry.summary.as_deref().unwrap_or_default());
+    found.extend(of_target(entry));
+    if found.is_empty() {
+        found.extend(of_url(&entry.action));
+    }
+    let mut paths: Vec<String> = found.iter().map(|path| normalize(path)).collect();
+    paths.retain(|path| !path.is_empty());
+    paths.sort();
+    paths.dedup();
+    paths
+}
+
+/// A path with single slashes before its segments; empty for `/`.
+pub(super) fn normalize(path: &str) -> String {
+    path.split('/').filter(|segment| !segment.is_empty()).flat_map(|segment| ["/", segment]).collect()
+}
+
+pub(super) fn covers(outer: &str, path: &str) -> bool {
+    path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn items(text: &str) -> impl Iterator<Item = &str> {
+    let counted = text.strip_suffix(" more").and_then(|text| text.rsplit_once(" and "));
+    counted.map_or(text, |(names, _)| names).split(", ")
+}
+
+fn listed(text: &str) -> Vec<String> {
+    let path = |item: &str| {
+        let start = if item.starts_with('/') { Some(0) } else { item.find(" /").map(|blank| blank + 1) };
+        let Some(start) = start else { return app_of_volume(item.rsplit(' ').next()?) };
+        let path = &item[start..];
+        // Port forwarding appends the port.
+        let forwarded = path.rsplit_once(':').filter(|_| item.starts_with("forward to"));
+        Some(forwarded.map_or(path, |(path, _)| path).to_owned())
+    };
+    items(text).filter_map(path).collect()
+}
+
+/// The ids of Marathon's persistent volumes are `APP#NAME#UUID`.
+fn app_of_volume(id: &str) -> Option<String> {
+    let (app, rest) = id.split_once('#')?;
+    rest.contains('#').then(|| app.replace('_', "/"))
+}
+
+fn of_target(entry: &AuditEntry) -> Vec<String> {
+    let target = entry.target.as_deref().unwrap_or_default();
+    let url = entry.action.split_once(' ').map(|(_, url)| url.strip_prefix("/master").unwrap_or(url));
+    let has_roles = match url {
+        Some(url) => covers("/quota", url) || url == "/weights",
+        None => entry.action.ends_with("_QUOTA") || entry.action == "UPDATE_WEIGHTS",
+    };
+    if has_roles {
+        return items(target).map(str::to_owned).collect();
+    }
+    if entry.action == "KILL" && entry.who.as_deref() == Some(SERVER) {
+        let app = |task: &str| Some(task.split_once(".instance-")?.0.replace('_', "/"));
+        return items(target).filter_map(app).collect();
+    }
+    // Chronos' target is the name of a job, and its summary has the path.
+    if url.is_none() || entry.server == "chronos" {
+        return Vec::new();
+    }
+    match target.splitn(4, ' ').collect::<Vec<_>>()[..] {
+        ["create" | "update" | "delete", "team", name, ..] | ["backup", "quota", name] => {
+            vec![name.to_owned()]
+        }
+        ["team" | "policy", name, ..] => vec![name.trim_end_matches(':').to_owned()],
+        // These name a directory or a host.
+        ["backup", "target", ..] | ["stopped", "host", ..] => Vec::new(),
+        _ => listed(target),
+    }
+}
+
+/// For secrets, and for requests that were refused before they had a target.
+fn of_url(action: &str) -> Option<String> {
+    let url = wire::query::decode(action.split_once(' ')?.1, false)?;
+    if let Some(secret) = url.strip_prefix("/master").unwrap_or(&url).strip_prefix("/secrets/") {
+        return Some(secret.to_owned());
+    }
+    let (kind, rest) = url.strip_prefix("/v2/")?.split_once('/')?;
+    let id = match kind {
+        "apps" => {
+            rest.strip_suffix("/restart").or(rest.strip_suffix("/tasks")).or(rest.split("/tasks/").next())
+        }
+        "pods" => rest.split("::").next(),
+        "groups" => Some(rest),
+        "queue" => rest.strip_suffix("/delay"),
+        _ => None,
+    };
+    id.map(str::to_owned)
+}
