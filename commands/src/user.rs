@@ -1,17 +1,14 @@
 //! `tepui user …`: shows and removes everything that gives a person or program access.
 
-use std::collections::BTreeSet;
-
 use clap::{Arg, ArgMatches, Command};
 use client::json_request;
+use client::tokens::{UserRow, list_users};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
 use command_line::invocation::{CommandResult, Invocation, run_async};
 use command_line::print::{self, TextTable, visible};
-use model::CollectTree as _;
 use sdk::http::HttpRequest;
-use security::access::{AccessChange, AccessRecord, Path, Role};
-use serde::Serialize;
+use security::access::{AccessChange, AccessRecord};
 use serde_json::{Value, json};
 
 use crate::token::api::{Token, TokenApi, TokenApiFlags};
@@ -65,43 +62,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     group::run(invocation, matches, COMMANDS)
 }
 
-#[derive(Serialize)]
-struct User {
-    name: String,
-    teams: Vec<String>,
-    /// Including those of the teams.
-    roles: BTreeSet<(Role, Path)>,
-    /// A count is none instead of 0 if the caller may not see all tokens of the name.
-    logins: Option<usize>,
-    invitations: Option<usize>,
-    ci_tokens: Option<usize>,
-}
-
-async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<User>> {
+async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<UserRow>> {
     let record: AccessRecord = api.send(&HttpRequest::get("/access")).await?;
-    let partly_hidden = api.partly_hidden_names().await;
-    let mut roles = record.roles_by_name();
-    let holders = tokens.iter().filter_map(|token| Some(&token.user.as_ref()?.name));
-    for name in record.teams.values().flatten().chain(holders) {
-        roles.entry(name.clone()).or_default();
-    }
-    let users = roles.into_iter().map(|(name, roles)| {
-        let count = |kind: &str| {
-            let is_counted = |token: &&Token| token.kind == kind && token.is_of(&name) && !token.is_dead();
-            let count = tokens.iter().filter(is_counted).count();
-            (count > 0 || !partly_hidden.contains(&name)).then_some(count)
-        };
-        let teams = record.teams.iter().filter(|(_, members)| members.contains(&name));
-        User {
-            teams: teams.map(|(team, _)| team.clone()).collect(),
-            roles: roles.into_iter().collect_tree(),
-            logins: count("login"),
-            invitations: count("user"),
-            ci_tokens: count("ci"),
-            name: name.clone(),
-        }
-    });
-    Ok(users.collect())
+    Ok(list_users(&record, tokens, &api.partly_hidden_names().await))
 }
 
 /// Checks a name before all its tokens are revoked. A mistyped one must not look like a success.
@@ -139,9 +102,8 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
         let cell = |words: Vec<String>| if words.is_empty() { "-".to_owned() } else { words.join(", ") };
         let mut table = TextTable::new(&["NAME", "LOGINS", "INVITATIONS", "TOKENS", "TEAMS", "ROLES"]);
         for user in users {
-            let [logins, invitations, tokens] = [user.logins, user.invitations, user.ci_tokens]
-                .map(|count| count.map_or("?".to_owned(), |count| count.to_string()));
-            let roles = user.roles.iter().map(|(role, path)| format!("{role} {path}")).collect();
+            let [logins, invitations, tokens] = user.counts_text();
+            let roles = user.roles_text();
             table.row([user.name, logins, invitations, tokens, cell(user.teams), cell(roles)]);
         }
         Ok(table.with_whole_last_column().print()?)

@@ -112,7 +112,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         fetch_team(&master, name).await
     })?;
-    finish(print::result(as_json, &json!(team), &team.summary()))
+    finish(print::result(as_json, &json!(team), &super::summary(&team)))
 }
 
 /// The grants of a closed cluster by which a team's members, other than its admins, can edit a path without a policy.

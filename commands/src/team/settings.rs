@@ -63,7 +63,7 @@ impl Settings {
         if !self.force {
             self.quota.check(master, &Role::new(&self.team.name)?).await?;
             if let Some(Some(limit)) = self.team.quota.get("disk")
-                && let Some(stored) = super::fetch_stored_bytes(master).await?.remove(&self.team.name)
+                && let Some(stored) = super::fetch_storage(master).await?.stored_bytes.remove(&self.team.name)
                 && stored as f64 > limit * f64::from(1 << 20)
             {
                 anyhow::bail!(

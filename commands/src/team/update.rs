@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use wire::query::encode;
 
 use super::settings::{self, Settings};
-use super::{Team, fetch_team, image_quota, name_argument};
+use super::{fetch_team, image_quota, name_argument};
 use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
 use crate::token::api::TokenApi;
@@ -120,7 +120,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         fetch_team(&master, name).await.map(Some)
     })?;
-    let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), Team::summary);
+    let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), super::summary);
     finish(print::result(as_json, &json!(team), &text))
 }
 

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use authority::User;
 use authority::messages::{TOKEN_USES_PATH, TokenUse};
+pub use client::tokens::{ISSUED_TOKENS, JOIN_TOKENS, Token};
+use client::tokens::{TokenList, add_last_uses};
 use client::{Masters, json_request};
 use command_line::cluster_api::{ClusterApi, Forbidden};
 use command_line::connection::{Connection, MasterClientFlags};
@@ -18,10 +19,8 @@ use sdk::http::HttpRequest;
 use security::access::{Path, Role};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-pub const JOIN_TOKENS: &str = "/cluster/tokens";
-pub const ISSUED_TOKENS: &str = "/access/tokens";
 /// Time in which a change of the master reaches the cluster service.
 const PROPAGATION_TIME: Duration = Duration::from_millis(300);
 
@@ -34,81 +33,11 @@ model::flags! {
     }
 }
 
-/// A token of any kind, without its secret.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Token {
-    pub id: String,
-    pub kind: String,
-    pub until: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub created: Option<u64>,
-    pub uses: Option<u32>,
-    #[serde(default)]
-    pub used: u32,
-    pub user: Option<User>,
-    pub maker: Option<String>,
-    pub state: Option<String>,
-    #[serde(default)]
-    pub is_current: bool,
-    /// The id of the login or token that its maker has used.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    via: Option<String>,
-    /// Whether its maker could still create it. Unknown for join tokens, and with an older master.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    is_backed: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_use: Option<TokenUse>,
-    #[serde(flatten)]
-    others: Map<String, Value>,
-}
-
-impl Token {
-    pub fn is_join_token(&self) -> bool {
-        !["login", "ci"].contains(&self.kind.as_str())
-    }
-
-    pub fn is_of(&self, name: &str) -> bool {
-        self.user.as_ref().is_some_and(|user| user.name == name)
-    }
-
-    pub fn is_suspended(&self) -> bool {
-        self.state.as_deref() == Some("suspended")
-    }
-
-    /// Whether it will never work again.
-    pub fn is_dead(&self) -> bool {
-        matches!(self.state.as_deref(), Some("expired" | "retired-key"))
-    }
-
-    fn holder(&self) -> String {
-        match &self.user {
-            None => "-".to_owned(),
-            Some(user) if self.kind == "login" && user.role.is_some() => {
-                format!("{} within {}", user.name, user.path)
-            }
-            Some(user) => user.to_string(),
-        }
-    }
-
-    /// One line that says what has happened to it.
-    pub fn line(&self, event: &str) -> String {
-        let kind = if self.kind == "login" { self.kind.clone() } else { format!("{} token", self.kind) };
-        let holder = self.user.as_ref().map(|_| format!(" of {}", self.holder())).unwrap_or_default();
-        visible(&format!("{}: {event} ({kind}{holder})", self.id))
-    }
-}
-
 pub fn table(tokens: &[Token]) -> TextTable {
     let mut table =
         TextTable::new(&["ID", "KIND", "EXPIRES", "USED", "USER", "MAKER", "LAST-USE", "FROM", "STATE"]);
     for token in tokens {
-        let used = match token.uses {
-            Some(uses) => format!("{}/{uses}", token.used),
-            None if token.is_join_token() => token.used.to_string(),
-            None => "-".to_owned(),
-        };
         let maker = token.maker.clone().unwrap_or_else(|| "-".to_owned());
-        let state = if token.is_current { "current" } else { token.state.as_deref().unwrap_or("valid") };
         let id = token.id.clone();
         let [time, from] = token
             .last_use
@@ -117,12 +46,12 @@ pub fn table(tokens: &[Token]) -> TextTable {
             id,
             token.kind.clone(),
             utc(token.until),
-            used,
+            token.uses_text(),
             token.holder(),
             maker,
             time,
             from,
-            state.to_owned(),
+            token.state_text().to_owned(),
         ]);
     }
     table.with_whole_last_column()
@@ -252,35 +181,23 @@ impl TokenApi {
 
     /// The logins and CI tokens that the user manages.
     pub async fn issued(&self) -> anyhow::Result<Vec<Token>> {
-        #[derive(Deserialize)]
-        struct Issued {
-            tokens: Vec<Token>,
+        let mut list: TokenList = self.send(&HttpRequest::get(ISSUED_TOKENS)).await?;
+        if let Some(cluster) = &self.cluster {
+            list.mark_old_ca(cluster.view());
         }
-        let mut tokens = self.send::<Issued>(&HttpRequest::get(ISSUED_TOKENS)).await?.tokens;
-        // A CI token also has the CA's fingerprint, which the master doesn't know.
-        if let Some(keys) = self.cluster.as_ref().map(|cluster| &cluster.view().keys) {
-            for token in tokens.iter_mut().filter(|token| token.kind == "ci") {
-                if token.state.as_deref() == Some("valid") && token.created < Some(keys.ca_since) {
-                    token.state = Some("old-ca".to_owned());
-                }
-            }
-        }
-        Ok(tokens)
+        Ok(list.tokens)
     }
 
     /// The names whose tokens the user may not see completely.
     pub async fn partly_hidden_names(&self) -> BTreeSet<String> {
-        let answer: Value = self.send(&HttpRequest::get(ISSUED_TOKENS)).await.unwrap_or_default();
-        BTreeSet::deserialize(&answer["partial"]).unwrap_or_default()
+        self.send::<TokenList>(&HttpRequest::get(ISSUED_TOKENS)).await.unwrap_or_default().partial
     }
 
     /// Separate daemons and older servers don't report them.
     pub async fn add_last_uses(&self, tokens: &mut [Token]) {
         let Some(cluster) = &self.cluster else { return };
         let uses: BTreeMap<String, TokenUse> = cluster.get(TOKEN_USES_PATH).await.unwrap_or_default();
-        for token in tokens {
-            token.last_use = uses.get(&token.id).copied();
-        }
+        add_last_uses(tokens, &uses);
     }
 
     /// None if the user manages no join tokens.

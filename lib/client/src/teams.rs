@@ -1,0 +1,87 @@
+//! A team as `tepui team` and the console show it, put together from the master's grants, roles and networks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::overview::{NamedAmounts, Networks, RoleRow};
+use security::access::{AccessRecord, Grant, Path, Role, Rule, TeamId, Who, WorkloadPolicy};
+use serde::{Deserialize, Serialize};
+
+/// Responds with a [`TeamStorage`].
+pub const TEAMS_PATH: &str = "/access/teams";
+
+#[derive(Default, Deserialize)]
+pub struct TeamStorage {
+    /// By team.
+    pub stored_bytes: BTreeMap<String, u64>,
+}
+
+#[derive(Serialize)]
+pub struct Team {
+    pub name: String,
+    pub id: Option<TeamId>,
+    pub path: Path,
+    pub members: BTreeSet<String>,
+    pub admins: BTreeSet<String>,
+    /// The other grants at its path and below, such as those of invited users and CI tokens.
+    pub grants: Vec<Grant>,
+    /// The limits of its role.
+    pub quota: NamedAmounts,
+    /// Used resources and unused reservations.
+    pub used: NamedAmounts,
+    /// What its sandboxes, volumes and images take on all agents.
+    pub stored_bytes: u64,
+    /// The subnet of its own network.
+    pub subnet: Option<String>,
+    pub policy: WorkloadPolicy,
+    /// Whether membership gives a role at its path.
+    #[serde(skip)]
+    pub has_grant: bool,
+}
+
+/// The teams in the grants that a user may view.
+pub fn list_teams(
+    grants: &AccessRecord,
+    roles: &[RoleRow],
+    networks: &Networks,
+    storage: &TeamStorage,
+) -> Vec<Team> {
+    let team = |name: &String| Team {
+        stored_bytes: storage.stored_bytes.get(name).copied().unwrap_or_default(),
+        ..Team::new(name, grants, roles, networks)
+    };
+    grants.team_records.keys().map(team).collect()
+}
+
+impl Team {
+    fn new(name: &str, grants: &AccessRecord, roles: &[RoleRow], networks: &Networks) -> Team {
+        let path = Path::of(name);
+        let role = roles.iter().find(|role| role.name == name).cloned().unwrap_or_default();
+        let is_implied = |row: &Grant| match &row.who {
+            Who::Team(team) => team == name && row.role == Role::Edit,
+            Who::Name(_) => row.role == Role::Admin,
+            Who::Everyone => false,
+        };
+        let others =
+            grants.rows.iter().filter(|row| path.covers(&row.path) && !(row.path == path && is_implied(row)));
+        Team {
+            id: grants.team_id(&path).cloned(),
+            has_grant: grants
+                .rows
+                .iter()
+                .any(|row| matches!(&row.who, Who::Team(team) if team == name) && row.path.covers(&path)),
+            admins: grants.team_admins(name),
+            grants: others.cloned().collect(),
+            name: name.to_owned(),
+            members: grants.teams.get(name).cloned().unwrap_or_default(),
+            quota: role.limit,
+            used: role.consumed,
+            stored_bytes: 0,
+            subnet: networks.networks.iter().find(|it| it.name == name).map(|it| it.subnet.clone()),
+            policy: grants.restrictions_at(&path).map_or_else(
+                || WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
+                |found| found.policy.clone(),
+            ),
+            path,
+        }
+    }
+}
