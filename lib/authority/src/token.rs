@@ -1,5 +1,6 @@
 //! Join tokens: `tepui-KIND@HOST[:PORT],…/FINGERPRINT.SECRET`. The fingerprint identifies the cluster, so the
-//! addresses can be replaced. The tokens of `tepui ca` lack `tepui-KIND@`.
+//! addresses can be replaced. The tokens of `tepui ca` lack `tepui-KIND@`. A user's token also has the form of a link to
+//! the console: `https://HOST:PORT/ui/invitation#FINGERPRINT.SECRET`.
 
 use std::fmt;
 use std::fs::File;
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CLUSTER_PORT, ClusterError, ClusterView, GATEWAY_PORT, ServerAddress};
 
+/// The gateway's page to which an invitation link leads.
+pub const INVITATION_PATH: &str = "/ui/invitation";
 /// Maximum length of a token in bytes.
 const MAX_LENGTH: u64 = 4096;
 /// Length of the fingerprint and of the secret: 32 bytes in Base64.
@@ -126,6 +129,15 @@ impl JoinToken {
         format!("{prefix}{}/{}.{}", servers.join(","), self.fingerprint, self.secret)
     }
 
+    /// An invitation as a link to its first server, with its secret. None for the tokens of hosts.
+    pub fn reveal_link(&self) -> Option<String> {
+        if self.kind != TokenKind::User {
+            return None;
+        }
+        let gateway = self.servers.first()?.or_port(GATEWAY_PORT);
+        Some(format!("https://{gateway}{INVITATION_PATH}#{}.{}", self.fingerprint, self.secret))
+    }
+
     /// The public name of the token, as in `tepui token list`.
     pub fn id(&self) -> String {
         id_of(&hash(&self.secret)).to_owned()
@@ -173,7 +185,11 @@ impl FromStr for JoinToken {
     type Err = ClusterError;
 
     fn from_str(text: &str) -> Result<JoinToken, ClusterError> {
-        let text = without_noise(text);
+        let mut text = without_noise(text);
+        if let Some((url, rest)) = text.split_once(&format!("{INVITATION_PATH}#")) {
+            let gateway: ServerAddress = url.parse().map_err(|_| ClusterError::InvalidToken)?;
+            text = format!("tepui-user@{gateway}/{rest}");
+        }
         let parse = || {
             let (kind, rest) = match text.split_once('@') {
                 Some((prefix, rest)) => (prefix.strip_prefix("tepui-")?.parse().ok()?, rest),
@@ -196,6 +212,22 @@ impl FromStr for JoinToken {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invitation_link_stands_for_its_token() {
+        let secrets = format!("{}.{}", "f".repeat(PART_LENGTH), "s".repeat(PART_LENGTH));
+        for (servers, gateway) in [("10.0.0.1,10.0.0.2", "10.0.0.1:8000"), ("[fd00::2]:443", "[fd00::2]:443")]
+        {
+            let token: JoinToken = format!("tepui-user@{servers}/{secrets}").parse().unwrap();
+            let link = token.reveal_link().unwrap();
+            assert_eq!(link, format!("https://{gateway}/ui/invitation#{secrets}"));
+            // Browsers leave out the default port.
+            let read: JoinToken = link.replace(":443", "").parse().unwrap();
+            assert_eq!(read.reveal(), format!("tepui-user@{gateway}/{secrets}"));
+            assert!(link[..link.len() - 1].parse::<JoinToken>().is_err());
+            assert_eq!(JoinToken { kind: TokenKind::Agent, ..token }.reveal_link(), None);
+        }
+    }
 
     #[test]
     fn pasted_and_saved_tokens_are_normalized() {

@@ -56,6 +56,12 @@ impl Problem {
             (Problem::Unknown, TokenKind::Certificate) => "token is unknown, or was removed",
             (Problem::UsedUp, TokenKind::Certificate) => "token was used before, and works only once",
             (Problem::Expired, TokenKind::Certificate) => "token has expired",
+            (Problem::Unknown, TokenKind::User) => {
+                "invitation is unknown: it was mistyped, expired long ago, or predates a restore"
+            }
+            (Problem::Revoked, TokenKind::User) => "invitation was revoked",
+            (Problem::UsedUp, TokenKind::User) => "invitation is used up, since it works only once",
+            (Problem::Expired, TokenKind::User) => "invitation has expired",
             (Problem::Unknown, _) => {
                 "join token is unknown: it was mistyped, expired long ago, or predates a restore"
             }
@@ -63,7 +69,8 @@ impl Problem {
             (Problem::UsedUp, _) => "join token is used up",
             (Problem::Expired, _) => "join token has expired",
         };
-        Reason::Denied.because(format!("the {cause}; create a new one with `{}`", kind.creator()))
+        let who = if kind == TokenKind::User { "ask an admin to " } else { "" };
+        Reason::Denied.because(format!("the {cause}; {who}create a new one with `{}`", kind.creator()))
     }
 }
 

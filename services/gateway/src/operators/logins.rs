@@ -19,7 +19,7 @@ use security::{AuthHeader, RequestGuard, TokenKey, TokenLogin, cookies};
 use serving::responses::bad_request;
 use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, audit};
-use sso::{SignInClient, SignedIn};
+use sso::SignInClient;
 
 use super::logouts::Logouts;
 use super::servers::Master;
@@ -47,6 +47,8 @@ pub(super) struct Logins {
     pub master: Master,
     /// Client for the master, without credentials.
     pub client: HttpClient,
+    /// Redeems invitations; none outside of `tepui server`.
+    pub cluster_service: Option<coordination::HostPort>,
 }
 
 /// The user of a request.
@@ -202,11 +204,17 @@ impl Logins {
         Some(SignInClient::new(&self.client, self.master.host_port().ok().filter(|_| is_possible)?))
     }
 
-    /// The token for the cookie of a client that has used single sign-on.
-    pub(super) fn cookie_token(&self, signed_in: &SignedIn, client: IpAddr) -> Result<String, SecretError> {
+    /// The token for the cookie of a client that has just got a JWT, from single sign-on or an invitation.
+    pub(super) fn cookie_token(
+        &self,
+        name: &str,
+        jwt: &str,
+        valid_seconds: u64,
+        client: IpAddr,
+    ) -> Result<String, SecretError> {
         let login =
-            TokenLogin { name: signed_in.name.clone(), header: signed_in.header(), client: Some(client) };
-        self.tokens.issue(&login, now() + self.token_lifetime.min(Duration::from_secs(signed_in.expires_in)))
+            TokenLogin { name: name.to_owned(), header: format!("Bearer {jwt}"), client: Some(client) };
+        self.tokens.issue(&login, now() + self.token_lifetime.min(Duration::from_secs(valid_seconds)))
     }
 
     /// Verifies a password, or a token of the cluster in its place. Returns an API token, and a cookie token bound to
@@ -240,7 +248,7 @@ impl Logins {
     async fn verify_password(&self, name: &str, secret: &str) -> Result<String, ErrorResponse> {
         audit::set_sign_in(Some(name), false);
         if name.is_empty() && secret.trim().starts_with("tepui-") {
-            let why = "This token is for `tepui login --join`. Run that, and paste the output of `tepui context token`";
+            let why = "This token doesn't sign in here. Use a whole invitation, or the output of `tepui context token`";
             return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, why));
         }
         if name.is_empty() {

@@ -18,38 +18,13 @@ use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::media::JSON;
 use wire::query::{Query, encode};
 
+use super::invitation;
 use super::logins::Logins;
 
 /// Maximum size of a sign-in request in bytes.
 const MAX_BODY: usize = 16 << 10;
-/// The page has the look of the web console.
-const PAGE: &str = r#"<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<title>Sign in · tepui</title>
-<link rel="icon" href="/ui/icon.svg" type="image/svg+xml">
-<link rel="stylesheet" href="/ui/console.css">
-</head>
-<body>
-<header class="top"><span class="brand">tepui</span></header>
-<main id="main">
-<div class="head"><div><h1>Sign in</h1><p>To this cluster's gateway.</p></div></div>
-{error}
-<form class="form" method="post" action="/login">
-  <input type="hidden" name="redirect" value="{redirect}">
-  <div class="field"><label for="uid">Name (principal)</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
-  <div class="field"><label for="password">Password or token</label><input id="password" name="password" type="password" autocomplete="current-password" required></div>
-  <p>A token needs no name. After <code>tepui login --join</code>, <code>tepui context token</code> prints yours.</p>
-  <p class="acts"><button class="btn pri">Sign in</button></p>
-</form>
-</main>
-</body>
-</html>
-"#;
-const POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; frame-ancestors 'none'; \
-                      base-uri 'none'";
+const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; form-action 'self'; \
+                      frame-ancestors 'none'; base-uri 'none'";
 
 /// Body of DC/OS' login call. Service accounts and other providers send a token instead.
 #[derive(Deserialize)]
@@ -90,7 +65,7 @@ fn own_path(path: Option<&str>) -> &str {
     path.filter(is_own).unwrap_or("/")
 }
 
-fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
@@ -109,10 +84,7 @@ async fn page_with_provider(
 }
 
 fn page(status: StatusCode, given: &Query, error: &str, provider: Option<&str>) -> Response<Body> {
-    let mut above_form = match error {
-        "" => String::new(),
-        error => format!(r#"<div class="note bad" role="alert"><p>{}</p></div>"#, escape(error)),
-    };
+    let mut above_form = alert(error);
     // The console calls it `next`.
     let redirect = own_path(given.get("redirect").or_else(|| given.get("next")));
     above_form.extend(provider.map(|provider| {
@@ -122,18 +94,56 @@ fn page(status: StatusCode, given: &Query, error: &str, provider: Option<&str>) 
     }));
     let name = escape(given.get("uid").unwrap_or_default());
     let redirect = escape(redirect);
-    // Each value is inserted only once: it may contain the next placeholder.
-    let (first, rest) = PAGE.split_once("{error}").unwrap_or_default();
-    let (second, rest) = rest.split_once("{redirect}").unwrap_or_default();
-    let (third, last) = rest.split_once("{name}").unwrap_or_default();
-    let html = [first, &above_form, second, &redirect, third, &name, last].concat();
+    let content = format!(
+        r#"<div class="head"><div><h1>Sign in</h1><p>To this cluster's gateway.</p></div></div>
+{above_form}
+<form class="form" method="post" action="/login">
+  <input type="hidden" name="redirect" value="{redirect}">
+  <div class="field"><label for="uid">Name (principal)</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
+  <div class="field"><label for="password">Password or token</label><input id="password" name="password" type="password" autocomplete="current-password" required></div>
+  <p>A token needs no name. Use an invitation, the token that you saved when you accepted one, or the output of <code>tepui context token</code>.</p>
+  <p class="acts"><button class="btn pri">Sign in</button></p>
+</form>"#
+    );
+    html_page(status, "Sign in", &content)
+}
+
+/// The HTML of an error message; empty without one.
+pub(super) fn alert(error: &str) -> String {
+    match error {
+        "" => String::new(),
+        error => format!(r#"<div class="note bad" role="alert"><p>{}</p></div>"#, escape(error)),
+    }
+}
+
+/// A page with the look of the web console. `title` and `content` are HTML.
+pub(super) fn html_page(status: StatusCode, title: &str, content: &str) -> Response<Body> {
+    let html = format!(
+        r#"<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>{title} · tepui</title>
+<link rel="icon" href="/ui/icon.svg" type="image/svg+xml">
+<link rel="stylesheet" href="/ui/console.css">
+</head>
+<body>
+<header class="top"><span class="brand">tepui</span></header>
+<main id="main">
+{content}
+</main>
+</body>
+</html>
+"#
+    );
     let mut response = with_type(status, "text/html; charset=utf-8", html.into());
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-async fn read(request: Request<RequestBody>) -> Result<Bytes, ErrorResponse> {
+pub(super) async fn read(request: Request<RequestBody>) -> Result<Bytes, ErrorResponse> {
     BodyReader::new(MAX_BODY).read(request).await
 }
 
@@ -151,6 +161,9 @@ pub(super) async fn sign_in_page(
     let given = Query::parse(&String::from_utf8_lossy(&read(request).await?));
     let name = given.get("uid").unwrap_or_default();
     let password = given.get("password").unwrap_or_default();
+    if let Some(token) = invitation::parse(password) {
+        return Ok(invitation::accept(logins, token, None, client).await);
+    }
     match logins.log_in(name.trim(), password, client).await {
         Ok([_, cookie]) => {
             let mut response = go_to(own_path(given.get("redirect")));
@@ -186,8 +199,9 @@ pub(super) async fn single_sign_on(
             Redirect::Provider { url, cookie } => Ok::<_, String>((url, Some(cookie))),
             Redirect::Back { next, signed_in } => {
                 serving::audit::set_sign_in(Some(&signed_in.name), true);
+                let client = logins.client_address(connection, &headers);
                 let token = logins
-                    .cookie_token(&signed_in, logins.client_address(connection, &headers))
+                    .cookie_token(&signed_in.name, &signed_in.token, signed_in.expires_in, client)
                     .map_err(|why| why.to_string())?;
                 Ok((own_path(Some(&next)).to_owned(), logins.cookie(Some(&token))))
             }
