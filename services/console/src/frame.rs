@@ -35,6 +35,11 @@ pub enum NavItem {
     Agents,
     Networks,
     Volumes,
+    Images,
+    Secrets,
+    Teams,
+    Users,
+    Tokens,
     Frameworks,
     Audit,
     Roles,
@@ -52,6 +57,7 @@ pub struct Frame {
     pub nav_item: NavItem,
     pub has_apps: bool,
     pub has_jobs: bool,
+    pub has_images: bool,
     /// Whether the navigation bar has Mesos' pages and the audit log, which members of teams don't need.
     pub has_operator_menus: bool,
     /// Number of apps that need attention; 0 if unknown.
@@ -84,6 +90,7 @@ impl Frame {
             nav_item,
             has_apps: settings.marathon.is_some(),
             has_jobs: settings.chronos.is_some(),
+            has_images: settings.cluster_service.is_some(),
             theme: request.theme().unwrap_or_default(),
             now: time::iso(now),
             clock: time::clock(now),

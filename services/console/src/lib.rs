@@ -85,6 +85,12 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/audit", get(pages::audit::show))
         .route("/ui/networks", get(pages::networks::show))
         .route("/ui/volumes", get(pages::volumes::show))
+        .route("/ui/images", get(pages::images::show))
+        .route("/ui/secrets", get(pages::secrets::show))
+        .route("/ui/teams", get(pages::teams::list))
+        .route("/ui/team/{name}", get(pages::teams::show))
+        .route("/ui/users", get(pages::tokens::users))
+        .route("/ui/tokens", get(pages::tokens::tokens))
         .route("/ui/frameworks", get(pages::frameworks::show))
         .route("/ui/roles", get(pages::roles::show))
         .route("/ui/task/{framework}/{task}", get(pages::task::show))
@@ -102,6 +108,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
             ("/ui/console.css", include_bytes!("../assets/console.css")),
             ("/ui/console.js", include_bytes!("../assets/console.js")),
             ("/ui/terminal.js", include_bytes!("../assets/terminal.js")),
+            ("/ui/invitation.js", include_bytes!("../assets/invitation.js")),
             ("/ui/icon.svg", include_bytes!("../assets/icon.svg")),
         ]))
         .layer(DefaultBodyLimit::max(MAX_FORM))
