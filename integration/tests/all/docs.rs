@@ -199,6 +199,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "claim list",
     "claim share",
     "claim release",
+    "audit",
     "reservation list",
     "reservation release",
     "volume list",
