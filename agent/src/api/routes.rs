@@ -33,6 +33,8 @@ pub(super) enum Route {
     Forward,
     /// `/ports`
     Ports,
+    /// `/files/search`
+    Search,
     /// `/trash`
     Trash,
     /// `/api/trash`
@@ -70,8 +72,13 @@ impl Route {
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
             Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
-            Route::Admission | Route::Images | Route::Ports => false,
+            Route::Admission | Route::Images | Route::Ports | Route::Search => false,
         }
+    }
+
+    /// Whether a firewall rule for the route `listed` disables this one. A search reveals what a read does.
+    pub(super) fn is_disabled_with(self, listed: Route) -> bool {
+        self == listed || self == Route::Search && listed == Route::Process(ProcessPage::Read)
     }
 
     /// The realm in which the client may have to authenticate. Mesos: endpoints that show nothing of the tasks are
@@ -92,7 +99,7 @@ impl Route {
             | Route::ChangeTrash
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
-            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) => Some(READONLY),
+            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Search => Some(READONLY),
             Route::Ports | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => Some(READONLY),
         }
     }
@@ -118,6 +125,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("files/debug", Route::Process(ProcessPage::Debug)),
     ("files/download", Route::Process(ProcessPage::Download)),
     ("files/read", Route::Process(ProcessPage::Read)),
+    ("files/search", Route::Search),
     ("flags", Route::Process(ProcessPage::Flags)),
     ("health", Route::Health),
     ("images", Route::Images),
@@ -138,6 +146,12 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn disabling_reads_also_disables_searches() {
+        let read = Route::Process(ProcessPage::Read);
+        assert!(Route::Search.is_disabled_with(read) && !read.is_disabled_with(Route::Search));
+    }
 
     #[test]
     fn probing_a_given_server_requires_write_access() {

@@ -1,11 +1,12 @@
-//! Serves sandbox files over HTTP: `/files/browse`, `/files/read`, `/files/download`, `/files/debug`, LIST_FILES and
-//! READ_FILE.
+//! Serves sandbox files over HTTP: `/files/browse`, `/files/read`, `/files/download`, `/files/search`,
+//! `/files/debug`, LIST_FILES and READ_FILE.
 //!
 //! All functions but [`download`] block, so call them on a thread for blocking work.
 
 mod names;
 mod resolved_path;
 mod rotated;
+mod search;
 
 use std::io::{self, Read as _};
 use std::time::Duration;

@@ -149,6 +149,11 @@ impl ResolvedPath {
         }
     }
 
+    /// The file's name below its shared directory. For a sibling, that differs from the requested one.
+    pub(super) fn own_name(&self) -> &str {
+        self.rest.file_name().and_then(OsStr::to_str).unwrap_or_default()
+    }
+
     /// Opens the file or directory as a handle, without reading.
     fn open(&self) -> Result<OwnedFd, FilesError> {
         let root = self.open_root()?;

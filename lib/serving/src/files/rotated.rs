@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Take};
 use std::ops::Range;
 
+use model::log_search::{BLOCK_SIZE, Block, StoredFile};
 use model::sandbox::{FILES, OUTPUT_TIMES};
 
 use super::{Chunk, FilesError, MAX_READ, ResolvedPath};
@@ -59,6 +60,55 @@ impl Read for KeptOutput {
     }
 }
 
+/// Reads a snapshot backwards.
+pub(super) struct StoredOutput<'a> {
+    path: &'a ResolvedPath,
+    snapshot: Snapshot,
+}
+
+impl StoredFile for StoredOutput<'_> {
+    fn end(&self) -> u64 {
+        self.snapshot.range.end
+    }
+
+    fn last_block(&self, range: Range<u64>) -> io::Result<Block> {
+        let Snapshot { segments, current, range: current_range } = &self.snapshot;
+        let old = segments.iter().rev().map(|segment| (&segment.range, Some(&segment.path)));
+        let mut data = vec![0; BLOCK_SIZE];
+        // The block is filled from its end, and has the file's bytes from `offset` on.
+        let mut free = BLOCK_SIZE;
+        let mut offset = range.end;
+        for (stored, segment) in [(current_range, None)].into_iter().chain(old) {
+            let end = stored.end.min(offset);
+            let start = stored.start.max(range.start).max(end.saturating_sub(free as u64));
+            if start >= end {
+                continue;
+            }
+            let is_after_gap = free < BLOCK_SIZE && end < offset;
+            if is_after_gap {
+                break;
+            }
+            let opened = match segment.map(|segment| self.path.sibling(segment).file()) {
+                // The segment has been removed since the listing.
+                Some(Err(FilesError::Missing(_))) => continue,
+                opened => opened.transpose().map_err(io::Error::other)?,
+            };
+            let Some(mut file) = opened.as_ref().map(|(file, _)| file).or(current.as_ref()) else { continue };
+            let length = usize::try_from(end - start).map_err(io::Error::other)?;
+            file.seek(SeekFrom::Start(start - stored.start))?;
+            match file.read_exact(&mut data[free - length..free]) {
+                // The file was truncated. Its missing part reads as zeros, which match nothing.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+                read => read?,
+            }
+            free -= length;
+            offset = start;
+        }
+        data.drain(..free);
+        Ok(Block { offset, data })
+    }
+}
+
 fn end_of(segments: &[Segment]) -> u64 {
     segments.last().map_or(0, |segment| segment.range.end)
 }
@@ -106,6 +156,11 @@ impl ResolvedPath {
         Ok(KeptOutput { path: self, unopened: segments.into_iter(), segment: None, current })
     }
 
+    /// Opens the file and all that rotation has kept of it for a search.
+    pub(super) fn stored(&self) -> Result<StoredOutput<'_>, FilesError> {
+        Ok(StoredOutput { path: self, snapshot: self.snapshot()? })
+    }
+
     fn snapshot(&self) -> Result<Snapshot, FilesError> {
         let mut start = end_of(&self.segments());
         for _ in 0..MAX_ATTEMPTS {
@@ -129,8 +184,8 @@ impl ResolvedPath {
 
     /// The file's segments, oldest first.
     fn segments(&self) -> Vec<Segment> {
-        let name = self.name();
-        if !FILES.contains(&name.as_str()) && name != OUTPUT_TIMES {
+        let name = self.own_name();
+        if !FILES.contains(&name) && name != OUTPUT_TIMES {
             return Vec::new();
         }
         let directory = format!("{name}.rotated");

@@ -170,3 +170,27 @@ fn rotated_output_is_read_at_its_original_offsets() {
     }
     assert_eq!(get("offset=0").unwrap_err().status(), 410);
 }
+
+#[test]
+fn search_covers_rotated_output_and_its_times() {
+    let shown = shown();
+    let sandbox = shown.attached["/box"].path();
+    let write = |name: &str, start: usize, text: &str| {
+        let directory = sandbox.join(format!("{name}.rotated"));
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join(format!("{start:020}-{:020}", start + text.len())), text).unwrap();
+    };
+    write("stdout", 100, "hello 1\nhel");
+    write("stdout", 111, &format!("lo 2\n{}", "other\n".repeat(50_000)));
+    // Rotation also removes segments from the middle of the index.
+    write(".output_times", 0, "10 0 stdout\n");
+    write(".output_times", 500, "20 108 stdout\n");
+    std::fs::write(sandbox.join(".output_times"), "30 300116 stdout\n").unwrap();
+    let wanted = model::log_search::LogSearch::parse(&query("text=hello")).unwrap();
+    let search = |path: &str| find(&shown.attached, path)?.search(&wanted, std::time::Instant::now());
+    let found = search("/box/stdout").unwrap();
+    let lines: Vec<_> = found.lines.iter().map(|line| (line.offset, &*line.text, line.millis)).collect();
+    assert_eq!(lines, [(100, "hello 1", Some(10)), (108, "hello 2", Some(20)), (300_116, "hello", Some(30))]);
+    assert_eq!((found.end, found.stop), (300_122, None));
+    assert_eq!(["/box/out", "/box/sub", "/box/none"].map(|path| status(search(path))), [400, 400, 404]);
+}

@@ -1,0 +1,29 @@
+//! Runs a search on a file of a sandbox, with all that rotation has kept of it.
+
+use std::time::{Duration, Instant};
+
+use model::log_search::{LogSearch, Matches, TIME_LIMIT};
+use model::sandbox::{FILES, OUTPUT_TIMES};
+
+use super::{FilesError, ResolvedPath};
+
+/// Additional time for looking up when the matching lines were written.
+const TIMES_LIMIT: Duration = Duration::from_secs(2);
+
+impl ResolvedPath {
+    /// Searches the file. The time limit counts from `requested`.
+    pub fn search(&self, search: &LogSearch, requested: Instant) -> Result<Matches, FilesError> {
+        let failed = |source| FilesError::Io { path: self.path.clone(), source };
+        let is_late = || requested.elapsed() > TIME_LIMIT;
+        let mut matches = search.run(&self.stored()?, &is_late).map_err(failed)?;
+        // The index is opened last, so that it covers all lines. Not every logger writes one.
+        let index = self.sibling(OUTPUT_TIMES);
+        if let Some(file) = FILES.iter().position(|name| *name == self.name())
+            && let Ok(times) = index.stored()
+        {
+            let is_late = || requested.elapsed() > TIME_LIMIT + TIMES_LIMIT;
+            search.add_times(&mut matches, file, &times, &is_late).map_err(failed)?;
+        }
+        Ok(matches)
+    }
+}
