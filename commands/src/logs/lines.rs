@@ -1,5 +1,7 @@
 //! Writes a label before each line of a task's output, so that the lines of several tasks can be distinguished.
 
+use model::log_search::Pattern;
+
 /// Longer lines are written in pieces.
 const MAX_LINE: usize = 64 << 10;
 
@@ -8,16 +10,22 @@ const MAX_LINE: usize = 64 << 10;
 pub struct LabelledLines {
     /// The beginning of an incomplete line.
     rest: Vec<u8>,
+    /// Lines that don't match are dropped.
+    pattern: Option<Pattern>,
 }
 
 impl LabelledLines {
+    pub fn matching(pattern: Option<Pattern>) -> LabelledLines {
+        LabelledLines { rest: Vec::new(), pattern }
+    }
+
     /// Adds output, and returns the lines that are complete now.
     pub fn add(&mut self, label: &str, data: &[u8]) -> Vec<u8> {
         self.rest.extend_from_slice(data);
         let end = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
         let rest = self.rest.split_off(end);
         let lines = std::mem::replace(&mut self.rest, rest);
-        let mut complete = labelled(label, &lines);
+        let mut complete = self.labelled(label, &lines);
         if self.rest.len() > MAX_LINE {
             complete.extend(self.finish(label));
         }
@@ -30,18 +38,27 @@ impl LabelledLines {
         if !line.is_empty() {
             line.push(b'\n');
         }
-        labelled(label, &line)
+        self.labelled(label, &line)
     }
-}
 
-fn labelled(label: &str, lines: &[u8]) -> Vec<u8> {
-    let lines = lines.split_inclusive(|byte| *byte == b'\n');
-    lines.flat_map(|line| [label.as_bytes(), line].concat()).collect()
+    fn labelled(&self, label: &str, lines: &[u8]) -> Vec<u8> {
+        let lines = lines.split_inclusive(|byte| *byte == b'\n');
+        let lines = lines.filter(|line| self.pattern.as_ref().is_none_or(|pattern| pattern.matches(line)));
+        lines.flat_map(|line| [label.as_bytes(), line].concat()).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patterns_apply_to_whole_lines_without_their_labels() {
+        let mut lines = LabelledLines::matching(Pattern::new("web").ok());
+        assert_eq!(lines.add("web | ", b"db\nW\x1b[1"), b"");
+        assert_eq!(lines.add("web | ", b"meb\ndb"), b"web | W\x1b[1meb\n");
+        assert_eq!(lines.finish("web | "), b"");
+    }
 
     #[test]
     fn lines_are_prefixed_regardless_of_chunking() {

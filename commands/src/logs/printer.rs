@@ -1,13 +1,17 @@
 //! Reads both output files of a task and their times, and prints them as one stream.
 
+use std::ops::Range;
+
 use anyhow::{Context as _, bail};
 use client::{CHUNK, Sandbox};
 use command_line::print;
+use model::log_search::{Match, Pattern};
 use model::time::format_millis;
 
 use super::LogOptions;
 use super::lines::LabelledLines;
 use super::merge::{FILES, Mark, Merge, Part};
+use super::search::OutputSearch;
 use crate::run::output::{OutputCopy, WRITE_ERROR, note_removed};
 
 /// Precision of a mark in milliseconds.
@@ -34,7 +38,8 @@ struct TimesReader {
 }
 
 impl LogPrinter {
-    /// Finds the position at which to begin. Fails if the agent doesn't have the requested output or times.
+    /// Finds the position at which to begin. With a pattern, it prints the stored matches and begins after them. Fails
+    /// if the agent doesn't have the requested output or times.
     pub async fn start(
         options: &LogOptions,
         sandbox: Sandbox,
@@ -77,7 +82,7 @@ impl LogPrinter {
         Ok(printer)
     }
 
-    /// Skips output before `--since` or `--tail`.
+    /// Skips output before `--since` or `--tail`, and what the agent has searched for `--grep`.
     async fn skip(
         &mut self,
         options: &LogOptions,
@@ -94,6 +99,14 @@ impl LogPrinter {
                 self.merge.files[file].offset = first.map_or(*size, |mark| mark.offset);
             }
         }
+        if let Some(pattern) = &options.pattern {
+            let mut ranges = [0, 1].map(|file| self.merge.files[file].offset..sizes[file]);
+            if options.follows {
+                self.skip_complete_lines(&mut ranges).await?;
+                self.read_times_of_offsets(options, sizes, times_size).await?;
+            }
+            return Box::pin(self.print_matches(options, pattern, ranges)).await;
+        }
         let Some(tail) = options.tail else { return Ok(()) };
         let mut lines = 0;
         for (file, size) in sizes.iter().enumerate().filter(|(file, _)| options.shown[*file]) {
@@ -102,18 +115,58 @@ impl LogPrinter {
             self.merge.files[file].offset = offset;
             lines += count;
         }
-        if self.times.is_some() && options.since.is_none() {
-            let offsets = [0, 1].map(|file| self.merge.files[file].offset);
-            let has_mark = |marks: &[Mark], file: usize| {
-                sizes[file] == 0 || marks.iter().any(|mark| mark.file == file && mark.offset <= offsets[file])
-            };
-            self.read_times_back(times_size, |marks| has_mark(marks, 0) && has_mark(marks, 1)).await?;
-        }
+        self.read_times_of_offsets(options, sizes, times_size).await?;
         // Without times it is unknown which file has the newest lines, so the last ones of both are shown.
         if !self.merge.marks.is_empty() {
             self.writer.skip = lines.saturating_sub(tail);
         }
         Ok(())
+    }
+
+    /// Reads the times from the present offsets on, if they are needed and `--since` hasn't read them.
+    async fn read_times_of_offsets(
+        &mut self,
+        options: &LogOptions,
+        sizes: [u64; 2],
+        times_size: u64,
+    ) -> anyhow::Result<()> {
+        if self.times.is_none() || options.since.is_some() {
+            return Ok(());
+        }
+        let offsets = [0, 1].map(|file| self.merge.files[file].offset);
+        let has_mark = |marks: &[Mark], file: usize| {
+            sizes[file] == 0 || marks.iter().any(|mark| mark.file == file && mark.offset <= offsets[file])
+        };
+        self.read_times_back(times_size, |marks| has_mark(marks, 0) && has_mark(marks, 1)).await
+    }
+
+    /// Moves the offsets to the end of the ranges. An incomplete last line is taken out of its range, so that it is
+    /// matched when the rest of it has arrived.
+    async fn skip_complete_lines(&mut self, ranges: &mut [Range<u64>; 2]) -> anyhow::Result<()> {
+        for (file, range) in ranges.iter_mut().enumerate() {
+            let start = range.end.saturating_sub(CHUNK).max(range.start);
+            let data = read_range(&self.sandbox, FILES[file], start..range.end).await?;
+            range.end -= data.iter().rev().take_while(|byte| **byte != b'\n').count() as u64;
+            self.merge.files[file].offset = range.end.max(range.start);
+        }
+        Ok(())
+    }
+
+    /// Prints the matching lines in a range of each file.
+    async fn print_matches(
+        &mut self,
+        options: &LogOptions,
+        pattern: &Pattern,
+        ranges: [Range<u64>; 2],
+    ) -> anyhow::Result<()> {
+        let tail = options.tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
+        let search = OutputSearch { pattern, ranges, tail };
+        let label = self.writer.label.clone().unwrap_or_default();
+        for (file, Match { text, millis, .. }) in search.run(&self.sandbox, &label).await? {
+            let line = format!("{}{text}\n", self.writer.prefix(millis));
+            self.writer.put(file, line.into_bytes()).await?;
+        }
+        self.writer.flush().await
     }
 
     /// Reads the times backwards from the end, until `is_enough`.
@@ -173,7 +226,7 @@ fn parse(lines: &[u8]) -> Vec<Mark> {
 }
 
 /// Reads a range of a file, without the parts that rotation has removed.
-async fn read_range(sandbox: &Sandbox, file: &str, range: std::ops::Range<u64>) -> anyhow::Result<Vec<u8>> {
+async fn read_range(sandbox: &Sandbox, file: &str, range: Range<u64>) -> anyhow::Result<Vec<u8>> {
     let (mut offset, mut data) = (range.start, Vec::new());
     while offset < range.end {
         let mut chunk = sandbox.read(file, offset).await?;
@@ -191,7 +244,7 @@ async fn read_range(sandbox: &Sandbox, file: &str, range: std::ops::Range<u64>) 
 async fn last_lines(
     sandbox: &Sandbox,
     file: &str,
-    range: std::ops::Range<u64>,
+    range: Range<u64>,
     limit: u64,
 ) -> anyhow::Result<(u64, u64)> {
     let (mut begin, mut lines) = (range.end, 0);
@@ -282,6 +335,8 @@ impl OutputCopy for LogPrinter {
 struct Writer {
     label: Option<String>,
     has_times: bool,
+    /// Whether the output is copied as it is, without waiting for line ends.
+    is_verbatim: bool,
     /// Whether standard error goes to standard error. If it is shown alone, it goes to standard output.
     splits: bool,
     /// Number of lines still to skip, and for each file whether its current line is skipped.
@@ -296,12 +351,13 @@ struct Writer {
 impl Writer {
     fn new(options: &LogOptions, label: Option<String>) -> Writer {
         Writer {
+            is_verbatim: label.is_none() && !options.has_times && options.pattern.is_none(),
             label,
             has_times: options.has_times,
             splits: options.shown == [true; 2] && !options.is_merged,
             skip: 0,
             skips: [false; 2],
-            lines: Default::default(),
+            lines: [0, 1].map(|_| (LabelledLines::matching(options.pattern.clone()), String::new())),
             pending: (Vec::new(), false),
         }
     }
@@ -309,16 +365,20 @@ impl Writer {
     async fn add(&mut self, part: Part) -> anyhow::Result<()> {
         let Part { file, millis, data } = part;
         let data = self.without_skipped(file, data);
-        let data = match (&self.label, self.has_times) {
-            (None, false) => data,
-            (label, has_times) => {
-                let time = millis.filter(|_| has_times).map(time).unwrap_or_default();
-                let (lines, last) = &mut self.lines[file];
-                *last = format!("{}{time}", label.as_deref().unwrap_or_default());
-                lines.add(last, &data)
-            }
-        };
+        if self.is_verbatim {
+            return self.put(file, data).await;
+        }
+        let prefix = self.prefix(millis);
+        let (lines, last) = &mut self.lines[file];
+        *last = prefix;
+        let data = lines.add(last, &data);
         self.put(file, data).await
+    }
+
+    /// The text before a line that was written at this time.
+    fn prefix(&self, millis: Option<i64>) -> String {
+        let time = millis.filter(|_| self.has_times).map(time).unwrap_or_default();
+        format!("{}{time}", self.label.as_deref().unwrap_or_default())
     }
 
     /// Removes the skipped lines.

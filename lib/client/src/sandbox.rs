@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::responses::parse;
 use http::StatusCode;
 use http_client::HttpRequest;
+use model::log_search::{LogSearch, Matches, RESPONSE_TIMEOUT};
 use model::sandbox::sandbox_path;
 use wire::media::{self, ContentType};
 use wire::v1::agent::response::ReadFile;
@@ -84,6 +85,28 @@ impl Sandbox {
                 Ok(FileChunk { data: chunk.unwrap_or_default().data.into(), size: None, removed: 0 })
             }
         }
+    }
+
+    /// Searches a file on the agent. A missing file has no matches.
+    pub async fn search(&self, file: &str, search: &LogSearch) -> Result<Matches> {
+        let path = escape(&format!("{}/{file}", self.path));
+        let request = HttpRequest::get(format!("/files/search?path={path}&{}", search.query()));
+        let reply =
+            self.agent.send(&HttpRequest { limit: 32 << 20, timeout: RESPONSE_TIMEOUT, ..request }).await?;
+        let message = match reply.status {
+            StatusCode::OK => {
+                return serde_json::from_slice(&reply.body).map_err(|why| Error::unexpected(file, why));
+            }
+            // An unknown route has no message.
+            StatusCode::NOT_FOUND if reply.body.is_empty() => format!(
+                "agent {} is older than this command and can't search logs; upgrade it, or leave out --grep and \
+                 pipe the output to grep",
+                self.agent
+            ),
+            StatusCode::NOT_FOUND => return Ok(Matches::default()),
+            status => format!("{file} at agent {}: {status} {}", self.agent, reply.message()),
+        };
+        Err(Error::refused(&reply, message))
     }
 
     async fn read_text(&self, file: &str, query: &str) -> Result<Option<TextChunk>> {
