@@ -65,6 +65,9 @@ const followColours = async page => {
   const lines = (await log.locator("span").allTextContents()).filter(line => line.includes("tick"));
   report("unexpected log lines", { lines: lines.filter(line => !/^tick \d+ <b>$/.test(line)) });
   await check(page, "task");
+  await page.press("[data-find]", "Enter");
+  await page.locator(".log.stored .fg2 mark", { hasText: "ick" }).waitFor();
+  await check(page, "task-search");
 };
 
 /** Opens the pages that show a digest, long labels and a long volume name. @param {Page} page */

@@ -46,6 +46,8 @@ fn offsets_and_timestamps_survive_rotations_and_agent_restarts() {
         eventually("each line is printed once", || (follower.stdout() == expected).then_some(()));
     };
     wait_for_line(30000);
+    let matches = cluster.cli(&["logs", "-f", "-n1", "--grep=0000", "counter"]);
+    eventually("the last stored match is printed", || (matches.stdout() == "30000\n").then_some(()));
     cluster.kill_agent();
     release(&cluster, "second");
     eventually("the keeper rotates", || {
@@ -53,8 +55,14 @@ fn offsets_and_timestamps_survive_rotations_and_agent_restarts() {
     });
     cluster.start_agent();
     wait_for_line(60000);
+    let wait_for_match = |last: u32| {
+        let expected: String = (3..=last).map(|digit| format!("{digit}0000\n")).collect();
+        eventually("new matches are printed", || (matches.stdout() == expected).then_some(()));
+    };
+    wait_for_match(6);
     release(&cluster, "third");
     wait_for_line(90000);
+    wait_for_match(9);
     assert_eq!(sandbox.join("stdout.rotated").read_dir().unwrap().count(), 4);
 
     let logs = |flag: &str| cluster.cli(&["logs", flag, "counter"]).wait().expect(0);
@@ -67,6 +75,7 @@ fn offsets_and_timestamps_survive_rotations_and_agent_restarts() {
     assert_eq!(timed.stdout.matches("Z ").count(), kept.lines().count());
     let time = timed.stdout.lines().find_map(|line| line.strip_suffix(" 60001")).unwrap();
     assert!(logs(&format!("--since={time}")).stdout == numbers(60001..=90000));
+    check_search(&cluster, scheduler.id(), time);
 
     let framework = scheduler.id();
     let path = format!("/files/read?path=/frameworks/{framework}/executors/counter/runs/latest/stdout");
@@ -80,6 +89,32 @@ fn offsets_and_timestamps_survive_rotations_and_agent_restarts() {
     assert!(part["data"].as_str().unwrap().starts_with(&notice));
     assert!(get(cluster.agent(), &path.replace("/read?", "/download?")).expect(200).text() == kept);
     assert!(get(cluster.master(), &format!("{page}/download?file=stdout")).expect(200).text() == kept);
+}
+
+/// Searches and pages the rotated output of `counter`, which wrote the line 60001 at `time`.
+fn check_search(cluster: &Cluster, framework: &str, time: &str) {
+    let grep = |flags: &[&str]| cluster.cli(&[&["logs", "counter"], flags].concat()).wait().expect(0);
+    assert_eq!(grep(&["--grep=0000"]).stdout, "50000\n60000\n70000\n80000\n90000\n");
+    assert_eq!(grep(&["--grep=0000", &format!("--since={time}")]).stdout, "70000\n80000\n90000\n");
+    assert_eq!(grep(&["--grep=60001", "-t"]).stdout, format!("{time} 60001\n"));
+    assert_eq!(grep(&["--grep=EARLY", "--stderr"]).stdout, "early\n");
+    let limited = grep(&["--grep=8"]);
+    assert_eq!(limited.stdout.lines().count(), 10_000);
+    assert!(limited.stderr.contains("stopped at its limit of 10000 matching lines"), "{}", limited.stderr);
+
+    let page = |path: &str| get(cluster.master(), path).expect(200).text();
+    let has_line = |html: &str, line: u32| html.contains(&format!(">{line}</span>"));
+    let older = |html: &str| {
+        let (before, _) = html.split_once("#log\">Older").or_fail("a link to older lines");
+        page(&before.rsplit('"').next().unwrap_or_default().replace("&#38;", "&"))
+    };
+    let latest = format!("/ui/task/{framework}/counter");
+    let found = page(&format!("{latest}?grep=5000"));
+    assert!(has_line(&found, 55000) && !has_line(&found, 90000) && !found.contains(">Older"), "{found}");
+    let second = older(&page(&latest));
+    assert_eq!([89001, 89000, 88701, 88700].map(|line| has_line(&second, line)), [false, true, true, false]);
+    let third = older(&second);
+    assert_eq!([88701, 88700].map(|line| has_line(&third, line)), [false, true]);
 }
 
 #[test]

@@ -45,12 +45,15 @@
   // Log: scrolls to new lines while its end is in view. Scrolling up stops that, and clears the checkbox.
   const followLog = log => {
     const box = $("[data-follow]");
+    // A page of the stored log doesn't grow.
+    if (!box) { log.scrollTop = log.scrollHeight; return }
     const toEnd = () => { if (box.checked) log.scrollTop = log.scrollHeight };
     log.addEventListener("scroll", () => { box.checked = log.scrollHeight - log.scrollTop - log.clientHeight < 24 });
     box.addEventListener("change", toEnd);
     new MutationObserver(toEnd).observe(log, { childList: true });
     toEnd();
   };
+  // Highlights the search text in the lines shown. Submitting it searches the stored log.
   const mark = input => {
     const what = input.value.toLowerCase();
     let hits = 0;
@@ -69,9 +72,9 @@
         hit.textContent = text.slice(from, to);
         node.replaceWith(...[text.slice(0, from), hit, text.slice(to)].filter(Boolean));
       }
-      if (!hits++) line.scrollIntoView({ block: "nearest" });
+      if (!hits++ && input === document.activeElement) line.scrollIntoView({ block: "nearest" });
     }
-    $("[data-hits]").textContent = what ? `${hits} ${hits === 1 ? "line" : "lines"}` : "";
+    $("[data-hits]").textContent = what ? `${hits} ${hits === 1 ? "line" : "lines"} on this page` : "";
   };
 
   // Live pages: requests the same page again, and replaces the changed parts. Rows never move, and no element changes while it has
@@ -81,8 +84,8 @@
     for (const time of $$("time", copy)) { time.textContent = time.dateTime; time.removeAttribute("title") }
     return copy.innerHTML;
   };
-  // A log changes while it has the focus, but only while it is followed and not searched.
-  const isHeld = el => el.matches(".log") ? !$("[data-follow]").checked || $("[data-find]").value : el.contains(document.activeElement);
+  // A log changes while it has the focus, but only while it is followed and not searched. So does the link to its older lines.
+  const isHeld = el => el.matches(".log, #log-older") ? !$("[data-follow]").checked || $("[data-find]").value : el.contains(document.activeElement);
   const isInUse = el => isHeld(el) || (!getSelection().isCollapsed && getSelection().containsNode(el, true));
   const put = fresh => {
     for (const old of $$("[data-live]")) {
@@ -104,7 +107,8 @@
     if (document.hidden || $(":popover-open")) return;
     let why = "What is shown may be out of date.";
     try {
-      const response = await fetch(location.href, { redirect: "manual", signal: AbortSignal.timeout(10_000) });
+      // A search of the log isn't repeated.
+      const response = await fetch($("[data-latest]")?.href ?? location.href, { redirect: "manual", signal: AbortSignal.timeout(10_000) });
       // An error page is reloaded as soon as the server returns the real one.
       if ($("[data-error]")) { if (response.ok) location.reload(); return }
       // Without a valid session, pages redirect to the sign-in form, and scripts get status 401.
@@ -224,7 +228,9 @@
     const keys = $("[data-keys-on]");
     $$(".log").forEach(followLog);
     for (const log of $$("[data-log]")) { repeat(1000, () => readLog(log)) }
-    $("[data-find]")?.addEventListener("input", event => mark(event.target));
+    const find = $("[data-find]");
+    find?.addEventListener("input", () => mark(find));
+    if (find?.value) mark(find);
     if (document.body.hasAttribute("data-live-page")) repeat(5000, refresh);
     keys.checked = keysOn();
     keys.addEventListener("change", () => store.set("keys", keys.checked ? "on" : "off"));

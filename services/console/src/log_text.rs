@@ -36,19 +36,6 @@ impl Line {
         self.runs.iter().map(|run| run.text.as_str()).collect()
     }
 
-    /// Cuts the line after a number of characters.
-    pub fn shortened(mut self, mut length: usize) -> Line {
-        for (index, run) in self.runs.iter_mut().enumerate() {
-            if let Some((end, _)) = run.text.char_indices().nth(length) {
-                run.text.replace_range(end.., "…");
-                self.runs.truncate(index + 1);
-                break;
-            }
-            length -= run.text.chars().count();
-        }
-        self
-    }
-
     fn push(&mut self, text: &str, class: &str) {
         match self.runs.last_mut() {
             Some(last) if last.class == class => last.text.push_str(text),
@@ -219,9 +206,9 @@ mod tests {
     }
 
     #[test]
-    fn length_and_level_ignore_codes() {
+    fn levels_and_messages_ignore_codes() {
         let line = Reader::default().line(&format!("{}ERRÖR\x1b[31m WARN\x1b[0m!", "\x1b[0m".repeat(50)));
-        assert_eq!((line.level, line.shortened(7).text().as_str()), ("w", "ERRÖR W…"));
+        assert_eq!((line.level, line.text().as_str()), ("w", "ERRÖR WARN!"));
         assert_eq!(plain("\x1b[31mfailed\x1b[0m\ntwice"), "failed\ntwice");
     }
 }

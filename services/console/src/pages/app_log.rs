@@ -1,27 +1,35 @@
-//! The merged log on the page of an app or a stack: the last output of its instances, in the order in which it was written.
+//! The merged log on the page of an app, a stack or a task: the output of several files, in the order in which it was
+//! written.
+//!
+//! By default it shows the latest lines, and is refreshed with the page. The parameters `grep` and `before` select a
+//! page of the stored log instead.
 
 use std::time::Duration;
 
+use client::App;
 use client::delegated::RequestError;
-use client::{App, Chunk};
 use futures_util::future::join_all;
+use http::StatusCode;
+use model::log_search::{
+    Limit, LogSearch, MAX_SCANNED, Matches, Pattern, RESPONSE_TIMEOUT, SMALL_SCAN, TIME_LIMIT,
+};
 use model::overview::{AppDetails, Task, TaskDetails};
-use model::sandbox::{FILES, Mark, OUTPUT_TIMES};
+use model::sandbox::FILES;
 
-use super::{files, short_id};
-use crate::amounts::count;
-use crate::log_text::{Line, Reader};
+use super::files::{self, Log};
+use super::log_page::{Cursor, LogPage, MAX_LINES, PageLine};
+use super::{link, short_id};
+use crate::amounts::{bytes, count};
+use crate::log_text::Line;
 use crate::session::PageRequest;
 use crate::time;
 
-/// Maximum number of tasks whose output is read.
+/// Maximum number of tasks whose latest output is read, and of those whose stored output is.
 pub const MAX_TASKS: usize = 10;
-/// Maximum number of lines, and of characters in each.
-const MAX_LINES: usize = 300;
-const MAX_LINE_LENGTH: usize = 500;
-/// Maximum number of lines without a time per file, so that one instance doesn't displace the others.
-const MAX_UNTIMED_LINES: usize = MAX_LINES / MAX_TASKS;
-/// Timeout for the output of one task.
+const MAX_STORED_TASKS: usize = 50;
+/// Length in bytes above which a line is cut.
+const MAX_LINE_LENGTH: usize = 2000;
+/// Timeout for the latest output of one file.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -30,14 +38,175 @@ pub struct MergedLog {
     pub lines: Vec<(String, Line)>,
     /// What is missing, and why.
     pub notes: Vec<String>,
+    /// The search text.
+    pub grep: String,
+    /// The file of a task that the user has selected; empty for both streams.
+    pub file: String,
+    /// Address of the lines before these, if there are any.
+    pub older: Option<String>,
+    /// Address of the latest lines, if this is a page of the stored log.
+    pub latest: Option<String>,
 }
 
-/// The ends of a task's files.
-struct Output {
-    label: String,
-    /// In the order of [`FILES`].
-    files: [Chunk; 2],
-    times: Chunk,
+/// A file whose lines belong to the log.
+struct Source<'a> {
+    label: &'a str,
+    task: &'a Task,
+    file: &'a str,
+}
+
+/// Whether a request is for a page of the stored log, instead of the latest lines.
+pub fn wants_stored(request: &PageRequest) -> bool {
+    request.parameter("grep").is_some() || request.parameter("before").is_some()
+}
+
+impl MergedLog {
+    /// A log without lines.
+    fn new(request: &PageRequest) -> MergedLog {
+        let grep = request.query.get("grep").filter(|text| !text.trim().is_empty()).unwrap_or_default();
+        let file = request.parameter("file").unwrap_or_default();
+        MergedLog {
+            grep: grep.to_owned(),
+            file: file.to_owned(),
+            latest: wants_stored(request).then(|| link(request.uri.path(), &[("file", file)])),
+            ..MergedLog::default()
+        }
+    }
+
+    /// The search form and the link to older lines for a task's page, which shows the end of each file by itself.
+    pub fn before(request: &PageRequest, task: &Task, shown: &[Log]) -> MergedLog {
+        let mut log = MergedLog::new(request);
+        if shown.iter().any(|file| file.start > 0) {
+            let mut cursor = Cursor::default();
+            shown.iter().for_each(|file| cursor.add(&task.id, &file.name, file.start));
+            log.link_older(request, &cursor);
+        }
+        log
+    }
+
+    fn link_older(&mut self, request: &PageRequest, cursor: &Cursor) {
+        let parameters = [("file", &*self.file), ("grep", &self.grep), ("before", &cursor.text())];
+        self.older = Some(link(request.uri.path(), &parameters));
+    }
+
+    /// Adds a note, but only once for the files of a task.
+    fn note(&mut self, note: String) {
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+
+    async fn read(request: &PageRequest, sources: &[Source<'_>]) -> MergedLog {
+        let mut log = MergedLog::new(request);
+        let is_stored = log.latest.is_some();
+        let pattern = match Pattern::new(&log.grep) {
+            Ok(pattern) => pattern,
+            Err(why) => return MergedLog { notes: vec![format!("Nothing was searched: {why}.")], ..log },
+        };
+        let cursor = Cursor::parse(request.parameter("before").unwrap_or_default());
+        let searches = sources.iter().map(|source| {
+            let search = LogSearch {
+                pattern: pattern.clone(),
+                range: 0..cursor.get(&source.task.id, source.file).unwrap_or(u64::MAX),
+                lines: MAX_LINES,
+                line_length: MAX_LINE_LENGTH,
+                bytes: if is_stored { MAX_SCANNED } else { SMALL_SCAN },
+            };
+            source.search(request, search, is_stored)
+        });
+        let results = join_all(searches.collect::<Vec<_>>()).await;
+        if !log.grep.is_empty() {
+            log.note(format!(
+                "A page has the newest {MAX_LINES} lines with this text in up to {} of each file. Case is ignored.",
+                bytes(MAX_SCANNED as f64)
+            ));
+        }
+        let mut older = Cursor::default();
+        let mut read = Vec::new();
+        let mut files = Vec::new();
+        for (source, result) in sources.iter().zip(results) {
+            match result {
+                Ok(matches) => {
+                    if is_stored && let Some(note) = limit_note(source.label, &matches) {
+                        log.note(note);
+                    }
+                    read.push(source);
+                    files.push(matches);
+                }
+                Err(note) => {
+                    log.note(note);
+                    // The next page tries the same part again.
+                    if let Some(offset) = cursor.get(&source.task.id, source.file) {
+                        older.add(&source.task.id, source.file, offset);
+                    }
+                }
+            }
+        }
+        let page = LogPage::new(&files, log.grep.is_empty());
+        for (source, offset) in read.iter().zip(&page.older) {
+            older.add(&source.task.id, source.file, *offset);
+        }
+        if page.older.iter().any(|offset| *offset > 0) {
+            log.link_older(request, &older);
+        }
+        for PageLine { file, millis, line } in page.lines {
+            log.lines.push((prefix(millis, read[file].label, is_stored), line));
+        }
+        log
+    }
+}
+
+impl Source<'_> {
+    /// Runs a search on the agent. The error is a note for the user.
+    async fn search(
+        &self,
+        request: &PageRequest,
+        search: LogSearch,
+        is_stored: bool,
+    ) -> Result<Matches, String> {
+        let Source { label, task, file } = self;
+        if search.range.is_empty() {
+            return Ok(Matches::default());
+        }
+        let searching = async {
+            match files::search(request, task, file, &search).await {
+                // Only the response to an unknown route has no message.
+                Err(RequestError::Refused(StatusCode::NOT_FOUND, why)) if why.is_empty() => match is_stored {
+                    true => Ok(None),
+                    false => files::search_end(request, task, file, &search).await.map(Some),
+                },
+                Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => Ok(Some(Matches::default())),
+                found => found.map(Some),
+            }
+        };
+        let timeout = if is_stored { RESPONSE_TIMEOUT } else { TIMEOUT };
+        match tokio::time::timeout(timeout, Box::pin(searching)).await {
+            Ok(Ok(Some(matches))) => Ok(matches),
+            Ok(Ok(None)) => Err(format!(
+                "The agent of {label} is of an older version, which can't search or page logs. Upgrade it, or download \
+                 the log from the task's page."
+            )),
+            Ok(Err(why)) => Err(format!("The log of {label} can't be read. {}", why.text())),
+            Err(_) => Err(format!("The agent of {label} didn't answer in time.")),
+        }
+    }
+}
+
+/// Says that a search has left out older output for another reason than a full page.
+fn limit_note(label: &str, matches: &Matches) -> Option<String> {
+    let limit = match matches.stop?.limit {
+        Limit::Lines => return None,
+        Limit::Bytes => bytes(MAX_SCANNED as f64),
+        Limit::Time => format!("{} seconds", TIME_LIMIT.as_secs()),
+    };
+    Some(format!("The search of {label} stopped at its limit of {limit}. “Older” continues it."))
+}
+
+/// The text before a line. Stored lines may be days old, so they have a date.
+fn prefix(millis: Option<i64>, label: &str, has_date: bool) -> String {
+    let Some(at) = millis.map(|millis| millis as f64 / 1000.0) else { return label.to_owned() };
+    let date = if has_date { format!("{:.10} ", time::iso(at)) } else { String::new() };
+    format!("{date}{} {label}", time::clock(at))
 }
 
 /// A task of an app, with the ids that locate its sandbox.
@@ -57,9 +226,24 @@ pub fn locate(framework: &str, app: &App, id: &str, agent: &str) -> Task {
     }
 }
 
-/// Reads the output of the instances that `tepui app logs` prints.
+/// Reads the output of the instances that `tepui app logs` prints. The stored log also has that of all terminated
+/// instances that the page lists.
 pub async fn read(request: &PageRequest, framework: &str, app: &App, details: &AppDetails) -> MergedLog {
-    read_tasks(request, tasks_of(framework, app, details), "tepui app logs").await
+    let mut tasks = tasks_of(framework, app, details);
+    if wants_stored(request) {
+        for ended in &details.ended {
+            let ended = ended.tasks.iter().map(|id| locate(framework, app, id, &ended.agent_id));
+            tasks.extend(ended.map(|task| (label(app, &task), task)));
+        }
+    }
+    read_tasks(request, tasks, "tepui app logs").await
+}
+
+/// Reads a page of one task's stored log: the selected file, or else both streams.
+pub async fn read_task(request: &PageRequest, task: &Task) -> MergedLog {
+    let files = request.parameter("file").map_or(FILES.to_vec(), |file| vec![file]);
+    let sources: Vec<_> = files.into_iter().map(|file| Source { label: file, task, file }).collect();
+    MergedLog::read(request, &sources).await
 }
 
 /// The tasks whose output belongs to an app's log, each with its label.
@@ -80,28 +264,19 @@ pub fn tasks_of(framework: &str, app: &App, details: &AppDetails) -> Vec<(String
 
 /// Reads the output of the first tasks. `command` prints that of all.
 pub async fn read_tasks(request: &PageRequest, mut tasks: Vec<(String, Task)>, command: &str) -> MergedLog {
-    let mut notes = Vec::new();
-    if tasks.len() > MAX_TASKS {
-        notes.push(format!(
-            "Only {MAX_TASKS} of {} tasks are shown; {command} prints all.",
-            count(tasks.len())
-        ));
-        tasks.truncate(MAX_TASKS);
+    // An unhealthy instance is listed as failed while it still runs.
+    let mut seen = std::collections::BTreeSet::new();
+    tasks.retain(|(_, task)| seen.insert(task.id.clone()));
+    let limit = if wants_stored(request) { MAX_STORED_TASKS } else { MAX_TASKS };
+    let mut sources = Vec::new();
+    for (label, task) in tasks.iter().take(limit) {
+        sources.extend(FILES.map(|file| Source { label, task, file }));
     }
-    let read_one = |(label, task): (String, Task)| async move {
-        match tokio::time::timeout(TIMEOUT, output(request, &task, label.clone())).await {
-            Ok(output) => output.map_err(|why| format!("The log of {label} can't be read. {}", why.text())),
-            Err(_) => Err(format!("The agent of {label} didn't answer in time.")),
-        }
-    };
-    let mut outputs = Vec::new();
-    for output in join_all(tasks.into_iter().map(read_one).collect::<Vec<_>>()).await {
-        match output {
-            Ok(output) => outputs.push(output),
-            Err(note) => notes.push(note),
-        }
+    let mut log = MergedLog::read(request, &sources).await;
+    if tasks.len() > limit {
+        log.note(format!("Only {limit} of {} tasks are shown; {command} prints all.", count(tasks.len())));
     }
-    MergedLog { lines: merge(&outputs), notes }
+    log
 }
 
 /// The short id of a task's instance, in a pod with the name of the container.
@@ -109,90 +284,5 @@ fn label(app: &App, task: &Task) -> String {
     match task.id.rsplit_once('.').filter(|_| app.pod.is_some()) {
         Some((_, container)) => format!("{} {container}", short_id(&task.id)),
         None => short_id(&task.id),
-    }
-}
-
-async fn output(request: &PageRequest, task: &Task, label: String) -> Result<Output, RequestError> {
-    let (stdout, stderr) =
-        tokio::join!(files::end(request, task, FILES[0]), files::end(request, task, FILES[1]));
-    // The times are read last, so that they cover all of the output.
-    Ok(Output { label, files: [stdout?, stderr?], times: files::end(request, task, OUTPUT_TIMES).await? })
-}
-
-/// The lines of a chunk with their offsets. A chunk from the middle of a file begins with an incomplete one.
-fn whole_lines(chunk: &Chunk) -> impl Iterator<Item = (u64, &str)> {
-    let lines = chunk.data.split_inclusive('\n').scan(chunk.offset, |offset, line| {
-        let start = *offset;
-        *offset += line.len() as u64;
-        Some((start, line.trim_end_matches(['\r', '\n'])))
-    });
-    lines.skip(usize::from(chunk.offset > 0))
-}
-
-/// Sorts the lines by time. Those without one, as with the logrotate logger, come first.
-fn merge(outputs: &[Output]) -> Vec<(String, Line)> {
-    let mut all = Vec::new();
-    for (source, output) in outputs.iter().enumerate() {
-        let marks: Vec<Mark> = whole_lines(&output.times).filter_map(|(_, line)| Mark::parse(line)).collect();
-        for (file, chunk) in output.files.iter().enumerate() {
-            let own: Vec<_> = marks.iter().enumerate().filter(|(_, mark)| mark.file == file).collect();
-            let mut untimed = 0;
-            let mut reader = Reader::default();
-            let lines: Vec<_> =
-                whole_lines(chunk).map(|(offset, text)| (offset, reader.line(text))).collect();
-            for (offset, line) in lines.into_iter().rev().take(MAX_LINES) {
-                let found = own[..own.partition_point(|(_, mark)| mark.offset <= offset)].last();
-                untimed += usize::from(found.is_none());
-                if untimed > MAX_UNTIMED_LINES {
-                    break;
-                }
-                // The position of a mark orders the two files within a millisecond.
-                let position = found.map_or(file, |(position, _)| *position);
-                all.push(((found.map(|(_, mark)| mark.millis), source, position, offset), line));
-            }
-        }
-    }
-    all.sort_by_key(|(order, _)| *order);
-    let newest = all.split_off(all.len().saturating_sub(MAX_LINES)).into_iter();
-    let lines = newest.map(|((millis, source, _, _), line)| {
-        let clock = millis.map(|millis| format!("{} ", time::clock(millis as f64 / 1000.0)));
-        (format!("{}{}", clock.unwrap_or_default(), outputs[source].label), line.shortened(MAX_LINE_LENGTH))
-    });
-    lines.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn task_output(label: &str, [stdout, stderr, times]: [&str; 3]) -> Output {
-        let chunk = |data: &str| Chunk { offset: 0, data: data.to_owned() };
-        Output { label: label.to_owned(), files: [chunk(stdout), chunk(stderr)], times: chunk(times) }
-    }
-
-    fn merged(outputs: &[Output]) -> Vec<String> {
-        merge(outputs).iter().map(|(prefix, line)| format!("{prefix} {}", line.text())).collect()
-    }
-
-    #[test]
-    fn log_lines_of_all_instances_are_sorted_by_time() {
-        let a = task_output("a", ["2\n5\n6", "1\r\n", "1000 0 stderr\n1000 0 stdout\n9000 2 stdout\n"]);
-        let mut b = task_output("b", ["cut\n3\n4\n", "", "2000 0 stdout\ndamaged\n3000 106 stdout\n"]);
-        b.files[0].offset = 100;
-        let expected =
-            ["00:00:01 a 1", "00:00:01 a 2", "00:00:02 b 3", "00:00:03 b 4", "00:00:09 a 5", "00:00:09 a 6"];
-        assert_eq!(merged(&[a, b]), expected);
-    }
-
-    #[test]
-    fn app_log_is_bounded_and_includes_instances_without_timestamps() {
-        let many = "x\n".repeat(5000);
-        let lines = merged(&[task_output("a", [&many, "", ""]), task_output("b", [&many, "", ""])]);
-        assert_eq!(
-            (lines.len(), &*lines[0], &*lines[MAX_UNTIMED_LINES]),
-            (2 * MAX_UNTIMED_LINES, "a x", "b x")
-        );
-        let lines = merged(&[task_output("a", [&many, &"ü".repeat(5000), "0 0 stdout\n1 0 stderr\n"])]);
-        assert_eq!((lines.len(), lines[MAX_LINES - 1].matches('ü').count()), (MAX_LINES, MAX_LINE_LENGTH));
     }
 }

@@ -8,7 +8,9 @@ use client::{Chunk, File};
 use futures_util::stream::unfold;
 use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, HeaderValue};
+use model::log_search::{Block, Limit, LogSearch, Matches, RESPONSE_TIMEOUT, Stop};
 use model::overview::{Task, TaskDetails};
+use model::sandbox::{FILES, OUTPUT_TIMES};
 use sdk::http::HttpRequest;
 use serde_json::json;
 use wire::query::encode;
@@ -37,6 +39,8 @@ pub struct Log {
     pub codes: String,
     /// Whether the last line is still incomplete.
     pub is_open: bool,
+    /// Offsets of the first line, and after the last one.
+    pub start: u64,
     pub end: u64,
     pub size: String,
     /// Address from which the script gets further output.
@@ -50,12 +54,15 @@ impl Log {
         let here = task_link(&task.framework_id, &task.id);
         // With agent and executor the master needn't look up the task each time the script asks for more.
         let more = [("file", file), ("agent", task.agent_id.as_str()), ("executor", executor_id(task))];
-        // The first line is incomplete, so it is skipped.
-        let skipped = if chunk.offset > 0 { chunk.data.find('\n').map_or(0, |at| at + 1) } else { 0 };
-        let (mut lines, codes) = styled_lines(&chunk.data[skipped..]);
+        let skipped = first_line_start(chunk);
+        let text = &chunk.data[skipped..];
+        let (mut lines, codes) = styled_lines(text);
+        let hidden = lines.len().saturating_sub(MAX_LINES);
+        let hidden_bytes: usize = text.split_inclusive('\n').take(hidden).map(str::len).sum();
         Log {
             name: file.to_owned(),
-            lines: lines.split_off(lines.len().saturating_sub(MAX_LINES)),
+            lines: lines.split_off(hidden),
+            start: chunk.offset + (skipped + hidden_bytes) as u64,
             codes,
             is_open: !chunk.data.is_empty() && !chunk.data.ends_with('\n'),
             end,
@@ -64,6 +71,11 @@ impl Log {
             download: link(&format!("{here}/download"), &[("file", file)]),
         }
     }
+}
+
+/// Position of the first whole line. A chunk from the middle of a file begins with an incomplete one.
+fn first_line_start(chunk: &Chunk) -> usize {
+    if chunk.offset > 0 { chunk.data.find('\n').map_or(0, |at| at + 1) } else { 0 }
 }
 
 /// The lines of some output, and the URL-encoded escape codes that must precede the next chunk.
@@ -151,12 +163,45 @@ async fn first_offset(request: &PageRequest, task: &Task, file: &str) -> u64 {
     request.master().get::<Chunk>(&path).await.map_or(0, |chunk| chunk.offset)
 }
 
-/// Reads the end of a file. A missing file counts as empty.
-pub async fn end(request: &PageRequest, task: &Task, file: &str) -> Result<Chunk, RequestError> {
-    match read(request, task, file, None).await {
-        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => Ok(Chunk::default()),
-        other => other.map(|(chunk, _)| chunk),
+/// Searches a file on its agent.
+pub async fn search(
+    request: &PageRequest,
+    task: &Task,
+    file: &str,
+    search: &LogSearch,
+) -> Result<Matches, RequestError> {
+    let path = format!("{}&{}", sandbox_path(task, "search", file), search.query());
+    request.master().get_within(&path, RESPONSE_TIMEOUT).await
+}
+
+/// Reads the end of a file and searches it here, for agents of older versions.
+pub async fn search_end(
+    request: &PageRequest,
+    task: &Task,
+    file: &str,
+    search: &LogSearch,
+) -> Result<Matches, RequestError> {
+    let invalid = |why: std::io::Error| RequestError::InvalidResponse(why.to_string());
+    let block = last_lines(request, task, file).await?;
+    let mut matches = search.run(&block, &|| false).map_err(invalid)?;
+    if block.offset > 0 {
+        matches.stop.get_or_insert(Stop { offset: block.offset, limit: Limit::Bytes });
     }
+    if let Some(index) = FILES.iter().position(|name| *name == file) {
+        let times = last_lines(request, task, OUTPUT_TIMES).await?;
+        search.add_times(&mut matches, index, &times, &|| false).map_err(invalid)?;
+    }
+    Ok(matches)
+}
+
+/// Reads the last whole lines of a file. A missing file counts as empty.
+async fn last_lines(request: &PageRequest, task: &Task, file: &str) -> Result<Block, RequestError> {
+    let chunk = match read(request, task, file, None).await {
+        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => return Ok(Block::default()),
+        other => other?.0,
+    };
+    let start = first_line_start(&chunk);
+    Ok(Block { offset: chunk.offset + start as u64, data: chunk.data[start..].into() })
 }
 
 /// The offset in the file after a chunk. If a character is cut at the end, the next chunk begins with it. Invalid UTF-8
@@ -272,7 +317,8 @@ mod tests {
             (log(0, "one\ntwo").lines.len(), log(0, "one\ntwo").is_open, cut.is_open),
             (2, true, false)
         );
-        assert_eq!(log(0, &"\n".repeat(5000)).lines.len(), MAX_LINES);
+        let many = log(0, &"\n".repeat(5000));
+        assert_eq!((many.lines.len(), many.start, cut.start), (MAX_LINES, 4000, 110));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use model::text::shell_word;
 use security::access::PATH_LABEL;
 use wire::query::encode;
 
+use super::app_log::{self, MergedLog};
 use super::files::{self, Files, Log};
 use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link, task_name};
 use crate::amounts::{megabytes, number};
@@ -85,7 +86,9 @@ pub struct TaskPage {
     crumbs: [(String, String); 2],
     uses: Vec<(&'static str, UsageBar)>,
     now: f64,
+    /// The end of each file, unless `log` is a page of the stored log.
     logs: Result<Vec<Log>, String>,
+    log: MergedLog,
     directory: String,
     dir_up: Option<String>,
     files: Result<Files, String>,
@@ -110,8 +113,16 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
     };
     let directory = request.parameter("folder").unwrap_or_default().to_owned();
     let file = request.parameter("file").unwrap_or_default().to_owned();
-    let (logs, files, container) = tokio::join!(
-        files::logs(&request, &task, &file),
+    let read_logs = async {
+        if app_log::wants_stored(&request) {
+            return (Ok(Vec::new()), app_log::read_task(&request, &task).await);
+        }
+        let logs = files::logs(&request, &task, &file).await;
+        let log = MergedLog::before(&request, &task, logs.as_deref().unwrap_or_default());
+        (logs, log)
+    };
+    let ((logs, log), files, container) = tokio::join!(
+        Box::pin(read_logs),
         files::list(&request, &task, &directory),
         container(&request, &task),
     );
@@ -119,7 +130,7 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
     let shown = AgentData { directory, file, logs, files, container };
     let frame = Frame::load(&request, NavItem::Other, title, format!("GET {data}")).await;
-    page(StatusCode::OK, &TaskPage::new(frame, task, shown, time::now()))
+    page(StatusCode::OK, &TaskPage { log, ..TaskPage::new(frame, task, shown, time::now()) })
 }
 
 /// Requests the task's container from its agent; none after a timeout.
@@ -164,6 +175,7 @@ impl TaskPage {
             uses: container.map(|container| uses(&container.statistics, &task, now)).unwrap_or_default(),
             now,
             logs: shown.logs.map_err(|why| why.text()),
+            log: MergedLog::default(),
             directory: shown.directory,
             dir_up,
             files: shown.files.map_err(|why| why.text()),

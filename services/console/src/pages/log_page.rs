@@ -1,0 +1,164 @@
+//! One page of a log that consists of several files: the newest lines of all, and where the page before it ends. Pure.
+
+use std::cmp::Reverse;
+
+use model::log_search::{Match, Matches};
+use ring::digest::{SHA256, digest};
+
+use crate::log_text::{Line, Reader};
+
+/// Maximum number of lines on a page.
+pub const MAX_LINES: usize = 300;
+
+/// For each file, the offset at which a page ends. Files that it doesn't list are read from their end.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Cursor(Vec<(u32, u64)>);
+
+impl Cursor {
+    /// Parses the parameter of a URL, and ignores invalid parts.
+    pub fn parse(text: &str) -> Cursor {
+        let entry = |entry: &str| {
+            let (key, offset) = entry.split_once('.')?;
+            Some((u32::from_str_radix(key, 16).ok()?, offset.parse().ok()?))
+        };
+        Cursor(text.split('-').filter_map(entry).collect())
+    }
+
+    pub fn text(&self) -> String {
+        self.0.iter().map(|(key, offset)| format!("{key:x}.{offset}")).collect::<Vec<_>>().join("-")
+    }
+
+    pub fn get(&self, task: &str, file: &str) -> Option<u64> {
+        let wanted = key(task, file);
+        self.0.iter().find(|(key, _)| *key == wanted).map(|(_, offset)| *offset)
+    }
+
+    pub fn add(&mut self, task: &str, file: &str, offset: u64) {
+        self.0.push((key(task, file), offset));
+    }
+}
+
+/// A hash of a file's name, which keeps the URL short for many tasks.
+fn key(task: &str, file: &str) -> u32 {
+    let hash = digest(&SHA256, format!("{task}/{file}").as_bytes());
+    hash.as_ref().iter().take(4).fold(0, |key, byte| key << 8 | u32::from(*byte))
+}
+
+/// A line of a page.
+pub struct PageLine {
+    /// Index of its file.
+    pub file: usize,
+    pub millis: Option<i64>,
+    pub line: Line,
+}
+
+pub struct LogPage {
+    /// Sorted by time. Lines without one, as with the logrotate logger, come first.
+    pub lines: Vec<PageLine>,
+    /// For each file, the offset at which the page before this one ends; 0 if it has no older lines.
+    pub older: Vec<u64>,
+}
+
+impl LogPage {
+    /// Merges the results of the same search in several files. If these are `consecutive` lines, a style lasts from
+    /// one to the next.
+    pub fn new(files: &[Matches], consecutive: bool) -> LogPage {
+        // Lines are taken from the end of their files, so that none is skipped even if a clock was set back.
+        let mut left: Vec<usize> = files.iter().map(|file| file.lines.len()).collect();
+        for _ in 0..MAX_LINES {
+            let candidates = files.iter().zip(&left).enumerate().filter_map(|(index, (file, left))| {
+                let line = file.lines[..*left].last()?;
+                // Files without times take turns, so that one instance doesn't displace the others.
+                Some((line.millis, line.order, Reverse(file.lines.len() - left), index))
+            });
+            let Some((.., index)) = candidates.max() else { break };
+            left[index] -= 1;
+        }
+        let mut lines = Vec::new();
+        let mut older = Vec::new();
+        for (index, (file, left)) in files.iter().zip(left).enumerate() {
+            older.push(match left {
+                0 => file.stop.map_or(0, |stop| stop.offset),
+                _ => file.lines.get(left).map_or(file.end, |first| first.offset),
+            });
+            let mut reader = Reader::default();
+            for (position, Match { text, is_cut, millis, order, .. }) in file.lines.iter().enumerate() {
+                if *is_cut || !consecutive {
+                    reader = Reader::default();
+                }
+                let line = reader.line(text);
+                if position >= left {
+                    lines.push((*order, PageLine { file: index, millis: *millis, line }));
+                }
+            }
+        }
+        lines.sort_by_key(|(order, line)| (line.millis, *order));
+        LogPage { lines: lines.into_iter().map(|(_, line)| line).collect(), older }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::log_search::{Block, LogSearch};
+
+    use super::*;
+
+    /// All pages of files with their times, newest first.
+    fn pages(files: &[(&str, &str)]) -> Vec<Vec<String>> {
+        let block = |text: &str| Block { offset: 0, data: text.into() };
+        let mut ends = vec![u64::MAX; files.len()];
+        let mut pages = Vec::new();
+        while ends.iter().any(|end| *end > 0) {
+            let results = files.iter().zip(&ends).map(|((text, times), end)| {
+                let search = LogSearch { range: 0..*end, lines: MAX_LINES, ..LogSearch::default() };
+                let mut matches = search.run(&block(text), &|| false).unwrap();
+                search.add_times(&mut matches, 0, &block(times), &|| false).unwrap();
+                matches
+            });
+            let page = LogPage::new(&results.collect::<Vec<_>>(), true);
+            pages.push(page.lines.iter().map(|one| one.line.text()).collect());
+            ends = page.older;
+        }
+        pages
+    }
+
+    #[test]
+    fn pages_have_each_line_once_in_the_order_of_time() {
+        let many: Vec<String> = (0..700).map(|number| format!("{number:03}")).collect();
+        let pages = pages(&[
+            (&many.join("\n"), "20 0 stdout\n40 2000 stdout\n"),
+            ("early\r\nbetween\n", "10 0 stdout\n30 7 stdout\n"),
+            ("oldest\n", "5 0 stdout\n"),
+        ]);
+        assert_eq!(pages.iter().map(Vec::len).collect::<Vec<_>>(), [300, 300, 103]);
+        let mut expected = many;
+        expected.insert(500, "between".to_owned());
+        expected.splice(..0, ["oldest".to_owned(), "early".to_owned()]);
+        assert!(pages.iter().rev().flatten().eq(&expected));
+    }
+
+    #[test]
+    fn files_without_timestamps_share_a_page() {
+        let pages = pages(&[(&"a\n".repeat(400), ""), (&"b\n".repeat(400), "")]);
+        assert_eq!(pages[0].concat(), "a".repeat(150) + &"b".repeat(150));
+        assert_eq!(pages.concat().len(), 800);
+    }
+
+    #[test]
+    fn styles_do_not_carry_over_between_search_results() {
+        let lines = ["\x1b[31mred", "next"].map(|text| Match { text: text.to_owned(), ..Match::default() });
+        let files = [Matches { lines: lines.to_vec(), ..Matches::default() }];
+        let class = |consecutive| LogPage::new(&files, consecutive).lines[1].line.runs[0].class.clone();
+        assert_eq!([class(true), class(false)], ["fg1", ""]);
+    }
+
+    #[test]
+    fn cursors_survive_a_url_and_ignore_invalid_parts() {
+        let mut cursor = Cursor::default();
+        cursor.add("web.1", "stdout", 7);
+        cursor.add("web.1", "stderr", 0);
+        let parsed = Cursor::parse(&format!("x.1-{}--1.", cursor.text()));
+        assert_eq!(parsed, cursor);
+        assert_eq!([parsed.get("web.1", "stdout"), parsed.get("web.2", "stdout")], [Some(7), None]);
+    }
+}
