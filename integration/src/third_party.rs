@@ -54,9 +54,15 @@ impl ThirdPartyClient {
     /// Starts the client in a cluster's directory.
     #[track_caller]
     pub fn start(command: &mut Command, cluster: &Cluster) -> ThirdPartyClient {
-        let log = cluster.path("client.err");
+        ThirdPartyClient::start_in(command, &cluster.path(""))
+    }
+
+    /// Starts the client in a directory, which also gets its log.
+    #[track_caller]
+    pub fn start_in(command: &mut Command, dir: &Path) -> ThirdPartyClient {
+        let log = dir.join("client.err");
         let errors = File::create(&log).or_fail("the client's log");
-        command.current_dir(cluster.path("")).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
+        command.current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
         command.env("TEST_TIMEOUT_MS", default_timeout().as_millis().to_string());
         let mut child = command.spawn().or_fail(format!("starting {command:?}"));
         let commands = child.stdin.take();

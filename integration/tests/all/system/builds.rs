@@ -31,7 +31,7 @@ const ZEROS_400_MB: &str = "sha256:6ed5e85372e488807486f4446e2a3a501d319be812e96
 const ZEROS_2_GB: &str = "sha256:a7c744c13cc101ed66c29f672f92455547889cc586ce6d44fe76ae824958ea51";
 const IMAGES: &str = "tepui image list --cluster --json";
 
-fn write_project(user: &FreshHost) {
+pub(super) fn write_project(user: &FreshHost) {
     needs!("buildah", "skopeo", "restic");
     // The test hosts' /var/lib is an overlay already.
     user.run("mkdir -p containers /var/lib/containers && mount --bind containers /var/lib/containers");

@@ -6,6 +6,7 @@ mod builds;
 mod chaos;
 mod docker;
 mod image_sharing;
+mod invited_viewer;
 mod many_tasks;
 mod revocation;
 mod rolling_upgrade;

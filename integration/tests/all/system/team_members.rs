@@ -1,4 +1,5 @@
-//! A team's own admin, job names and plain secret names, and a grant outside of all teams, through the gateway.
+//! A team's own admin, job names and plain secret names, and a grant outside of all teams, through the gateway. Then the
+//! same cluster in a browser.
 
 use integration::images::busybox;
 use serde_json::json;
@@ -6,14 +7,17 @@ use serde_json::json;
 use crate::server::site::{Site, Size, start_first_server};
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, chromium"]
 fn teams_manage_their_own_members_jobs_and_secrets() {
     let site = Site::new();
     let user = &site.user;
     busybox().write(&user.path("image"));
     let image = format!("oci:{}", user.path("image").display());
     let mut server = site.host(1);
-    let line = format!("tepui server --agent --local_image_dirs={}", user.path("").display());
+    let line = format!(
+        "TEPUI_READY_DELAY=0secs tepui server --agent --local_image_dirs={}",
+        user.path("").display()
+    );
     user.run(&start_first_server(&mut server, &line).login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
     user.run(
@@ -68,4 +72,6 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
     user.run("tepui team create lab --members=carl");
     site.wait_for("tepui logs old --context=carl", |output| output.code == 1);
     assert!(user.run("tepui logs old").contains("private"));
+
+    super::invited_viewer::check_console(&site, &server);
 }
