@@ -87,6 +87,7 @@ const GATEWAY: &[(&str, &str)] = &[
     ("Console", "/ui/ /ui/stacks /ui/apps /ui/jobs /ui/app/{G}/web /ui/job/{J} /ui/edit/{G}/web"),
     ("ConsoleFile", "/ui/console.css"),
     ("SignInPage", "/login"),
+    ("Invitation", "/ui/invitation"),
     ("SingleSignOn", "/ui/sign-in/oidc"),
     ("Login", "/acs/api/v1/auth/login"),
     ("SignOut", "/logout"),
