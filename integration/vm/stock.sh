@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Creates DIR/stock: DIR/debian as a usual server, with systemd-resolved, ufw, and kernel modules
+# Creates DIR/stock: DIR/debian as a usual server, with systemd-resolved, ufw, curl, and kernel modules
 # that load on demand.
 # Usage: stock.sh DIR
 set -euo pipefail
 dir=$(cd "$1" && pwd)
-[ -d "$dir/stock" ] && exit 0
+# A directory from an earlier version of this script lacks curl and is replaced.
+[ -x "$dir/stock/usr/bin/curl" ] && exit 0
 # shellcheck source=/dev/null
 . /etc/os-release
 root="$dir/stock.new"
-rm -rf "$root"
-mmdebstrap --mode=root --variant=extract --include=systemd-resolved,ufw,nftables,iproute2,kmod \
+rm -rf "$root" "$dir/stock"
+mmdebstrap --mode=root --variant=extract --include=systemd-resolved,ufw,nftables,iproute2,kmod,curl \
     "$VERSION_CODENAME" "$root" "${DEBIAN_MIRROR:-http://deb.debian.org/debian}" >"$dir/stock.log" 2>&1 || {
     tail -n 20 "$dir/stock.log" >&2
     exit 1

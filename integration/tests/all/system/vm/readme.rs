@@ -2,7 +2,7 @@
 //! the host doesn't have. The host has systemd-resolved, and ufw with the manual's rules. The cluster then goes through a
 //! package upgrade, a power failure and a failed change of its flags, and is uninstalled.
 //!
-//! The machine has two addresses, and plays both the README's server and its agent.
+//! The machine has two addresses, and plays both the README's server and its agent. The agent downloads its binary.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,9 +13,10 @@ use integration::machine::{
     ADDRESSES, Forward, IPV6_ADDRESS, Machine, ROUTER_ADDRESS, STEP_TIMEOUT, download,
 };
 use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs, within};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::stock_host::{assert_only_public_ports_answer, assert_state, enable_firewall, kernel_state};
+use crate::server::downloads::TAMPERING_CURL;
 use crate::server::resolver::start_resolver;
 use crate::server::traffic::{Https, Traffic};
 
@@ -33,6 +34,8 @@ const INSTALL_PACKAGE: &str = "/usr/bin/dpkg --force-depends --force-unsafe-io -
 const DATABASE: &str = r##"echo start >>data/index.html; mkdir -p data/cgi-bin; f=data/cgi-bin/events
 printf "#!/bin/sh\necho Content-Type: text/event-stream; echo; while echo data: x; do sleep 2; done" >$f
 chmod +x $f; exec httpd -f -h data"##;
+/// A configuration of OpenSSL, as a format for printf.
+const CHACHA20: &str = r"openssl_conf=a\n[a]\nssl_conf=b\n[b]\nsystem_default=c\n[c]\nCiphersuites=TLS_CHACHA20_POLY1305_SHA256\n";
 const SHOP_PAGE: &str = "Our products: tea, coffee";
 
 struct Trial {
@@ -161,10 +164,43 @@ impl Trial {
              tee /etc/default/tepui-agent /etc/default/tepui-server"
         ));
         let printed = self.as_root(&self.setup_command("tepui server", ""));
-        self.as_root(&format!("{} --ip={}", self.setup_command("tepui agent", &printed), ADDRESSES[1]));
+        self.join_with_curl(&printed);
         let login = self.setup_command("tepui login", &printed);
         self.on_laptop(&format!("{login} --server={PUBLIC_NAME}:{}", GATEWAY.public));
         self.wait_until_healthy();
+    }
+
+    /// Runs lines in a shell that doesn't see the package's binary. `FIRST` is put at the start of its `PATH`.
+    fn paste(&self, prefix: &str, lines: &str) -> String {
+        self.as_root(&format!(
+            "cat >~/paste <<'END'\nmount --bind /dev/null /usr/bin/tepui || exit\n{lines}\nEND\n\
+             {prefix} PATH=$FIRST:/usr/local/bin:$PATH unshare -m sh ~/paste"
+        ))
+    }
+
+    fn join_with_curl(&self, printed: &str) {
+        let install = printed.lines().find(|line| line.contains("curl ")).or_fail("the install command");
+        let join = format!("{} --ip={}", self.setup_command("tepui agent", printed), ADDRESSES[1]);
+        self.as_root(&format!("cd && {TAMPERING_CURL}"));
+        for (file, cause) in [("/ca.pem", "ca.pem: FAILED"), ("/binary", "has the wrong checksum")] {
+            let prefix = format!("export FILE={file} FIRST=~/tampered; !");
+            let output = self.paste(&prefix, &format!("{install}\n{join}"));
+            assert!(output.contains(cause), "{output}");
+            self.as_root(
+                "test ! -e /usr/local/bin/tepui -a ! -e ~/executed -a ! -e /var/lib/tepui/agent/tls",
+            );
+        }
+        // Emulated TLS is slow. A token's command bypasses the gateway, and ChaCha20 is three times as fast as AES.
+        let created: Value =
+            serde_json::from_str(&self.as_root("tepui token create agent --json")).or_fail("the token");
+        self.as_root(&format!("printf '{CHACHA20}' >~/openssl.cnf"));
+        let prefix = "export FIRST=/usr/local/bin OPENSSL_CONF=~/openssl.cnf;";
+        self.paste(prefix, created["install"].as_str().or_fail("the token's install command"));
+        self.paste(prefix, &join);
+        let program = self.as_root("readlink /proc/$(systemctl show --value -p MainPID tepui-agent)/exe");
+        assert_eq!(program, "/usr/local/bin/tepui");
+        // The installation returns once the agent has registered.
+        self.as_root("tepui status | grep -E '^Agents: +[01] of 1 ready'");
     }
 
     /// Runs all terminals that the README shows, and compares their output.
