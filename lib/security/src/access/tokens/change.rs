@@ -145,6 +145,7 @@ impl AccessRecord {
             TokenChange::Redeem(redemption) => self.redeem(redemption, now)?,
             TokenChange::Create { id, grant, until, maker, key } => {
                 let name = grant.who.to_string();
+                self.protect_roles_of_person(&grant, now)?;
                 let limit = Some((grant.role, grant.path.clone()));
                 let token = IssuedToken {
                     kind: IssuedKind::Ci,
@@ -192,6 +193,24 @@ impl AccessRecord {
         self.tokens.issued.retain(|_, token| token.name != name);
         let cutoff = Cutoff { time: now, version: self.version };
         self.tokens.cutoffs.insert(name, cutoff);
+        Ok(())
+    }
+
+    /// Refuses a CI token whose grant would change the roles of a person with the same name.
+    fn protect_roles_of_person(&self, grant: &Grant, now: u64) -> Result<(), String> {
+        let name = grant.who.to_string();
+        let mut tokens = self.tokens.current(now);
+        let is_person = tokens.any(|(_, token)| token.kind == IssuedKind::Login && token.name == name);
+        let promotes = !includes_role(&self.granted_roles(&Subject::named(&name)), grant.role, &grant.path);
+        let demotes = self
+            .rows
+            .iter()
+            .any(|row| row.who == grant.who && row.path == grant.path && row.role > grant.role);
+        if is_person && (promotes || demotes) {
+            return Err(format!(
+                "{name} is a person with a login, whose role this token would change; give it its own name, such as {name}-ci"
+            ));
+        }
         Ok(())
     }
 
