@@ -73,6 +73,9 @@ impl Services {
         }
         let mut jobs = all_jobs(clients).await?;
         jobs.retain(|job| job["labels"][LABEL] == scope.stack && scope.has(&scope.name_of(job_name(job))));
+        if apps.is_empty() && jobs.is_empty() {
+            Box::pin(crate::stack::access::require_role(&clients.master, &scope.stack)).await?;
+        }
         Ok(Services { apps, jobs })
     }
 

@@ -54,7 +54,10 @@ pub fn add_args(options: &mut Options, matches: &ArgMatches) {
     options.files.extend(all_values(matches, "file").into_iter().map(PathBuf::from));
     options.env_files.extend(all_values(matches, "env_file").into_iter().map(PathBuf::from));
     options.profiles.extend(all_values(matches, "profile"));
-    options.name = matches.get_one::<String>("project_name").cloned().or(options.name.take());
+    // Messages call a stack by its path, such as /shop/prod.
+    let without_slash =
+        |name: &String| name.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(name).to_owned();
+    options.name = matches.get_one::<String>("project_name").map(without_slash).or(options.name.take());
 }
 
 /// Prints warnings to standard error.

@@ -79,6 +79,10 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
         let work = async {
             with_timeout(timeout, lease.acquire(seizes)).await?;
             let (removal, last_change, hosts) = Box::pin(plan(&clients, &source, request)).await?;
+            // The name of a native stack needn't be one of the user's paths.
+            if removal.is_empty() && (source.project().is_some() || name.contains('/')) {
+                super::access::require_role(&clients.master, name).await?;
+            }
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, request.yes).await?;
             let changes = async {

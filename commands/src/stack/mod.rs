@@ -4,6 +4,7 @@
 //! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
 //! object names its stack, and the master keeps the stack's [`record`].
 
+pub(crate) mod access;
 mod addresses;
 mod agents;
 pub mod apply;
@@ -43,6 +44,7 @@ pub(crate) mod removal;
 mod replica_volumes;
 mod requirements;
 mod rollout;
+mod routes;
 mod schedules;
 mod secrets;
 mod services;

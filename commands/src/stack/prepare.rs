@@ -20,6 +20,7 @@ use model::secrets::SecretPath;
 use model::stacks::StackSettings;
 use security::access::Rule;
 
+use super::access;
 use super::agents::{self, AgentState};
 use super::build::{Building, Work};
 use super::dry_run::{self, Located};
@@ -204,9 +205,8 @@ pub(super) async fn define(
         earlier_rules::drop_refused(project, &mut translation);
     }
     let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
-    let homes: Vec<String> = roles.iter().flatten().map(|(_, path)| path.to_string()).collect();
     // At once, since the first refused request ends the command.
-    advise_home(&name, &homes).into_iter().for_each(warn);
+    access::advise(&name, roles.as_deref().unwrap_or_default()).into_iter().for_each(warn);
     let mut findings = Findings::default();
     let images = loop {
         let inputs = images::Inputs { project, draft: &stack, translation: &translation, agents, options };
@@ -237,14 +237,6 @@ pub(super) async fn define(
         findings,
         ..Defined::default()
     })
-}
-
-/// Advice for a user who has roles only at these paths, if the stack is outside of them.
-fn advise_home(name: &str, homes: &[String]) -> Option<String> {
-    let group = std::path::Path::new("/").join(name);
-    let home = homes.first().filter(|_| !homes.iter().any(|home| group.starts_with(home)))?;
-    let inside = format!("{}/{}", home.trim_matches('/'), name.rsplit('/').next()?);
-    Some(format!("you have no role at /{name}; `-p {inside}` puts the stack into {home}"))
 }
 
 fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
@@ -324,6 +316,7 @@ async fn validate(
         Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
     note_unlimited(&plan, &options, &mut findings);
     plan::check_deployments(&plan, &snapshot, &mut findings);
+    super::routes::check(&plan, &snapshot, &mut findings);
     Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
     Box::pin(capacity::check(clients, &plan, &agents, &mut findings)).await?;
     Box::pin(super::replica_volumes::check_scheduler(&clients.marathon, &plan, &mut findings)).await;
