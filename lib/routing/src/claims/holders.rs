@@ -26,8 +26,8 @@ pub struct NameHolder {
 /// Error: a client asks for a name of a stack that it may not edit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{name} belongs to the stack {stack}, so using it needs the role edit at {stack}; choose another name. If that \
-     stack is down for good, its editors can run: tepui claim release '{name}' {stack}",
+    "{name} belongs to the stack {stack}, so using it needs the role edit at {stack}; choose another name, or have \
+     someone with that role deploy this once. If that stack is down for good, its editors can run: tepui claim release '{name}' {stack}",
     name = .name.to_string().escape_debug()
 )]
 pub struct OwnedName {
@@ -39,6 +39,12 @@ impl Claim {
     /// Whether a stack can own this kind of name.
     pub fn is_ownable(&self) -> bool {
         matches!(self.kind, Kind::Host | Kind::Path)
+    }
+
+    /// The path `/` of a path's host name.
+    fn root_path(&self) -> Option<Claim> {
+        let (host, _) = self.name.split_once('/').filter(|_| self.kind == Kind::Path)?;
+        Some(Claim { kind: Kind::Path, name: format!("{host}/") })
     }
 }
 
@@ -59,10 +65,13 @@ impl NameHolders {
         let covering = name.covering();
         let upper = [name].into_iter().chain(&covering);
         let mut found: Vec<_> = upper.filter_map(|other| self.holders.get_key_value(other)).collect();
-        if let Some(stem) = name.stem() {
-            found.extend(self.holders.range(&stem..).take_while(|(other, _)| other.has_stem(&stem)));
-        }
+        found.extend(self.covered(name));
         found
+    }
+
+    fn covered(&self, name: &Claim) -> Vec<(&Claim, &BTreeSet<NameHolder>)> {
+        let Some(stem) = name.stem() else { return Vec::new() };
+        self.holders.range(&stem..).take_while(|(other, _)| other.has_stem(&stem)).collect()
     }
 
     /// Requires that a client can use a name.
@@ -72,7 +81,11 @@ impl NameHolders {
         if self.holders.get(name).is_some_and(is_in_reach) {
             return Ok(());
         }
-        for (other, holders) in self.overlapping(name) {
+        // A new name takes requests from the most specific one that covers it, and would get those of the ones below it.
+        let upper = name.covering().into_iter().chain(name.root_path()).chain([name.clone()]);
+        let upper = upper.filter_map(|other| self.holders.get_key_value(&other));
+        let nearest = upper.max_by_key(|(other, _)| (*other == name, other.name.len()));
+        for (other, holders) in nearest.into_iter().chain(self.covered(name)) {
             if let Some(stack) = holders.iter().find(|holder| holder.is_stack)
                 && !is_in_reach(holders)
             {
@@ -96,23 +109,33 @@ mod tests {
             ("host:both.example", "/shop/prod", true),
             ("path:both.example/pay", "/shop/prod", true),
             ("host:both.example", "/shop/test", true),
+            ("path:both.example/", "/shop/prod", true),
+            ("path:both.example/test", "/shop/test", true),
             ("host:plain.example", "/shop/plain", false),
         ] {
             holders.add(name.parse().unwrap(), path.to_owned(), is_stack);
         }
         let holders: NameHolders = serde_json::from_value(serde_json::json!(holders)).unwrap();
         let check = |name: &str| holders.check(&name.parse().unwrap(), &|path| path == "/shop/test");
-        for name in
-            ["host:WWW.shop.example", "host:*.shop.example", "host:a.api.example", "path:both.example/pay/x"]
-        {
+        for name in [
+            "host:WWW.shop.example",
+            "host:*.shop.example",
+            "host:a.api.example",
+            "path:both.example/pay/x",
+            "path:both.example/index.html",
+        ] {
             assert!(
                 check(name).unwrap_err().to_string().contains("belongs to the stack /shop/prod"),
                 "{name}"
             );
         }
-        for name in
-            ["host:test.shop.example", "host:plain.example", "host:both.example", "path:both.example/test"]
-        {
+        for name in [
+            "host:test.shop.example",
+            "host:plain.example",
+            "host:both.example",
+            "path:both.example/test",
+            "path:both.example/test/more",
+        ] {
             assert_eq!(check(name), Ok(()), "{name}");
         }
     }

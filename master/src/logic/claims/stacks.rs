@@ -117,7 +117,7 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
             "{other} uses it too, so the role edit at {} reaches this host name of the stack {stack}",
             grant.path
         );
-        let remedy = format!("if that isn't intended, give {other} another host name");
+        let remedy = "if that isn't intended, apply one of the two with another host name";
         let subject = Subject::new("host name", name.to_string().trim_start_matches("host:"));
         Some(Problem::advice("host_name_shared", subject, cause, remedy).owned_by(stack))
     };

@@ -74,7 +74,9 @@ impl Cluster {
         let volume = NamedVolume::new(&record.path[1..]).unwrap();
         let map = VolumeMap::of([record], MapContext::default());
         let workload = format!("{own}/x");
-        let Ok(path) = volume.path(&workload, map.home_of(&workload, "shop")) else { return false };
+        let Ok(path) = volume.path(&workload, model::named_volumes::home(&workload, "shop", false)) else {
+            return false;
+        };
         let is_owned = self.state.stacks.get(path.stack_name()).is_some_and(|stack| stack.owns(&path));
         !is_owned
             || map.beyond_reach(&workload, "shop", &[volume], &|path| self.may_edit(who, path)).is_empty()
