@@ -127,6 +127,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 let agent = master.agent(&volume.agent_id).await?;
                 change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
                 super::named::await_report(&master, &volume.agent_id, &volume.volume, true).await?;
+                note_other_copies(&all, volume);
             }
             Some(app) => {
                 for one in all
@@ -157,6 +158,19 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
     };
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
+}
+
+/// A deployment after the deletion may have created an empty volume on another agent, where its workloads stay.
+fn note_other_copies(all: &[Volume], restored: &Volume) {
+    let is_other = |one: &&Volume| {
+        is_live_named(one) && one.volume == restored.volume && one.agent_id != restored.agent_id
+    };
+    for Volume { volume, host, .. } in all.iter().filter(is_other) {
+        print::note(visible(&format!(
+            "tepui: warning: workloads keep using the other copy of {volume}, on {host}. To switch to the restored one, \
+             stop them, run `tepui volume delete {volume}@{host}`, and start them again"
+        )));
+    }
 }
 
 fn warn_unsealed(error: &anyhow::Error) {

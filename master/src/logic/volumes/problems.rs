@@ -114,7 +114,8 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
     let cause =
         format!("the copy on {} is not used, and may have other data than that on {}", copy.host, other.host);
     let remedy = format!(
-        "remove one with `tepui volume delete {}@HOST`, or with `tepui volume forget` if its agent is gone",
+        "find out which has your data, and remove the other with `tepui volume delete {}@HOST`, or with \
+         `tepui volume forget` if its agent is gone",
         copy.path
     );
     Some(Problem::warning("volume_conflict", Subject::new("volume", &copy.path), cause, remedy))
