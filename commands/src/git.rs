@@ -24,7 +24,7 @@ fn find_commit(path: &Path) -> Option<String> {
     };
     git(&["ls-files", "--error-unmatch", "--"], Some(&path))?;
     let hash = String::from_utf8(git(&["rev-parse", "HEAD"], None)?).ok()?;
-    let changes = git(&["status", "--porcelain", "--untracked-files=no", "--"], Some(&path))?;
+    let changes = git(&["status", "--porcelain", "--untracked-files=normal", "--"], Some(&path))?;
     let commit = format!("{}{}", hash.trim(), if changes.is_empty() { "" } else { DIRTY_SUFFIX });
     is_commit(&commit).then_some(commit)
 }

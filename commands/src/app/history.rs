@@ -14,6 +14,9 @@ use super::{app_argument, app_or_service, status};
 
 pub(super) use super::show::FLAGS;
 
+/// Maximum number of characters of a change in the table. `--json` has all of it.
+const MAX_CHANGE_LENGTH: usize = 120;
+
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("List the last 25 versions of an app, with who deployed them, the git commit and the result")
@@ -41,12 +44,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "failure": one.failure, "changes": changes,
             }));
             let failure = one.failure.iter().map(|failure| format!("({failure})"));
-            let text = changes.into_iter().chain(failure).collect::<Vec<_>>().join(", ");
+            let text =
+                changes.iter().map(|change| shorten(change)).chain(failure).collect::<Vec<_>>().join(", ");
             let commit = short_commit(&one.author.commit);
             table.row([one.version.clone(), author.to_owned(), commit, result.to_owned(), text]);
         }
         Ok(if as_json { print::json(&json!({ "versions": versions })) } else { table.print() }?)
     })
+}
+
+fn shorten(change: &str) -> String {
+    match change.char_indices().nth(MAX_CHANGE_LENGTH) {
+        Some((end, _)) => format!("{}…", &change[..end]),
+        None => change.to_owned(),
+    }
 }
 
 fn changes(version: &VersionChanges) -> Vec<String> {

@@ -100,7 +100,9 @@ fn is_needed(record: &StackRecord) -> bool {
 /// Moves the last result to the earlier ones.
 fn archive_result(record: &mut StackRecord) {
     let Some(mut result) = record.last_result.take() else { return };
-    result.message = result.message.chars().take(MAX_EARLIER_MESSAGE).collect();
+    if let Some((end, _)) = result.message.char_indices().nth(MAX_EARLIER_MESSAGE) {
+        result.message.replace_range(end.., "…");
+    }
     record.earlier_results.insert(0, result);
     record.earlier_results.truncate(MAX_HISTORY);
 }

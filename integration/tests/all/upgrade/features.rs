@@ -23,6 +23,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: set_backup_target, check: check_volume_backup },
     Feature { set_up: deploy_moving_stack, check: check_volume_move },
     Feature { set_up: |_| {}, check: check_operations },
+    Feature { set_up: |_| {}, check: check_history },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -40,6 +41,21 @@ fn check_status(cluster: &Cluster<'_>) {
 fn check_apply(cluster: &Cluster<'_>) {
     cluster.run("tepui diff -f ledger");
     assert_eq!(cluster.run("tepui apply -f ledger"), "ledger: up to date");
+}
+
+/// The history and the audit search include what the release has recorded.
+fn check_history(cluster: &Cluster<'_>) {
+    if cluster.step != LAST_STEP {
+        return;
+    }
+    let results = cluster
+        .run("tepui compose -p ledger history --format=json | jq -r '.[] | .Author + \" \" + .Result'");
+    let results: Vec<&str> = results.lines().collect();
+    assert!(results.len() > AGENTS && results.iter().all(|one| *one == "admin up to date"), "{results:?}");
+    assert_eq!(cluster.run("tepui app history /ledger/db --json | jq -r '.versions[].result'"), "deployed");
+    let found =
+        cluster.run("tepui audit --user=admin --path=/ledger/db --json | jq -c '[.entries != [], .missing]'");
+    assert_eq!(found, "[true,[]]");
 }
 
 /// Creates and runs a job. Those of the earlier steps are still there.

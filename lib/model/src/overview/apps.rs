@@ -234,7 +234,7 @@ pub enum VersionResult {
     /// It is current.
     Deployed,
     /// It was rolled out, and has a successor.
-    Replaced,
+    Succeeded,
 }
 
 impl VersionResult {
@@ -246,7 +246,7 @@ impl VersionResult {
             VersionResult::Failed => "failed",
             VersionResult::NotCompleted => "not completed",
             VersionResult::Deployed => "deployed",
-            VersionResult::Replaced => "replaced",
+            VersionResult::Succeeded => "succeeded",
         }
     }
 }
@@ -260,7 +260,7 @@ impl VersionChanges {
             _ if self.failure.is_some() => VersionResult::Failed,
             (_, false) => VersionResult::NotCompleted,
             (true, true) => VersionResult::Deployed,
-            (false, true) => VersionResult::Replaced,
+            (false, true) => VersionResult::Succeeded,
         }
     }
 }

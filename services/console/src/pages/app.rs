@@ -189,7 +189,7 @@ impl AppPage {
             VersionResult::Failed => Status::new(Look::Bad, "Failed"),
             VersionResult::NotCompleted => Status::new(Look::Warn, "Not completed"),
             VersionResult::Deployed => Status::new(Look::Ok, "Deployed"),
-            VersionResult::Replaced => Status::new(Look::Off, "Replaced"),
+            VersionResult::Succeeded => Status::new(Look::Off, "Succeeded"),
         }
     }
 
