@@ -90,6 +90,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "build_registry" => "HOST/PATH",
         "epsilon" => "DURATION",
         "since" => "TIME",
+        "grep" => "STRING",
         "output" | "content_type" => "FORMAT",
         "behavior" | "defaults" | "image_sharing" | "recover" | "new_group_enforce_role" => "MODE",
         "restart" => "POLICY",
