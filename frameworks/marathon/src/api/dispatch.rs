@@ -48,7 +48,15 @@ impl Api {
         }
         let api = self.clone();
         let runtime = Handle::current();
-        self.context.build_large_response(move || runtime.block_on(api.dispatch(&request, route))).await
+        let result =
+            self.context.build_large_response(move || runtime.block_on(api.dispatch(&request, route))).await;
+        // The other thread can't reach the audit entry. Without its app, a refused dry run is hidden from the team.
+        if let Err(refusal) = &result
+            && let Some(id) = refusal.object.as_ref().map(PathId::as_str).or(refusal.body["id"].as_str())
+        {
+            serving::audit::set_target([id]);
+        }
+        result
     }
 
     async fn dispatch(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
