@@ -215,19 +215,25 @@ impl Machine {
     fn wait_for_shell(&mut self) {
         within(STEP_TIMEOUT, "the machine has booted", || {
             assert!(self.qemu.runs(), "qemu has exited");
-            self.qemu.log().contains("--- the shell").then(|| self.try_run("true").ok())?
+            self.qemu.log().contains("--- the shell").then(|| self.try_run(STEP_TIMEOUT, "true").ok())?
         });
     }
 
     /// Runs a shell line as root, requires success and returns its trimmed output, including standard error.
     #[track_caller]
     pub fn run(&self, line: &str) -> String {
-        self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
+        self.run_within(STEP_TIMEOUT, line)
     }
 
-    fn try_run(&self, line: &str) -> io::Result<String> {
+    /// Like [`Machine::run`], for a step that may take longer.
+    #[track_caller]
+    pub fn run_within(&self, timeout: Duration, line: &str) -> String {
+        self.try_run(timeout, line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+
+    fn try_run(&self, timeout: Duration, line: &str) -> io::Result<String> {
         let mut shell = self.router.run(|| TcpStream::connect((ADDRESSES[0], SHELL_PORT)))?;
-        shell.set_read_timeout(Some(testkit::timeout(STEP_TIMEOUT)))?;
+        shell.set_read_timeout(Some(testkit::timeout(timeout)))?;
         shell.write_all(format!("({line}) </dev/null 2>&1; printf '\\n{EXIT_MARK}%s\\n' $?\n").as_bytes())?;
         let mut output = String::new();
         for text in BufReader::new(shell).lines() {
@@ -245,8 +251,9 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let journal =
-                self.try_run("journalctl -u 'tepui-*' --no-pager -o cat -n 100").unwrap_or_default();
+            let journal = self
+                .try_run(STEP_TIMEOUT, "journalctl -u 'tepui-*' --no-pager -o cat -n 100")
+                .unwrap_or_default();
             eprintln!("--- console\n{}\n--- journal\n{journal}", self.qemu.log());
         }
     }

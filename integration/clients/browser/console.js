@@ -93,6 +93,8 @@ withBrowser(folder, [], async newPage => {
   await instancesRun(2);
   report("scaled");
   await page.click("tr[data-live] th a");
+  // The app's page has the same line in its log.
+  await page.waitForURL("**/ui/task/**");
   await page.locator(".log", { hasText: "<script>alert(1)</script>" }).waitFor();
   await checkPage("task", page.url());
   // A shell in the task's container, and a full-screen program.

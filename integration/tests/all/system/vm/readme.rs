@@ -172,10 +172,15 @@ impl Trial {
 
     /// Runs lines in a shell that doesn't see the package's binary. `FIRST` is put at the start of its `PATH`.
     fn paste(&self, prefix: &str, lines: &str) -> String {
-        self.as_root(&format!(
-            "cat >~/paste <<'END'\nmount --bind /dev/null /usr/bin/tepui || exit\n{lines}\nEND\n\
+        println!("{:>4} s  # {lines}", self.start.elapsed().as_secs());
+        // The download of an unoptimised binary takes minutes under emulation.
+        self.machine.run_within(
+            3 * STEP_TIMEOUT,
+            &format!(
+                "cat >~/paste <<'END'\nmount --bind /dev/null /usr/bin/tepui || exit\n{lines}\nEND\n\
              {prefix} PATH=$FIRST:/usr/local/bin:$PATH unshare -m sh ~/paste"
-        ))
+            ),
+        )
     }
 
     fn join_with_curl(&self, printed: &str) {
