@@ -44,7 +44,7 @@ pub fn describe(command: Command) -> Command {
     command
         .mut_arg("follow", short('f'))
         .mut_arg("tail", |tail| tail.short('n').allow_negative_numbers(true))
-        .mut_arg("grep", |grep| grep.value_name("TEXT").allow_hyphen_values(true))
+        .mut_arg("grep", |grep| grep.allow_hyphen_values(true))
         .mut_arg("timestamps", short('t'))
 }
 
