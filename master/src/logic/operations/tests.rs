@@ -133,6 +133,22 @@ fn operations_that_break_a_rule_change_nothing() {
     assert!(master.state.operations.is_empty());
 }
 
+/// The agent would delete the one that seems to be gone.
+#[test]
+fn a_shared_volume_cannot_take_the_place_of_an_equal_one() {
+    let mut master = Master::new(CAPABLE);
+    assert_eq!(master.call("RESERVE", &json!({"resources": [disk(10.0, "db"), disk(10.0, "b")]})), "202");
+    let [of_db, of_b, of_c] = ["db", "b", "c"].map(|role| {
+        let mut volume = volume(10.0, role, "v");
+        volume["shared"] = json!({});
+        volume
+    });
+    assert_eq!(master.call("CREATE", &json!({"volumes": [of_db, of_b]})), "202");
+    let answer = master.call("RESERVE", &json!({"source": [of_db], "resources": [of_b]}));
+    assert!(answer.contains("'v' is not unique"), "{answer}");
+    assert_eq!(master.call("RESERVE", &json!({"source": [of_db], "resources": [of_c]})), "202");
+}
+
 /// A resource with some fields replaced.
 fn with(mut resource: Value, fields: Value) -> Value {
     let Value::Object(fields) = fields else { panic!("{fields} is no object") };

@@ -478,7 +478,11 @@ fn volumes_stay_apart(agent: &Agent, steps: &[Conversion]) -> Result<(), String>
     }
     // The caller reports missing resources.
     let Ok(total) = agent.total.converted(steps) else { return Ok(()) };
-    unique_ids(total.volumes())?;
+    // Not by `total`, which takes two equal shared volumes for one.
+    let stays = |volume: &&Resource| !steps.iter().any(|step| step.taken.has_volume(volume));
+    unique_ids(
+        agent.total.volumes().filter(stays).chain(steps.iter().flat_map(|step| step.given.volumes())),
+    )?;
     // The agent finds the volume that has moved to another role by its id.
     let gives_volume = |step: &&Conversion| step.given.volumes().next().is_some();
     let moved: Vec<&Resource> =
