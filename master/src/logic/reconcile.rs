@@ -29,9 +29,9 @@ pub(super) fn explicit(state: &mut State, framework: &FrameworkId, tasks: &[(Tas
 
 /// Sends the tasks of a returning agent to the frameworks that adopt tasks. They must know them before its first offer.
 pub(super) fn announce_for_adoption(state: &mut State, agent: &AgentId) {
-    let statuses = state.tasks.on(agent).filter_map(|task| {
-        let framework = state.frameworks.get(&task.framework).filter(|row| row.adopts_tasks())?;
-        Some((task.framework.clone(), known_status(state, framework, task)))
+    let statuses = state.tasks.keys_on(agent).into_iter().filter_map(|key| {
+        let framework = state.frameworks.get(&key.framework).filter(|row| row.adopts_tasks())?;
+        Some((framework.id.clone(), known_status(state, framework, state.tasks.get(&key)?)))
     });
     for (framework, status) in statuses.collect::<Vec<_>>() {
         state.send_status(&framework, status);

@@ -10,23 +10,26 @@ use std::time::Duration;
 
 use coordination::Leader;
 use futures_util::Stream;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use model::Resources;
+use prost::Message as _;
 use security::access::{AccessPolicy, Action, Denied, Object, Subject};
 use security::authenticator::Authenticator;
 use security::{Certificate, GuardError, RequestGuard, ServerTls, TlsPeer, TlsSettings, await_optional};
-use serving::server::ConnectionHandle;
-use tokio::sync::{oneshot, watch};
-use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::{Request, Response, Status, Streaming};
-use wire::link::agent_link_server::{AgentLink, AgentLinkServer};
-use wire::link::{self, FromAgent, FromMaster, from_agent};
+use serving::body::Body;
+use serving::server::{ConnectionHandle, RequestBody};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tonic::Status;
+use tonic::codec::{Codec as _, EncodeBody};
+use wire::link::{self, FromAgent, FromMaster, LinkCodec, from_agent};
 
 use super::agent_messages;
 use super::handle::{Handle, LinkFeatures};
+use super::link_reader::{LinkReader, MAX_LARGE};
 use super::link_watch::{LinkWatch, OpenLink};
 use super::outbox::OutboxReceiver;
 use super::registration::{self, RegistrationMessage};
-use super::throttle::RegistrationThrottle;
 use crate::config::Config;
 use crate::leader_readiness;
 use crate::logic::{AgentRegistration, Event, Identity, LinkId, PeerAuthentication};
@@ -44,19 +47,52 @@ const MAX_SILENCE: Duration = Duration::from_secs(8);
 /// have arrived meanwhile.
 const SILENCE_CHECK: Duration = Duration::from_millis(500);
 
-/// The gRPC service as a tower service.
-pub type LinkServer = AgentLinkServer<AgentLinkService>;
+/// Path of the only method of the gRPC service.
+const ATTACH: &str = "/tepui.link.v1.AgentLink/Attach";
 
+/// The gRPC service of the links.
 #[derive(Debug)]
-pub struct AgentLinkService {
+pub struct LinkServer {
     handle: Arc<Handle>,
     authenticator: AgentAuthenticator,
     about: Arc<ServerInfo>,
     leading: watch::Receiver<bool>,
     leader: watch::Receiver<Option<Leader>>,
+    large_registrations: Semaphore,
 }
 
-impl AgentLinkService {
+impl LinkServer {
+    pub fn new(
+        handle: Handle,
+        authenticator: AgentAuthenticator,
+        about: Arc<ServerInfo>,
+        leading: watch::Receiver<bool>,
+        leader: watch::Receiver<Option<Leader>>,
+    ) -> LinkServer {
+        let large_registrations = Semaphore::new(MAX_LARGE);
+        LinkServer { handle: Arc::new(handle), authenticator, about, leading, leader, large_registrations }
+    }
+
+    pub async fn call(&self, request: Request<RequestBody>, connection: ConnectionHandle) -> Response<Body> {
+        let attached = match request.uri().path() {
+            ATTACH => self.attach(request, connection).await,
+            _ => Err(Status::unimplemented("")),
+        };
+        let messages = match attached {
+            Ok(messages) => messages,
+            Err(status) => return status.into_http::<tonic::body::Body>().map(Body::new),
+        };
+        let encoder = LinkCodec::<FromMaster, FromAgent>::default().encoder();
+        let body =
+            EncodeBody::new_server(encoder, messages, None, Default::default(), Some(link::MAX_FROM_MASTER));
+        let mut response = Response::new(Body::new(body));
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+        headers.insert(link::HEARTBEATS, HeaderValue::from_static("1"));
+        headers.insert(link::VOLUMES, HeaderValue::from_static("1"));
+        response
+    }
+
     /// Builds the error for an agent while this master doesn't lead. It contains the leader's address, because the
     /// agent may know only a standby master.
     fn not_leading(&self) -> Status {
@@ -117,13 +153,13 @@ impl AgentAuthenticator {
     }
 
     /// Authenticates an agent. Mesos: if an agent sends credentials, they are verified even if none are required.
-    fn admit(&self, tls_peer: &TlsPeer, metadata: &MetadataMap) -> Result<PeerAuthentication, &'static str> {
+    fn admit(&self, tls_peer: &TlsPeer, headers: &HeaderMap) -> Result<PeerAuthentication, &'static str> {
         if self.requires_certificate && !matches!(tls_peer, TlsPeer::Certified(_)) {
             return Err(
                 "this master accepts only agents with a certificate; give --ssl_cert_file and --ssl_key_file",
             );
         }
-        let principal = self.login(metadata)?;
+        let principal = self.login(headers)?;
         Ok(PeerAuthentication {
             has_agent_credentials: self.own.is_some() && principal.is_some(),
             has_host_certificate: false,
@@ -135,9 +171,9 @@ impl AgentAuthenticator {
     }
 
     /// Verifies the credentials of an agent, if it sent any. Returns its principal.
-    fn login(&self, metadata: &MetadataMap) -> Result<Option<String>, &'static str> {
+    fn login(&self, headers: &HeaderMap) -> Result<Option<String>, &'static str> {
         let authenticator = self.authenticator();
-        match metadata.get("authorization") {
+        match headers.get(AUTHORIZATION) {
             Some(header) if authenticator.has_logins() => {
                 let principal = header.to_str().ok().and_then(|header| authenticator.login(header));
                 principal.map(Some).ok_or("the principal or the secret in --credential is wrong")
@@ -148,18 +184,6 @@ impl AgentAuthenticator {
             _ => Ok(None),
         }
     }
-}
-
-pub fn server(
-    handle: Handle,
-    authenticator: AgentAuthenticator,
-    about: Arc<ServerInfo>,
-    leading: watch::Receiver<bool>,
-    leader: watch::Receiver<Option<Leader>>,
-) -> LinkServer {
-    AgentLinkServer::new(AgentLinkService { handle: Arc::new(handle), authenticator, about, leading, leader })
-        .max_decoding_message_size(link::MAX_FROM_AGENT)
-        .max_encoding_message_size(link::MAX_FROM_MASTER)
 }
 
 /// The response stream of a link: the master's messages to its agent.
@@ -190,19 +214,14 @@ impl Stream for MessagesToAgent {
     }
 }
 
-#[tonic::async_trait]
-impl AgentLink for AgentLinkService {
-    type AttachStream = MessagesToAgent;
-
+impl LinkServer {
     async fn attach(
         &self,
-        request: Request<Streaming<FromAgent>>,
-    ) -> Result<Response<MessagesToAgent>, Status> {
-        let Some(connection) = request.extensions().get::<ConnectionHandle>().cloned() else {
-            return Err(Status::internal("connection information is missing"));
-        };
+        request: Request<RequestBody>,
+        connection: ConnectionHandle,
+    ) -> Result<MessagesToAgent, Status> {
         let peer = connection.peer();
-        let mut proof = match self.authenticator.admit(connection.tls_peer(), request.metadata()) {
+        let mut proof = match self.authenticator.admit(connection.tls_peer(), request.headers()) {
             Ok(proof) => proof,
             Err(why) => {
                 tracing::warn!(%peer, why, "refused an agent");
@@ -211,26 +230,21 @@ impl AgentLink for AgentLinkService {
         };
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
-        let throttle = request.extensions().get::<RegistrationThrottle>().cloned();
         let features = LinkFeatures {
-            has_tunnels: request.metadata().contains_key(link::TUNNELS),
-            resolves_images: request.metadata().contains_key(link::IMAGE_DIGESTS),
-            pulls_images: request.metadata().contains_key(link::IMAGE_PULLS),
-            has_grants: request.metadata().contains_key(link::GRANTS),
-            shares_images: request.metadata().contains_key(link::IMAGE_SHARING),
+            has_tunnels: request.headers().contains_key(link::TUNNELS),
+            resolves_images: request.headers().contains_key(link::IMAGE_DIGESTS),
+            pulls_images: request.headers().contains_key(link::IMAGE_PULLS),
+            has_grants: request.headers().contains_key(link::GRANTS),
+            shares_images: request.headers().contains_key(link::IMAGE_SHARING),
         };
-        let has_heartbeats = request.metadata().contains_key(link::HEARTBEATS);
-        let credentials =
-            request.metadata().get("authorization").filter(|_| proof.identity.principal.is_some());
+        let has_heartbeats = request.headers().contains_key(link::HEARTBEATS);
+        let credentials = request.headers().get(AUTHORIZATION).filter(|_| proof.identity.principal.is_some());
         let credentials = credentials.and_then(|header| header.to_str().ok()).map(str::to_owned);
-        let mut incoming = request.into_inner();
-        let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.message())
+        let mut incoming = LinkReader::new(request.into_body());
+        let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.first(&self.large_registrations))
             .await
             .map_err(|_| Status::deadline_exceeded("the agent did not register in time"))??;
-        if let Some(throttle) = throttle {
-            throttle.release();
-        }
-        let message = registration::parse(first.and_then(|message| message.body)).and_then(|mut message| {
+        let message = registration::parse(&first).and_then(|mut message| {
             let registration = &mut message.report.registration;
             registration::locate(registration, peer.ip(), serving::address::is_own);
             if let TlsPeer::Certified(certificate) = connection.tls_peer() {
@@ -241,16 +255,17 @@ impl AgentLink for AgentLinkService {
             registration.proof = proof;
             Ok(message)
         });
+        drop(first);
         let mut message = match message {
             Ok(message) => message,
             Err(error) => {
                 tracing::warn!(%peer, %error, "refused an agent's registration");
-                return Ok(Response::new(refusal(epoch, error.to_string())));
+                return Ok(refusal(epoch, error.to_string()));
             }
         };
         if let Err(denied) = check_acls(&self.about.config, &message.report.registration) {
             tracing::warn!(%peer, "refused an agent: {denied}");
-            return Ok(Response::new(refusal(epoch, denied.to_string())));
+            return Ok(refusal(epoch, denied.to_string()));
         }
         if message.epoch > epoch {
             let seen = message.epoch;
@@ -289,10 +304,7 @@ impl AgentLink for AgentLinkService {
         // Waits for the first message of the event loop, so that it is sent together with the response in one write. If
         // it takes longer, the response is sent alone, and the agent knows that it is connected.
         let _ = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, drain.filled()).await;
-        let mut response = Response::new(MessagesToAgent::Loop { drain, _open, _watched });
-        response.metadata_mut().insert(link::HEARTBEATS, MetadataValue::from_static("1"));
-        response.metadata_mut().insert(link::VOLUMES, MetadataValue::from_static("1"));
-        Ok(response)
+        Ok(MessagesToAgent::Loop { drain, _open, _watched })
     }
 }
 
@@ -328,6 +340,11 @@ fn refusal(epoch: u64, message: String) -> MessagesToAgent {
     MessagesToAgent::Refusal(Some(Box::new(FromMaster::new(epoch, link::Refused { message }))))
 }
 
+/// Decodes from a slice, so that fields of bytes are copies, which don't keep the whole message in memory.
+fn decode(bytes: &[u8]) -> Result<Option<from_agent::Body>, Status> {
+    FromAgent::decode(bytes).map(|message| message.body).map_err(|error| Status::internal(error.to_string()))
+}
+
 fn first_event(link: LinkId, message: RegistrationMessage) -> Event {
     let RegistrationMessage { agent, report, .. } = message;
     match agent {
@@ -338,7 +355,7 @@ fn first_event(link: LinkId, message: RegistrationMessage) -> Event {
 
 struct AgentMessages {
     link: LinkId,
-    incoming: Box<Streaming<FromAgent>>,
+    incoming: Box<LinkReader<RequestBody>>,
     /// Ready when the response stream is closed.
     closed: oneshot::Receiver<()>,
 }
@@ -407,13 +424,12 @@ impl AgentMessages {
             if Pin::new(&mut self.closed).poll(context).is_ready() {
                 return Poll::Ready(Received::End);
             }
-            let body = match ready!(Pin::new(&mut *self.incoming).poll_next(context)) {
-                Some(Ok(message)) => message.body,
-                Some(Err(status)) => {
-                    tracing::debug!(link = link.0, %status, "an agent connection failed");
+            let body = match ready!(self.incoming.poll_next(context)).and_then(|bytes| decode(&bytes)) {
+                Ok(body) => body,
+                Err(status) => {
+                    tracing::debug!(link = link.0, %status, "an agent's link ended");
                     return Poll::Ready(Received::End);
                 }
-                None => return Poll::Ready(Received::End),
             };
             if let Some(from_agent::Body::Heartbeat(heartbeat)) = &body {
                 let report = agent_messages::host_problems(link, heartbeat);

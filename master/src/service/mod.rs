@@ -8,6 +8,7 @@ mod handle;
 mod idle_tunnels;
 mod launch_log;
 mod leader_election;
+mod link_reader;
 mod link_watch;
 mod links;
 pub mod mesos_masters;
@@ -31,10 +32,9 @@ mod registry_volumes;
 mod resolutions;
 mod server;
 mod service_metrics;
-mod shared_descriptions;
+pub(crate) mod shared_descriptions;
 mod standby_grants;
 mod standby_secrets;
-mod throttle;
 mod transfers;
 mod tunnels;
 mod view_reclaimer;
@@ -72,7 +72,6 @@ use handle::EventSources;
 use leader_election::LeaderContext;
 use links::AgentAuthenticator;
 use server::Server;
-use throttle::RegistrationPermits;
 
 /// Difference by which the nice value of the event loop's thread is lower than that of others, if it can't have
 /// real-time priority.
@@ -109,7 +108,8 @@ pub fn start(
         let mut files = JoinSet::new();
         files.spawn(agents.watch_files());
         files.spawn(agents.watch_links(tls.clone(), &handle));
-        let links = links::server(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
+        let links =
+            links::LinkServer::new(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
         files.spawn(guard.watch_files());
         files.spawn(standby_secrets::watch_key(
             about.clone(),
@@ -146,7 +146,7 @@ pub fn start(
         let task = background::spawn(async move {
             let _files = files;
             let tunnels = api.tunnels.server();
-            let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
+            let serving = Server { api, drivers, links, tunnels };
             Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await
         });
         let advertised = about.address.clone();

@@ -13,7 +13,7 @@ use wire::link::{self, ProtocolVersionError};
 use wire::link::{Register, Reregister};
 use wire::v1;
 
-use super::shared_descriptions;
+use super::shared_descriptions::{decode_first, decode_task};
 use crate::logic::{
     AgentRegistration, AgentReport, LaunchId, PeerAuthentication, ReportedExecutor, ReportedTask,
 };
@@ -38,6 +38,8 @@ pub struct RegistrationMessage {
 pub enum RegistrationError {
     #[error("the first message must be a registration")]
     NoRegistration,
+    #[error("the registration is malformed: {0}")]
+    Malformed(#[from] prost::DecodeError),
     /// The agent's protocol version is not supported.
     #[error(transparent)]
     Protocol(#[from] ProtocolVersionError),
@@ -51,11 +53,12 @@ fn invalid(what: &'static str, why: impl ToString) -> RegistrationError {
     RegistrationError::Invalid { what, why: why.to_string() }
 }
 
-/// Validates the first message of a link.
-pub fn parse(body: Option<Body>) -> Result<RegistrationMessage, RegistrationError> {
+/// Decodes and validates the first message of a link.
+pub fn parse(bytes: &[u8]) -> Result<RegistrationMessage, RegistrationError> {
+    let (body, tasks) = decode_first(bytes)?;
     match body {
         Some(Body::Register(message)) => register(message),
-        Some(Body::Reregister(message)) => reregister(message),
+        Some(Body::Reregister(message)) => reregister(message, &tasks),
         _ => Err(RegistrationError::NoRegistration),
     }
 }
@@ -98,7 +101,7 @@ fn register(message: Register) -> Result<RegistrationMessage, RegistrationError>
     Ok(RegistrationMessage { agent: None, report, epoch: 0 })
 }
 
-fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationError> {
+fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessage, RegistrationError> {
     link::check_protocol(message.protocol)?;
     let info = message.agent.as_ref().ok_or(RegistrationError::Missing("agent info"))?;
     let id: AgentId = info.id.as_ref().ok_or(RegistrationError::Missing("agent id"))?.into();
@@ -117,7 +120,10 @@ fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationEr
         pulls_from_servers: message.pulls_from_servers,
     })?;
     let launches = launch_ids(message.launch_ids);
-    let tasks = message.tasks.into_iter().zip(launches).map(|(task, launch)| reported(task, launch, &id));
+    let tasks = tasks.iter().zip(launches).map(|(task, launch)| {
+        let (own, info) = decode_task(task)?;
+        reported(own, launch, &id).map(|task| ReportedTask { info, ..task })
+    });
     let report = AgentReport {
         registration,
         tasks: tasks.collect::<Result<_, _>>()?,
@@ -258,8 +264,7 @@ fn reported(
     // Agents redact secrets before they send tasks. The master doesn't rely on that.
     model::secrets::redact_task(&mut task);
     let unacknowledged = task.status_update_state.and_then(|number| state(number).ok());
-    let task = ReportedTask::new(task, launch, resources, unacknowledged);
-    Ok(ReportedTask { info: shared_descriptions::share(task.info), ..task })
+    Ok(ReportedTask::new(task, launch, resources, unacknowledged))
 }
 
 /// Parses the resources of a task or executor, which must be allocated to one role.
@@ -318,7 +323,8 @@ mod tests {
                 protocol: link::PROTOCOL_VERSION,
                 ..Default::default()
             };
-            let mut registration = parse(Some(Body::Register(register))).unwrap().report.registration;
+            let mut registration =
+                parse(&FromAgent::from(register).encode_to_vec()).unwrap().report.registration;
             let own = |ip: IpAddr| ip.is_loopback() || ip.to_string() == "10.0.0.1";
             locate(&mut registration, from.parse().unwrap(), own);
             format!("{} {}", registration.address, registration.info.hostname)
@@ -351,7 +357,7 @@ mod tests {
         };
         let agent =
             v1::AgentInfo { hostname: "h".to_owned(), id: Some(task.agent_id.clone()), ..Default::default() };
-        let (bytes, body) = decoded(Body::Reregister(Reregister {
+        let (bytes, _) = decoded(Body::Reregister(Reregister {
             version: "1.12.0".to_owned(),
             agent: Some(agent),
             address: "10.0.0.1:5051".to_owned(),
@@ -359,8 +365,7 @@ mod tests {
             tasks: vec![task],
             ..Default::default()
         }));
-        assert!(!bytes.is_unique());
-        let message = parse(body).unwrap();
+        let message = parse(&bytes).unwrap();
         assert_eq!(message.report.tasks[0].statuses[0].uuid.as_deref(), Some(&[7; 16][..]));
         assert!(bytes.is_unique(), "a row keeps the message in which it came");
 

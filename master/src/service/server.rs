@@ -15,7 +15,6 @@ use tower::Service as _;
 use wire::link::agent_tunnel_server::SERVICE_NAME as TUNNELS;
 
 use super::links::LinkServer;
-use super::throttle::{RegistrationPermits, ThrottledBody};
 use super::tunnels::TunnelServer;
 use crate::api::{Api, Drivers};
 
@@ -41,7 +40,6 @@ pub struct Server {
     pub links: LinkServer,
     /// Connections to the agents' HTTP APIs.
     pub tunnels: TunnelServer,
-    pub permits: RegistrationPermits,
 }
 
 pub fn limits() -> ServerLimits {
@@ -77,7 +75,7 @@ pub async fn serve(
 }
 
 async fn dispatch(
-    mut request: Request<RequestBody>,
+    request: Request<RequestBody>,
     connection: ConnectionHandle,
     server: Arc<Server>,
 ) -> Response<Body> {
@@ -89,14 +87,7 @@ async fn dispatch(
         if request.uri().path().trim_start_matches('/').starts_with(TUNNELS) {
             return Box::pin(open_tunnel(request, server)).await;
         }
-        // The link's service gets its connection from here.
-        request.extensions_mut().insert(connection);
-        let (head, body) = request.into_parts();
-        let (body, throttle) = ThrottledBody::of(body, server.permits.clone());
-        let mut request = Request::from_parts(head, body);
-        request.extensions_mut().insert(throttle);
-        let Ok(response) = server.links.clone().call(request).await;
-        return response.map(Body::new);
+        return Box::pin(server.links.call(request, connection)).await;
     }
     // Boxed to keep this future small: it also serves the agents' links, which stay open for years.
     Box::pin(server.api.handle(request, connection)).await

@@ -100,7 +100,10 @@ fn is_json(text: &[u8]) {
 /// A message of an agent or a master on their link.
 pub(crate) fn link(data: &[u8]) {
     match choice(data) {
-        Some((first, body)) if first % 2 == 0 => assert_round_trip::<link::FromAgent>(body),
+        Some((first, body)) if first % 2 == 0 => {
+            assert_round_trip::<link::FromAgent>(body);
+            master::fuzzing::registration(body);
+        }
         Some((_, body)) => assert_round_trip::<link::FromMaster>(body),
         None => {}
     }
