@@ -95,6 +95,11 @@ impl Paths {
         self.provisioner_root().join("containers")
     }
 
+    /// The layers with the mount points of containers.
+    pub(crate) fn mount_points(&self) -> PathBuf {
+        self.provisioner_root().join("mount_points")
+    }
+
     /// Root filesystem of one container.
     pub fn rootfs(&self, container: &ContainerId) -> PathBuf {
         self.provisioner().join(encode(container.as_str()))

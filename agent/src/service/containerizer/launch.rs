@@ -1,5 +1,6 @@
 //! The last step: the runtime starts the container's keeper and command.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::CollectTree as _;
@@ -13,7 +14,7 @@ use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
 use super::volumes::Mounts;
-use super::{declared, parameters, policy, process, spec};
+use super::{declared, mount_points, parameters, policy, process, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
@@ -25,6 +26,7 @@ pub(super) async fn launch(
     prepared: &Prepared<'_>,
     mounts: Mounts,
     edits: Edits,
+    mount_points: PathBuf,
 ) -> Result<KeeperConnection, LaunchFailure> {
     let enforces_nnp = config.enforces_nnp;
     let allows_privileged = config.privileges.allow_privileged;
@@ -71,7 +73,11 @@ pub(super) async fn launch(
     declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
         .map_err(invalid)?;
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
-    let handle = blocking(move || runtime.launch(&spec)).await?.map_err(|error| match error {
+    let launch = move || {
+        mount_points::add_layer(&mount_points, &mut spec);
+        runtime.launch(&spec)
+    };
+    let handle = blocking(launch).await?.map_err(|error| match error {
         LaunchError::Failed { failure, .. } => failure_of(&failure),
         other => failed(model::error_chain(&other)),
     })?;

@@ -23,6 +23,7 @@ mod join;
 mod keeper;
 mod launch;
 mod limits;
+mod mount_points;
 mod network;
 mod outcome;
 mod parameters;

@@ -206,8 +206,9 @@ impl Steps {
             token: tokens.map(|tokens| tokens.issue(&start.launch.run)),
             sandboxes: self.paths.sandboxes(),
         };
+        let (runtime, mount_points) = (self.runtime.clone(), self.paths.mount_points());
         let keeper =
-            launch::launch(self.runtime.clone(), &self.config, start, &prepared, mounts, edits).await?;
+            launch::launch(runtime, &self.config, start, &prepared, mounts, edits, mount_points).await?;
         Ok(Started { keeper, namespace: attachment.guard })
     }
 
