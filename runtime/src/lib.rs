@@ -87,6 +87,7 @@ pub use isolators::rlimits::check_rlimits;
 pub use keeper::output_times::OUTPUT_TIMES;
 pub use keeper::supervise_main;
 pub use kernel::heap::disable_delayed_purge;
+pub use kernel::linux::restore_sigchld;
 pub use kernel::priority::set_realtime_priority;
 pub use kernel::resolver::reverse_lookup;
 pub use launch::{KeeperHandle, LaunchError, Runtime, Started};

@@ -10,9 +10,10 @@ mod image_uses;
 mod process;
 mod settings;
 
-/// Sets up what the components share: the allocator, the commit of the build, and the log level.
+/// Sets up what the components share: the allocator, signals, the commit of the build, and the log level.
 pub fn initialize(commit: &'static str) {
     runtime::disable_delayed_purge();
+    runtime::restore_sigchld();
     serving::version::set_commit(commit);
     serving::logging::install(|level| {
         command_line::logging::set_level(level).map_err(|error| error.to_string())

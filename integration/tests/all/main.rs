@@ -39,6 +39,7 @@ mod hostile_link;
 mod image_digests;
 mod image_signatures;
 mod image_volumes;
+mod inherited_signals;
 mod invalid_bodies;
 mod isolation;
 mod job_commands;

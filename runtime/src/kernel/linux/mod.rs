@@ -81,8 +81,8 @@ pub(crate) fn ignore_sigchld() {
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
 }
 
-/// Undoes [`ignore_sigchld`], so that children can be waited for again.
-pub(crate) fn restore_sigchld() {
+/// Stops ignoring SIGCHLD, so that children can be waited for. A process may have inherited that from its parent.
+pub fn restore_sigchld() {
     // SAFETY: SIG_DFL runs no code of ours.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
