@@ -8,7 +8,7 @@ use master::logic::LinkId;
 use model::{FrameworkId, Resources};
 
 use crate::agent_node::AgentNode;
-use crate::world::World;
+use crate::world::{SimEvent, World};
 
 impl World {
     /// Compares all hosts without messages in transit.
@@ -33,6 +33,8 @@ impl World {
         let row = master.state.agents.get(state.agent_id()?)?;
         let is_idle = row.link == Some(LinkId(connection))
             && self.network.is_idle(connection, self.now)
+            // Messages wait for a master that is stopped.
+            && self.stopped_until(&SimEvent::MasterTick(master.instance)).is_none()
             && node.host.writes.is_empty()
             && node.update_checker.has_delivered_all()
             && !state.view().tasks().any(|task| matches!(task.stage, Stage::Saving | Stage::Queued));
