@@ -149,9 +149,7 @@ fn random_change(random: &mut SeededRng, step: u64) -> StackChange {
 
 #[test]
 fn only_the_lease_holder_changes_a_record_and_acknowledged_changes_survive_failovers() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    for seed in number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |one| one..one + 1)
-    {
+    for seed in crate::seeds::selected(DEFAULT_SEEDS) {
         println!("SIM_SEED={seed}");
         let mut random = SeededRng::new(seed);
         let mut cluster = Cluster::new();

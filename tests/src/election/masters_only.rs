@@ -187,12 +187,13 @@ fn simulate(seed: u64, tracing: bool) -> Result<Sums, String> {
     Ok([world.acts, world.election.written, world.refused, world.actors.len() as u64])
 }
 
-/// `SIM_ELECTIONS` sets the number of seeds.
+/// `SIM_ELECTIONS` sets the number of seeds, and `SIM_FIRST` the first.
 #[test]
 fn at_most_one_master_leads_and_one_is_eventually_elected() {
-    let wanted = std::env::var("SIM_ELECTIONS").ok().and_then(|text| text.parse().ok()).unwrap_or(300);
-    let first = std::env::var("SIM_ELECTION").ok().and_then(|text| text.parse().ok());
-    let seeds = first.map_or(0..wanted, |seed| seed..seed + 1);
+    let wanted: u64 = std::env::var("SIM_ELECTIONS").ok().and_then(|text| text.parse().ok()).unwrap_or(300);
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let first = number("SIM_FIRST").unwrap_or(0);
+    let seeds = number("SIM_ELECTION").map_or(first..first + wanted, |seed| seed..seed + 1);
     let mut sums = [0; 4];
     for seed in seeds {
         match simulate(seed, false).or_else(|_| simulate(seed, true)) {
@@ -202,5 +203,8 @@ fn at_most_one_master_leads_and_one_is_eventually_elected() {
     }
     let [acts, written, refused, epochs] = sums;
     println!("{acts} acts with {epochs} epochs, {written} writes, {refused} messages refused by agents");
-    assert!(first.is_some() || (acts > 1000 && written > 100 && refused > 10 && epochs > wanted * 3));
+    assert!(
+        number("SIM_ELECTION").is_some()
+            || (acts > 1000 && written > 100 && refused > 10 && epochs > wanted * 3)
+    );
 }

@@ -330,8 +330,7 @@ impl Cluster {
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |one| one..one + 1)
+    crate::seeds::selected(DEFAULT_SEEDS)
 }
 
 #[test]

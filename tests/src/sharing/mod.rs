@@ -363,9 +363,7 @@ impl Cluster {
 
 #[test]
 fn quota_holds_under_registry_and_master_faults() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seeds =
-        number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(DEFAULT_SEEDS), |seed| seed..seed + 1);
+    let seeds = crate::seeds::selected(DEFAULT_SEEDS);
     let mut counts = Counts::default();
     for seed in seeds.clone() {
         let mut cluster = Cluster { counts, ..Cluster::new(seed) };
