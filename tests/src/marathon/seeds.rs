@@ -3,6 +3,7 @@
 
 use super::Simulation;
 use crate::framework::seeds;
+use crate::framework::simulation::Simulation as _;
 
 const DEFAULT_SEEDS: u64 = 8;
 const DEFAULT_SEEDS_WITH_VOLUMES: u64 = 4;
@@ -27,6 +28,12 @@ fn resident_instances_keep_their_volumes() {
         return;
     };
     println!("{seeds} seeds with volumes: {events} events, {launches} launches");
+}
+
+/// In this seed an agent gets only the first operation for a reservation, and then rejoins with a new id.
+#[test]
+fn a_reservation_without_volumes_is_replaced_after_its_agent_has_rejoined() {
+    assert_eq!(Simulation::with_volumes(7_600_545, None).run(), Ok(()));
 }
 
 #[test]

@@ -144,7 +144,10 @@ impl State {
         for id in due {
             let Some(known) = self.reservations.get(&id).cloned() else { continue };
             let record = &known.record;
-            let Some(offered) = by_place.get(&(&record.agent.id, &record.role)) else { continue };
+            // Its host may have rejoined as a new agent.
+            let elsewhere = || offers.iter().map(|one| &one.reserved).find(|all| all.contains_key(&id));
+            let own = by_place.get(&(&record.agent.id, &record.role)).copied();
+            let Some(offered) = own.or_else(elsewhere) else { continue };
             let offered = offered.get(&id);
             if let Some(state) = self.reservations.get_mut(&id) {
                 state.missed = offered.is_none().then_some(now);
