@@ -112,6 +112,8 @@ impl Allocator {
             grants = round.grants;
         }
         self.last_spare = self.spare();
+        // What was granted while the shortage was smaller must be checked when it grows again.
+        self.checked_shortage = self.shortage().at_most(&self.checked_shortage);
         grants
     }
 

@@ -361,6 +361,12 @@ impl Cluster {
     }
 }
 
+/// In this seed guarantees lack resources twice, the second time less than the first.
+#[test]
+fn offers_are_rescinded_for_each_new_shortage() {
+    assert_eq!(Cluster::new(7_601_172).run(), Ok(()));
+}
+
 #[test]
 fn quota_holds_under_registry_and_master_faults() {
     let seeds = crate::seeds::selected(DEFAULT_SEEDS);
