@@ -8,7 +8,7 @@
 //! 1. **TLS** (`tls/handshake.rs`). A connection that sends nothing costs only a socket; at most a thousand handshakes
 //!    run at a time. The result says whether the client has a verified certificate, and for which names.
 //! 2. **An agent's connection** (`master/src/service/links.rs`): certificate, then credentials. Until an agent has registered
-//!    it can send little; larger registrations wait for their turn, eight at a time (`master/src/service/throttle.rs`).
+//!    it can send little; larger registrations wait for their turn, eight at a time (`master/src/service/link_reader.rs`).
 //!    The agent's verified identity is stored with its registration, and `master/src/logic/identity.rs` refuses others
 //!    who reregister as this agent. In a closed cluster it needs the right of `master/src/logic/agent_right.rs`.
 //! 3. **An HTTP request** ([`request_guard`]): disabled endpoints (403), requests from pages of other sites (403), then
