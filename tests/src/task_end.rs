@@ -8,10 +8,10 @@
 //! | no | no | both exceptions |
 //!
 //! In all cases an answer to RECONCILE (reason RECONCILIATION) may report a terminal task as unknown. If the master has
-//! reported a task as unknown, its agent may report the same. An agent whose disk refused the end of a task reports it
-//! all the same. If the agent's process dies before the acknowledgement is written, the next process may report another
-//! end. A task that a drain with `mark_gone` kills is KILLED or GONE_BY_OPERATOR. An agent whose machine was down keeps
-//! its id, and may report its tasks again.
+//! reported a task as unknown, its agent may report the same, or that it refused the task. An agent whose disk refused the
+//! end of a task reports it all the same. If the agent's process dies before the acknowledgement is written, the next
+//! process may report another end. A task that a drain with `mark_gone` kills is KILLED or GONE_BY_OPERATOR. An agent whose
+//! machine was down keeps its id, and may report its tasks again.
 
 use model::TaskState;
 use wire::v1;
@@ -49,9 +49,11 @@ impl TaskEnd {
         let state = TaskState::from(status.state());
         let is_reconciliation =
             status.source() == Source::Master && status.reason() == Reason::Reconciliation;
+        // Mesos: an agent doesn't keep a task that it refuses, so a new leader doesn't learn of it from the registration.
+        let is_refusal = status.reason() == Reason::ExecutorTerminated && status.executor_id.is_none();
         let unknown_to_agent = state.seen_by(false) == TaskState::Lost
             && status.source() == Source::Agent
-            && status.reason() == Reason::Reconciliation;
+            && (status.reason() == Reason::Reconciliation || is_refusal);
         let is_kill = |state| matches!(state, TaskState::Killed | TaskState::GoneByOperator);
         match self {
             TaskEnd::Final(end) if is_kill(end) && is_kill(state) => return Ok(self),
@@ -113,6 +115,16 @@ mod tests {
             if is_partition_aware { &[Capability::PartitionAware] } else { &[] };
         let info = crate::messages::framework_info("f", capabilities);
         v1::FrameworkInfo { checkpoint: Some(checkpoint), ..info }
+    }
+
+    #[test]
+    fn a_refusal_may_follow_only_an_unknown_state() {
+        let (info, gone) = (framework(true, true), TaskEnd::Final(TaskState::Gone));
+        let mut dropped = status(TaskState::Dropped, Source::Agent, Some(Reason::ExecutorTerminated));
+        assert_eq!(gone.next(&info, &dropped, 1), Ok(gone));
+        assert!(TaskEnd::Final(TaskState::Finished).next(&info, &dropped, 1).is_err());
+        dropped.executor_id = Some(v1::ExecutorId::default());
+        assert!(gone.next(&info, &dropped, 1).is_err(), "the agent had accepted the task");
     }
 
     #[test]
