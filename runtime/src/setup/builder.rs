@@ -145,18 +145,26 @@ impl Builder<'_> {
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
         drivers.install_in_dev()?;
+        // Before the volumes, so that no link in one of them is replaced.
         match &spec.isolation.network {
-            Network::Attached(_) => network_files::bind(mounts, spec, root, &scratch.files)?,
-            Network::Container(_) => network_files::bind_shared(mounts, spec, &shared.files, root)?,
-            Network::Host | Network::None if !spec.names.is_empty() => {
-                network_files::bind(mounts, spec, root, &scratch.files)?;
-            }
-            Network::Host if spec.rootfs.is_image() => host_files::bind(mounts, root)?,
-            Network::Host | Network::None => {}
+            _ if !spec.rootfs.is_image() => {}
+            Network::Container(_) => host_files::prepare(root, shared.files.iter().map(|(name, _)| *name))?,
+            _ if network_files::are_needed(spec) => host_files::prepare(root, host_files::FILES)?,
+            Network::Host => host_files::bind(mounts, root)?,
+            _ => {}
         }
         let mounter =
             VolumeMounter { mounts, spec, users, identity: &identity, root, directory: &scratch.files };
-        let own_devices = mounter.mount(copies, || show_sandbox(mounts, spec, root, users))?;
+        let own_devices = mounter.mount(copies, || {
+            match &spec.isolation.network {
+                Network::Container(_) => network_files::bind_shared(mounts, &shared.files, root)?,
+                _ if network_files::are_needed(spec) => {
+                    network_files::bind(mounts, spec, root, &scratch.files)?;
+                }
+                _ => {}
+            }
+            show_sandbox(mounts, spec, root, users)
+        })?;
         let mut nodes = hosts_devices(spec)?;
         nodes.extend(own_devices);
         devices::make(root, nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
@@ -230,7 +238,7 @@ fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(),
     mount_points::check(root)?;
     make_missing_dirs(spec, root, None);
     if spec.isolation.network != Network::None || !spec.names.is_empty() {
-        host_files::prepare(root)?;
+        host_files::prepare(root, host_files::FILES)?;
     }
     spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::directory(root, &sandbox.target).map(drop))
 }

@@ -13,9 +13,12 @@ use crate::outcome::{Failure, OrFailure, Stage};
 /// Files of `/etc` for name resolution.
 pub(super) const FILES: [&str; 3] = ["resolv.conf", "hosts", "hostname"];
 
-/// Creates the missing mount points for [`bind`].
-pub(crate) fn prepare(root: BorrowedFd<'_>) -> Result<(), Failure> {
-    FILES.into_iter().try_for_each(|name| {
+/// Creates the missing mount points for these files.
+pub(crate) fn prepare<'a>(
+    root: BorrowedFd<'_>,
+    names: impl IntoIterator<Item = &'a str>,
+) -> Result<(), Failure> {
+    names.into_iter().try_for_each(|name| {
         let what = format_args!("failed to create /etc/{name} in the container");
         target(root, name).map(drop).or_failure(Stage::Rootfs, what)
     })
@@ -54,7 +57,7 @@ fn find_in_etc(root: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
 
 /// Opens the file to mount on, and creates it when missing; `None` when the image has something else there (no `/etc`,
 /// a directory).
-pub(super) fn target(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<OwnedFd>> {
+fn target(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<OwnedFd>> {
     if !matches!(find_in_etc(root, name), Err(Errno::NOENT)) {
         return existing(root, name);
     }

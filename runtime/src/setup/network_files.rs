@@ -7,12 +7,26 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::CWD;
+use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use super::host_files;
 use crate::kernel::{Mounts, chown};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::{ContainerSpec, Network};
+
+/// Whether the container gets these files, instead of the host's or none.
+pub(super) fn are_needed(spec: &ContainerSpec) -> bool {
+    matches!(spec.isolation.network, Network::Attached(_) | Network::Container(_)) || !spec.names.is_empty()
+}
+
+/// Creates the mount points that a volume at `/etc` lacks, as Docker does. It replaces nothing, and a read-only volume
+/// stays without them.
+pub(super) fn add_mount_points(volume: BorrowedFd<'_>) {
+    let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    for name in host_files::FILES {
+        let _ = openat(volume, name, create, Mode::from_raw_mode(0o644));
+    }
+}
 
 /// Creates the files in `directory`, which is removed with the container, and binds them over the files of that name below
 /// `root`.
@@ -49,12 +63,11 @@ pub(crate) fn bind(
 /// Binds the files of another container, given as detached mounts with their names, over those below `root`.
 pub(crate) fn bind_shared(
     mounts: &dyn Mounts,
-    spec: &ContainerSpec,
     files: &[(&str, OwnedFd)],
     root: BorrowedFd<'_>,
 ) -> Result<(), Failure> {
     files.iter().try_for_each(|(name, mount)| {
-        let bound = target(spec, root, name).and_then(|target| match target {
+        let bound = host_files::existing(root, name).and_then(|target| match target {
             Some(target) => mounts.attach(mount.as_fd(), target.as_fd()),
             None => Ok(()),
         });
@@ -65,14 +78,6 @@ pub(crate) fn bind_shared(
     })
 }
 
-/// Opens the file to mount on. No file is created in the host's own `/etc`.
-fn target(spec: &ContainerSpec, root: BorrowedFd<'_>, name: &str) -> io::Result<Option<OwnedFd>> {
-    match spec.rootfs.is_image() {
-        true => host_files::target(root, name),
-        false => host_files::existing(root, name),
-    }
-}
-
 fn bind_one(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
@@ -81,7 +86,7 @@ fn bind_one(
     content: &str,
 ) -> io::Result<()> {
     let name = source.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let Some(target) = target(spec, root, name)? else { return Ok(()) };
+    let Some(target) = host_files::existing(root, name)? else { return Ok(()) };
     fs::write(source, content)?;
     if let Some(ids) = spec.user_namespace {
         chown(CWD, source, (ids.base, ids.base))?;

@@ -17,7 +17,7 @@ use super::devices::DeviceNode;
 use super::directories::{self, Top};
 use super::rootfs::{CGROUPS, RootfsMounter};
 use super::userns::UserNamespace;
-use super::{ownership, stdio};
+use super::{network_files, ownership, stdio};
 use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
 use crate::isolators::lies_in;
 use crate::kernel::{
@@ -88,11 +88,11 @@ pub(super) struct VolumeMounter<'a> {
 }
 
 impl VolumeMounter<'_> {
-    /// Mounts all volumes, outer ones first, and the sandbox in its turn.
+    /// Mounts all volumes, outer ones first. `mount_own` mounts the sandbox and the network's files in their turn.
     pub(super) fn mount(
         &self,
         copies: Vec<Option<OwnedFd>>,
-        show_sandbox: impl FnOnce() -> Result<(), Failure>,
+        mount_own: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<Vec<DeviceNode>, Failure> {
         let mut all = Vec::new();
         for (number, (volume, copy)) in self.spec.volumes.iter().zip(copies).enumerate() {
@@ -107,19 +107,44 @@ impl VolumeMounter<'_> {
         all.sort_by_key(|volume| volume.target.components().count());
         let is_device = |volume: &ReadyVolume| is_in_dev(&volume.target, DEVICES.map(|(name, ..)| name));
         let (devices, all): (Vec<_>, Vec<_>) = all.into_iter().partition(is_device);
-        let is_around = |volume: &ReadyVolume| {
-            self.spec.sandbox_path().is_some_and(|sandbox| lies_in(sandbox, &volume.target))
+        let is_image = self.spec.rootfs.is_image();
+        let has_network_files = |volume: &ReadyVolume| {
+            is_image && volume.target == Path::new("/etc") && network_files::are_needed(self.spec)
         };
+        let sandbox_in = |volume: &ReadyVolume| {
+            self.spec.sandbox_path().filter(|sandbox| lies_in(sandbox, &volume.target))
+        };
+        let is_around = |volume: &ReadyVolume| has_network_files(volume) || sandbox_in(volume).is_some();
         let (around, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_around);
         around.iter().try_for_each(|volume| self.attach(volume))?;
-        show_sandbox()?;
+        for volume in around.iter().filter(|_| is_image) {
+            self.as_root(|| {
+                if has_network_files(volume) {
+                    network_files::add_mount_points(volume.mount.as_fd());
+                }
+                sandbox_in(volume).map(|sandbox| super::sandbox::directory(self.root, sandbox)).transpose()
+            })?;
+        }
+        mount_own()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;
+        if is_image && around.iter().chain(&others).any(|volume| lies_in(&self.spec.cwd, &volume.target)) {
+            // Docker creates the working directory in a volume too. An obstacle is reported when the command starts.
+            self.as_root(|| Ok(directories::make(Top::root(self.root), &self.spec.cwd, None).is_ok()))?;
+        }
         for volume in around.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
             self.mounts
                 .make_read_only(volume.mount.as_fd())
                 .map_err(|error| failed(&volume.target, &error))?;
         }
         devices.into_iter().map(as_device).collect()
+    }
+
+    /// Runs `act` as the container's root, who can create files on its mounts.
+    fn as_root<T>(&self, act: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+        match self.users {
+            Some(users) => users.as_root(act),
+            None => act(),
+        }
     }
 
     fn prepare(&self, number: usize, volume: &Volume, copy: Option<OwnedFd>) -> Result<ReadyVolume, Failure> {
@@ -135,11 +160,7 @@ impl VolumeMounter<'_> {
             }
             (VolumeSource::Rootfs, None) => {
                 let open = || directories::mount_point(Top::root(self.root), VOLUME, &target, None);
-                let found = match self.users {
-                    Some(users) => users.as_root(open)?,
-                    None => open()?,
-                };
-                self.mounts.clone_found(found.as_fd()).map_err(failed)?
+                self.mounts.clone_found(self.as_root(open)?.as_fd()).map_err(failed)?
             }
             (VolumeSource::Image(files), None) => self.image(number, files, &target)?,
             (VolumeSource::ImageFile(files, path), None) => {
@@ -262,10 +283,7 @@ impl VolumeMounter<'_> {
     }
 
     fn attach(&self, volume: &ReadyVolume) -> Result<(), Failure> {
-        let at = match self.users {
-            Some(users) => users.as_root(|| self.open_target(volume))?,
-            None => self.open_target(volume)?,
-        };
+        let at = self.as_root(|| self.open_target(volume))?;
         self.mounts.attach(volume.mount.as_fd(), at.as_fd()).map_err(|error| failed(&volume.target, &error))
     }
 

@@ -8,7 +8,7 @@ use runtime::{AttachedNetwork, Network, NetworkNamespace};
 use crate::namespaces::{IDS, mapping_world};
 use crate::world::eventually;
 
-fn attached(namespace: &NetworkNamespace) -> Network {
+pub fn attached(namespace: &NetworkNamespace) -> Network {
     Network::Attached(AttachedNetwork {
         namespace: Some(namespace.path()),
         addresses: vec![[10, 0, 0, 2].into()],

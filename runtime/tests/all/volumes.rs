@@ -4,12 +4,15 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use runtime::{ContainerSpec, Exit, FailureKind, MemoryDir, Rootfs, Secret, Volume, VolumeSource};
+use runtime::{
+    ContainerSpec, Exit, FailureKind, MemoryDir, NetworkNamespace, Rootfs, Secret, Volume, VolumeSource,
+};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use testkit::rounds;
 
 use crate::canary::Canary;
 use crate::namespaces::{IDS, mapping_world};
+use crate::networks::attached;
 use crate::world::{World, eventually, world};
 
 fn volume(target: impl Into<PathBuf>, source: VolumeSource, read_only: bool) -> Volume {
@@ -287,4 +290,28 @@ fn a_volume_keeps_its_first_owner_and_all_its_users_can_write() {
     }
     assert_eq!(run("database", "1000:1000", "chmod 700 /data"), (1000, 0o700));
     assert_eq!(run("late", "4000:4000", "true"), (1000, 0o700));
+}
+
+#[test]
+#[ignore = "needs root, idmapped mounts"]
+fn volumes_get_the_networks_files_and_the_working_directory() {
+    let world = mapping_world();
+    let namespace = NetworkNamespace::create().unwrap();
+    for (id, users) in [("plain", None), ("users", Some(IDS))] {
+        let etc = world.path(&format!("etc-{id}"));
+        fs::create_dir(&etc).unwrap();
+        fs::write(etc.join("hosts"), "stale\n").unwrap();
+        symlink("/none", etc.join("hostname")).unwrap();
+        let mut spec = world.script(id, "pwd; cat /etc/resolv.conf; grep -c ::1 /etc/hosts");
+        (spec.user_namespace, spec.cwd) = (users, "/etc/app/work".into());
+        spec.isolation.network = attached(&namespace);
+        spec.volumes = vec![volume("/etc", host(&etc), false)];
+        assert_eq!(output(&world, &spec), "/etc/app/work\nnameserver 192.0.2.53\n1\n");
+        assert_eq!(fs::read_to_string(etc.join("hosts")).unwrap(), "stale\n");
+        assert!(etc.join("hostname").is_symlink());
+    }
+    let mut spec = world.script("read-only", "ls /etc");
+    spec.isolation.network = attached(&namespace);
+    spec.volumes = vec![volume("/etc", host(&directory(&world)), true)];
+    assert_eq!(output(&world, &spec), "file\ninner\n");
 }

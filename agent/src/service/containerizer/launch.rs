@@ -1,6 +1,6 @@
 //! The last step: the runtime starts the container's keeper and command.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::CollectTree as _;
@@ -18,6 +18,9 @@ use super::{declared, mount_points, parameters, policy, process, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
+
+/// The sandbox's path in a container whose volume blocks the usual one.
+const OTHER_SANDBOX: &str = "/.sandbox";
 
 pub(super) async fn launch(
     runtime: Arc<Runtime>,
@@ -40,6 +43,9 @@ pub(super) async fn launch(
         process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL);
     if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
         config.to_mut().use_docker_privileges();
+    }
+    if is_blocked(&config.sandbox_directory, &mounts.volumes, prepared.sandbox).await {
+        config.to_mut().sandbox_directory = OTHER_SANDBOX.into();
     }
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
     if spec.rootfs.is_image() && start.confinement.may_be_host_root() {
@@ -83,6 +89,25 @@ pub(super) async fn launch(
     })?;
     KeeperConnection::new(handle.into_stream())
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
+}
+
+/// Whether a read-only volume, as at `/mnt`, covers the sandbox's path and has no directory to mount it on.
+async fn is_blocked(path: &Path, volumes: &[Volume], sandbox: &Path) -> bool {
+    let around = volumes.iter().filter_map(|volume| Some((path.strip_prefix(&volume.target).ok()?, volume)));
+    match around.min_by_key(|(rest, _)| rest.components().count()) {
+        Some((
+            rest,
+            Volume {
+                source: VolumeSource::Host(source) | VolumeSource::Sandbox(source),
+                read_only: true,
+                ..
+            },
+        )) => {
+            // A source on the host is absolute.
+            !tokio::fs::metadata(sandbox.join(source).join(rest)).await.is_ok_and(|found| found.is_dir())
+        }
+        _ => false,
+    }
 }
 
 /// A read-only directory of a Compose project is a tmpfs with secret files in it. Its mode marks it, since earlier
