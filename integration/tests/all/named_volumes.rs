@@ -16,11 +16,16 @@ fn check_owners(options: Options) {
     assert_eq!(run("--user=web", "db:/data", write), ". 33\nnew 33\nown 33\nroots 0\n");
     let read = "cd /tmp; cat own; stat -c %u . new; ! touch other 2>/dev/null";
     assert_eq!(run("--user=root", "db:/tmp:ro", read), "seed\nmore\n33\n33\n");
-    // The sandbox makes way only for a volume that can't hold its mount point.
-    let show = "echo $MESOS_SANDBOX $PWD; test -e stdout; head -n 1 /mnt/own";
-    assert_eq!(run("--user=root", "db:/mnt:ro", show), "/.sandbox /.sandbox\nseed\n");
+    let show = "echo $MESOS_SANDBOX; test -e stdout; ls -A /mnt";
     for volume in ["db:/mnt", "db:/mnt:ro"] {
-        assert_eq!(run("--user=root", volume, show), "/mnt/mesos/sandbox /mnt/mesos/sandbox\nseed\n");
+        assert_eq!(
+            run("--user=root", volume, show),
+            "/.sandbox
+new
+own
+roots
+"
+        );
     }
 }
 

@@ -294,7 +294,7 @@ fn a_volume_keeps_its_first_owner_and_all_its_users_can_write() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn volumes_get_the_networks_files_and_the_working_directory() {
+fn volumes_get_the_sandbox_the_networks_files_and_the_working_directory() {
     let world = mapping_world();
     let namespace = NetworkNamespace::create().unwrap();
     for (id, users) in [("plain", None), ("users", Some(IDS))] {
@@ -305,10 +305,10 @@ fn volumes_get_the_networks_files_and_the_working_directory() {
         let mut spec = world.script(id, "pwd; cat /etc/resolv.conf; grep -c ::1 /etc/hosts");
         (spec.user_namespace, spec.cwd) = (users, "/etc/app/work".into());
         spec.isolation.network = attached(&namespace);
-        spec.volumes = vec![volume("/etc", host(&etc), false)];
+        spec.volumes = vec![volume("/etc", host(&etc), false), volume("/mnt", host(&etc), false)];
         assert_eq!(output(&world, &spec), "/etc/app/work\nnameserver 192.0.2.53\n1\n");
         assert_eq!(fs::read_to_string(etc.join("hosts")).unwrap(), "stale\n");
-        assert!(etc.join("hostname").is_symlink());
+        assert!(etc.join("hostname").is_symlink() && etc.join("mesos/sandbox").is_dir());
     }
     let mut spec = world.script("read-only", "ls /etc");
     spec.isolation.network = attached(&namespace);

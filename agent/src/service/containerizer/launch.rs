@@ -19,7 +19,7 @@ use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
 
-/// The sandbox's path in a container whose volume blocks the usual one.
+/// The sandbox's path in a container with a volume around the usual one.
 const OTHER_SANDBOX: &str = "/.sandbox";
 
 pub(super) async fn launch(
@@ -44,7 +44,7 @@ pub(super) async fn launch(
     if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
         config.to_mut().use_docker_privileges();
     }
-    if is_blocked(&config.sandbox_directory, &mounts.volumes, prepared.sandbox).await {
+    if must_move_sandbox(&config.sandbox_directory, &mounts, is_service, prepared.sandbox).await {
         config.to_mut().sandbox_directory = OTHER_SANDBOX.into();
     }
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
@@ -91,19 +91,16 @@ pub(super) async fn launch(
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
 }
 
-/// Whether a read-only volume, as at `/mnt`, covers the sandbox's path and has no directory to mount it on.
-async fn is_blocked(path: &Path, volumes: &[Volume], sandbox: &Path) -> bool {
-    let around = volumes.iter().filter_map(|volume| Some((path.strip_prefix(&volume.target).ok()?, volume)));
-    match around.min_by_key(|(rest, _)| rest.components().count()) {
-        Some((
-            rest,
-            Volume {
-                source: VolumeSource::Host(source) | VolumeSource::Sandbox(source),
-                read_only: true,
-                ..
-            },
-        )) => {
-            // A source on the host is absolute.
+/// Whether the sandbox's path is in a volume, as at `/mnt`, that must not get its mount point: others who use the volume
+/// would trip over it, or remove it. Mesos mounts the sandbox there anyway, so tasks that it could run keep the path.
+async fn must_move_sandbox(path: &Path, mounts: &Mounts, is_service: bool, sandbox: &Path) -> bool {
+    let around =
+        mounts.volumes.iter().filter_map(|volume| Some((path.strip_prefix(&volume.target).ok()?, volume)));
+    let Some((rest, volume)) = around.min_by_key(|(rest, _)| rest.components().count()) else { return false };
+    match &volume.source {
+        _ if is_service || mounts.named.contains(&volume.target) => true,
+        // A source on the host is absolute.
+        VolumeSource::Host(source) | VolumeSource::Sandbox(source) if volume.read_only => {
             !tokio::fs::metadata(sandbox.join(source).join(rest)).await.is_ok_and(|found| found.is_dir())
         }
         _ => false,
@@ -118,5 +115,30 @@ fn seal_project_directory(volume: &mut Volume) {
     {
         directory.mode = 0o755;
         volume.read_only = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_sandbox_stays_in_a_volume_only_where_mesos_could_mount_it() {
+        let (empty, prepared) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::fs::create_dir_all(prepared.path().join("mesos/sandbox")).unwrap();
+        for (target, source, read_only, is_service, moves) in [
+            ("/mnt", &empty, false, false, false),
+            ("/mnt", &empty, true, false, true),
+            ("/mnt", &prepared, true, false, false),
+            ("/mnt", &prepared, false, true, true),
+            ("/mnt/data", &empty, true, true, false),
+        ] {
+            let source = VolumeSource::Host(source.path().to_owned());
+            let volumes = vec![Volume { target: target.into(), source, read_only }];
+            let mounts = Mounts { volumes, ..Mounts::default() };
+            let found =
+                must_move_sandbox(Path::new("/mnt/mesos/sandbox"), &mounts, is_service, Path::new("/s"));
+            assert_eq!(found.await, moves, "{:?} {is_service}", mounts.volumes);
+        }
     }
 }

@@ -176,6 +176,7 @@ impl WantedNamedVolumes {
             }
             mounts.managed.push(directory.clone());
             mounts.owned.push(directory.clone());
+            mounts.named.push(target.clone());
             mounts.volumes.push(Volume { target, source: VolumeSource::Host(directory), read_only });
         }
         Ok(mounts)

@@ -52,6 +52,8 @@ pub(crate) struct Mounts {
     pub(crate) owned_trees: Vec<PathBuf>,
     /// Sources that the agent manages, unlike host paths.
     pub(crate) managed: Vec<PathBuf>,
+    /// The targets of named volumes.
+    pub(crate) named: Vec<PathBuf>,
 }
 
 /// The resources whose volumes a container mounts: its own, and its default executor's.
