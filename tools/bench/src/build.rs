@@ -13,7 +13,7 @@ use crate::cluster::{sibling, wait_until};
 use crate::figures::{Figures, millis, percentile};
 
 const ROUNDS: usize = 5;
-const MAX_EXTRA_SECONDS: f64 = 1.0;
+const MAX_EXTRA_SECONDS: f64 = 0.5;
 const PORT: u16 = 8090;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 const DOCKERFILE: &str = r#"FROM scratch

@@ -22,7 +22,7 @@ const APPS: usize = 10_000;
 const READ_COUNT: usize = 20;
 /// Maximum response time and size of a page.
 const MAX_RESPONSE_MS: f64 = 100.0;
-const MAX_PAGE_KB: f64 = 300.0;
+const MAX_PAGE_KB: f64 = 85.0;
 
 const PAGES: &[(&str, &str)] = &[
     ("the cluster", "/ui/cluster"),

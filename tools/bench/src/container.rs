@@ -76,12 +76,12 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     }
     let ratio = |ours: Duration, peer: Duration| ours.as_secs_f64() / peer.as_secs_f64();
     figures.at_most("container: ratio to crun run", ratio(ours, crun), "", 0.4);
-    figures.at_most("container: ratio to runc run", ratio(ours, runc), "", 0.8);
+    figures.at_most("container: ratio to runc run", ratio(ours, runc), "", 0.36);
     figures.at_most(
         "with user and network namespaces: ratio to crun run",
         ratio(our_users, crun_users),
         "",
-        0.85,
+        0.45,
     );
     Ok(())
 }

@@ -27,8 +27,8 @@ const PAUSE_SECONDS: usize = 1;
 /// Number of clients, each with one open request.
 const CLIENTS: usize = 32;
 /// Least part of the better proxy's requests per second, and largest multiple of its 99th percentile.
-const MIN_RATE_RATIO: f64 = 0.7;
-const MAX_LATENCY_RATIO: f64 = 1.5;
+const MIN_RATE_RATIO: f64 = 0.8;
+const MAX_LATENCY_RATIO: f64 = 1.3;
 
 /// The host name of the app. It leads to the loopback interface on every machine.
 const HOST: &str = "localhost";

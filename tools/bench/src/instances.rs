@@ -58,9 +58,9 @@ fn compare(figures: &mut Figures, dir: &Path) -> Result<()> {
     let nomad = Nomad::start(program, &dir.join("nomad"))?;
     let theirs = measure(&mut nomad.submit(INSTANCES)?)?;
     theirs.print(figures, "Nomad");
-    figures.at_most("start of 100 instances: ratio to Nomad", ours.start / theirs.start, "", 0.5);
-    figures.at_most("memory per instance: ratio to Nomad", ours.memory_mb / theirs.memory_mb, "", 0.1);
-    figures.at_most("idle CPU: ratio to Nomad", ours.idle_cpu / theirs.idle_cpu, "", 0.5);
+    figures.at_most("start of 100 instances: ratio to Nomad", ours.start / theirs.start, "", 0.05);
+    figures.at_most("memory per instance: ratio to Nomad", ours.memory_mb / theirs.memory_mb, "", 0.012);
+    figures.at_most("idle CPU: ratio to Nomad", ours.idle_cpu / theirs.idle_cpu, "", 0.012);
     Ok(())
 }
 

@@ -66,7 +66,7 @@ async fn measure(figures: &mut Figures, master: u16, chronos: &Chronos) -> Resul
         waits.push(clock()?.saturating_sub(due));
     }
     let slowest = percentile(&waits, 100).as_secs_f64();
-    figures.at_most("Chronos: 100 of 10,000 jobs are due, until all run", slowest, " s", 2.0);
+    figures.at_most("Chronos: 100 of 10,000 jobs are due, until all run", slowest, " s", 0.05);
     let median = format!("{:.2} s", percentile(&waits, 50).as_secs_f64());
     figures.note(&format!("the same: median of {ROUNDS} times"), &median);
     figures.note("resident memory of Chronos", &format!("{:.0} MB", chronos.process.resident_mb()?));

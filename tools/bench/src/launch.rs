@@ -29,7 +29,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let (times, keeper) = outcome.with_context(|| tail_logs(dir.path()))?;
     figures.note("ACCEPT to TASK_RUNNING, cached image: p50", &millis(percentile(&times, 50)));
     figures.note("ACCEPT to TASK_RUNNING, cached image: p99", &millis(percentile(&times, 99)));
-    figures.at_most("private memory of a keeper", keeper, " MB", 2.5);
+    figures.at_most("private memory of a keeper", keeper, " MB", 0.7);
     wait_until("the last keeper to end", || cluster.keepers().is_empty())?;
     figures.at_most(
         "resident memory of the agent, idle after the tasks",

@@ -62,7 +62,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let (own_rate, peer_rate) = (median(owns), median(peers));
     let text = format!("{own_rate:.0} (unbound: {peer_rate:.0})");
     figures.note("DNS: queries per second, with 10,000 apps", &text);
-    figures.at_least("the same, as a part of unbound's", own_rate / peer_rate, "", 0.5);
+    figures.at_least("the same, as a part of unbound's", own_rate / peer_rate, "", 1.15);
     figures.note("resident memory of the name server", &format!("{:.0} MB", own.resident_mb()?));
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::figures::{Figures, millis, percentile};
 const ROUNDS: usize = 60;
 const WARM_UP: usize = 5;
 /// Maximum time that an overlay network adds to a start.
-const MAX_DIFFERENCE_MS: f64 = 5.0;
+const MAX_DIFFERENCE_MS: f64 = 3.5;
 
 const STREAM_ROUNDS: usize = 15;
 /// Bytes of a stream, which are sent in so many parts.

@@ -33,7 +33,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let rounds = (0..ROUNDS).map(|round| skopeo_and_umoci(&dir.join(format!("umoci{round}")), &large));
         let theirs = percentile(&rounds.collect::<Result<Vec<_>>>()?, 50);
         figures.note("pull of 300 MB: skopeo copy + umoci unpack", &millis(theirs));
-        figures.at_most("pull of 300 MB: ratio to skopeo + umoci", ours.div_duration_f64(theirs), "", 0.33);
+        figures.at_most("pull of 300 MB: ratio to skopeo + umoci", ours.div_duration_f64(theirs), "", 0.25);
         Ok(())
     })
 }
@@ -62,7 +62,7 @@ fn compare(figures: &mut Figures, what: &str, image: &str, dir: &Path) -> Result
     let to_containerd = ours.div_duration_f64(containerd);
     figures.aim_at_most(&format!("pull of {what}: ratio to containerd"), to_containerd, "", 0.3);
     let to_faster = ours.div_duration_f64(containerd.min(podman));
-    figures.at_most(&format!("pull of {what}: ratio to the faster peer"), to_faster, "", 0.7);
+    figures.at_most(&format!("pull of {what}: ratio to the faster peer"), to_faster, "", 0.32);
     Ok(ours)
 }
 

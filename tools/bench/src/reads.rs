@@ -61,7 +61,7 @@ pub async fn read_state(figures: &mut Figures, port: u16, since: Instant) -> Res
         let turn = longest_turn(&http, &to).await?;
         longest = if turn.took > longest.took { turn } else { longest };
     }
-    figures.at_most("longest hold-up of the master's loop meanwhile", longest.took, " ms", 5.0);
+    figures.at_most("longest hold-up of the master's loop meanwhile", longest.took, " ms", 3.5);
     figures.note("of it on a processor", &format!("{:.2} ms", longest.ran));
     figures.note("of it the machine stood still", &millis(stalls.within(longest.span)));
     figures.note("longest time for which the machine stood still meanwhile", &millis(stalls.longest()));

@@ -41,7 +41,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let sent = (proxy.passed() - bytes_before) as f64 / blob_bytes as f64;
     figures.note("rollout of 50 MB at 100 Mbit/s: one agent alone", &millis(alone));
     figures.note("rollout of 50 MB at 100 Mbit/s: the last of eight agents", &millis(last));
-    figures.at_most("rollout: ratio to one agent alone", last.as_secs_f64() / alone.as_secs_f64(), "", 1.5);
+    figures.at_most("rollout: ratio to one agent alone", last.as_secs_f64() / alone.as_secs_f64(), "", 1.15);
     figures.at_most("rollout: bytes from the registry, in images", sent, "", 1.1);
     figures.at_most("rollout: GETs of the manifest", (manifest_gets() - gets_before) as f64, "", 1.0);
 

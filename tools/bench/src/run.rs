@@ -38,7 +38,7 @@ fn first_task(figures: &mut Figures, dir: &Path, image: &str) -> Result<()> {
     }
     let seconds = |percent| percentile(&times, percent).as_secs_f64();
     figures.aim_at_most("start of tepui dev until its first task has run", seconds(50), " s", 0.3);
-    figures.at_most("the same, slowest of 9", seconds(100), " s", 0.9);
+    figures.at_most("the same, slowest of 9", seconds(100), " s", 0.4);
     Ok(())
 }
 
@@ -61,9 +61,9 @@ fn later_tasks(figures: &mut Figures, dir: &Path, image: &str) -> Result<()> {
     }
     let [ours, containerd, podman] = samples.map(|all| percentile(&all, 50));
     figures.note("run of a stored image: tepui run", &millis(ours));
-    for (peer, time) in [("containerd", containerd), ("podman", podman)] {
+    for (peer, time, bound) in [("containerd", containerd, 0.3), ("podman", podman, 0.2)] {
         figures.note(&format!("run of a stored image: {peer}"), &millis(time));
-        figures.at_most(&format!("run: ratio to {peer}"), ours.div_duration_f64(time), "", 0.8);
+        figures.at_most(&format!("run: ratio to {peer}"), ours.div_duration_f64(time), "", bound);
     }
     dev.stop()
 }

@@ -53,7 +53,7 @@ fn links_and_agents(figures: &mut Figures, dir: &Path) -> Result<f64> {
     let simulated = runtime.block_on(simulated.register())?;
     let agents = master.resident_mb()?;
     let each = |megabytes: f64| megabytes * 1024.0 / LINKS as f64;
-    figures.at_most("memory of a link in the master, at 5,000", each(links - idle), " KB", 40.0);
+    figures.at_most("memory of a link in the master, at 5,000", each(links - idle), " KB", 28.0);
     let text = format!("{:.2} KB", each(agents - links));
     figures.note("memory of an agent in the master, without its link", &text);
     drop((runtime, simulated));

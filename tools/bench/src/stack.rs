@@ -31,10 +31,10 @@ struct Step {
 }
 
 const STEPS: [Step; 4] = [
-    Step { name: "up -d", arguments: &["up", "-d"], edit: "1", bound: Some(0.3) },
+    Step { name: "up -d", arguments: &["up", "-d"], edit: "1", bound: Some(0.15) },
     Step { name: "up -d, unchanged", arguments: &["up", "-d"], edit: "1", bound: None },
-    Step { name: "up -d, one edited", arguments: &["up", "-d"], edit: "2", bound: Some(0.5) },
-    Step { name: "down", arguments: &["down"], edit: "2", bound: Some(0.3) },
+    Step { name: "up -d, one edited", arguments: &["up", "-d"], edit: "2", bound: Some(0.27) },
+    Step { name: "down", arguments: &["down"], edit: "2", bound: Some(0.18) },
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
@@ -134,7 +134,7 @@ fn plan_large_project(figures: &mut Figures) -> Result<()> {
         "apply of 200 unchanged services, slowest of 5",
         percentile(&times, 100).as_secs_f64(),
         " s",
-        2.0,
+        0.7,
     );
     Ok(())
 }

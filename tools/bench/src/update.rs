@@ -40,7 +40,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     };
     let what = "update in place with a pull of 10 s, time without an instance";
     figures.note(&format!("{what}, TEPUI_PULL_FIRST=false"), &format!("{:.2} s", gap(&first, &second)?));
-    figures.at_most(what, gap(&second, &third)?, " s", 1.0);
+    figures.at_most(what, gap(&second, &third)?, " s", 0.1);
     Ok(())
 }
 

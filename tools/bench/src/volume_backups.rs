@@ -17,7 +17,7 @@ const FILES: u64 = 50;
 const MEGABYTES: u64 = 500;
 const ROUNDS: usize = 3;
 /// Allows for the allocator's caches.
-const MAX_GROWTH_MB: f64 = 16.0;
+const MAX_GROWTH_MB: f64 = 10.0;
 
 fn fill(directory: &Path, megabytes: u64) -> Result<()> {
     for number in 0..FILES {

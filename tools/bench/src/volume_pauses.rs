@@ -75,7 +75,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let pause = json("volume backup data --json")?["pause_secs"].as_f64().filter(|pause| *pause > 0.0);
     let pause = Duration::from_secs_f64(pause.context("nothing was paused")?);
     figures.note("backup of 2 GB: pause", &format!("{}; cp -a: {}", millis(pause), millis(copy)));
-    figures.at_most("the same / cp -a", pause.div_duration_f64(copy), "", 0.1);
+    figures.at_most("the same / cp -a", pause.div_duration_f64(copy), "", 0.02);
 
     let own = json("volume list --json")?["volumes"][0]["agent_id"].clone();
     let agents = json("agents list --json")?;
@@ -86,6 +86,6 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     wait_until("the app's start", || times().len() == 3)?;
     let down = Duration::from_secs_f64(times()[2] - times()[1]);
     figures.note("move of 2 GB: downtime", &format!("{}; the whole move: {}", millis(down), millis(whole)));
-    figures.at_most("the same / the whole move", down.div_duration_f64(whole), "", 0.2);
+    figures.at_most("the same / the whole move", down.div_duration_f64(whole), "", 0.03);
     run_command(&mut tepui("app delete db --wait"))
 }

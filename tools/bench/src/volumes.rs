@@ -58,7 +58,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             ensure!(output.status.success(), "{words} has failed: {output:?}");
         }
         let slowest = percentile(&times, 100).as_secs_f64();
-        figures.at_most(&format!("{words} with 10,000 volumes, slowest of 5"), slowest, " s", 1.0);
+        figures.at_most(&format!("{words} with 10,000 volumes, slowest of 5"), slowest, " s", 0.35);
     }
     Ok(())
 }

@@ -41,12 +41,12 @@ struct Layout {
 pub fn run(figures: &mut Figures) -> Result<()> {
     let plain = |roles: &str, role| {
         let title = format!("{FRAMEWORKS} frameworks in {roles}");
-        Layout { title, frameworks: FRAMEWORKS, role, quota: None, bound: 50.0 }
+        Layout { title, frameworks: FRAMEWORKS, role, quota: None, bound: 30.0 }
     };
     let with_quota = |guarantee, limit| {
         let title = format!("{QUOTA_ROLES} roles, guarantee {guarantee}, limit {limit} cpus");
         let role = |number| format!("role-{number}");
-        Layout { title, frameworks: QUOTA_ROLES, role, quota: Some((guarantee, limit)), bound: 100.0 }
+        Layout { title, frameworks: QUOTA_ROLES, role, quota: Some((guarantee, limit)), bound: 30.0 }
     };
     for layout in [
         plain("a role each", |number| format!("role-{number}")),

@@ -52,7 +52,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let after = of(|outage| outage.until_offer.saturating_sub(outage.until_leader));
     figures.note("that to the first offer", &text(&after));
     let longest = after.iter().max().copied().unwrap_or_default();
-    figures.at_most("election to the first offer, the longest", longest.as_secs_f64(), " s", 3.0);
+    figures.at_most("election to the first offer, the longest", longest.as_secs_f64(), " s", 1.2);
     Ok(())
 }
 

@@ -64,7 +64,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let resident = master.resident_mb()?;
     drop((connections, master));
     figures.aim_at_most("40,000 agents with 400,000 tasks are taken back in", took.as_secs_f64(), " s", 2.0);
-    figures.at_most("longest iteration of the master's loop meanwhile", longest, " ms", 5.0);
+    figures.at_most("longest iteration of the master's loop meanwhile", longest, " ms", 3.5);
     figures.note("of it on a processor", &format!("{longest_ran:.2} ms"));
     figures.note("/metrics/snapshot afterwards", &millis(snapshot));
     let [own, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());

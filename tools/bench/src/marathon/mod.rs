@@ -51,7 +51,7 @@ async fn measure(figures: &mut Figures, port: u16, marathon: &Marathon) -> Resul
     let agents = Agents::register(port, AGENTS).await?;
     marathon.client.wait_until_subscribed().await?;
     let took = large_app(&marathon.client, &agents).await?;
-    figures.at_most("Marathon: one app, until 1,000 instances run", took.as_secs_f64(), " s", 5.0);
+    figures.at_most("Marathon: one app, until 1,000 instances run", took.as_secs_f64(), " s", 1.7);
     figures.note("the same in Marathon's own scale tests, at most", "240 s");
     let began = Instant::now();
     marathon.client.send("DELETE", "/v2/apps/large", None).await?;
@@ -62,7 +62,7 @@ async fn measure(figures: &mut Figures, port: u16, marathon: &Marathon) -> Resul
         &format!("{} (5 s to drain)", seconds(began.elapsed())),
     );
     let took = many_apps(&marathon.client, &agents).await?;
-    figures.at_most("Marathon: 1,000 apps, until all run", took.as_secs_f64(), " s", 10.0);
+    figures.at_most("Marathon: 1,000 apps, until all run", took.as_secs_f64(), " s", 1.7);
     figures.note("the same in Marathon's own scale tests, at most", "600 s");
     measure_list(figures, marathon, &agents).await
 }
@@ -139,7 +139,7 @@ async fn measure_list(figures: &mut Figures, marathon: &Marathon, agents: &Agent
         times.push(began.elapsed());
     }
     let p99 = percentile(&times, 99).as_secs_f64() * 1e3;
-    figures.at_most("GET /v2/apps of 10,000 apps: p99", p99, " ms", 200.0);
+    figures.at_most("GET /v2/apps of 10,000 apps: p99", p99, " ms", 110.0);
     let median = millis(percentile(&times, 50));
     figures.note("the same: median", &format!("{median} ({:.1} MB)", bytes as f64 / 1e6));
     let resident = marathon.process.resident_mb()?;

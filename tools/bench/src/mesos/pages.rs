@@ -47,7 +47,7 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
                     &format!("  {what}, ratio"),
                     ours.as_secs_f64() / theirs.as_secs_f64(),
                     "",
-                    1.0,
+                    0.5,
                 );
             }
         }

@@ -29,9 +29,9 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
     }
     let [ours, theirs] = times.map(|times| TASKS as f64 / percentile(&times, 50).as_secs_f64());
     figures.note("short tasks per second, default flags", &format!("{ours:.1}; Mesos: {theirs:.1}"));
-    figures.at_least("  ratio to Mesos", ours / theirs, "", 10.0);
+    figures.at_least("  ratio to Mesos", ours / theirs, "", 12.0);
     let [ours, theirs] = waits.map(|waits| percentile(&waits, 50));
-    figures.at_most("from the end of a task to the next offer, p50", ours.as_secs_f64() * 1e3, " ms", 25.0);
+    figures.at_most("from the end of a task to the next offer, p50", ours.as_secs_f64() * 1e3, " ms", 12.0);
     figures.note("  the same of Mesos", &millis(theirs));
     Ok(())
 }
