@@ -18,14 +18,7 @@ fn check_owners(options: Options) {
     assert_eq!(run("--user=root", "db:/tmp:ro", read), "seed\nmore\n33\n33\n");
     let show = "echo $MESOS_SANDBOX; test -e stdout; ls -A /mnt";
     for volume in ["db:/mnt", "db:/mnt:ro"] {
-        assert_eq!(
-            run("--user=root", volume, show),
-            "/.sandbox
-new
-own
-roots
-"
-        );
+        assert_eq!(run("--user=root", volume, show), "/.sandbox\nnew\nown\nroots\n");
     }
 }
 
