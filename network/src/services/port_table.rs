@@ -53,7 +53,10 @@ impl PortTable {
     }
 
     /// Writes what has changed, or what another program has removed.
-    pub(super) fn write(&mut self, filter: &Netlink, routes: Routes) -> Result<(), Errno> {
+    pub(super) fn write(&mut self, filter: &Netlink, mut routes: Routes) -> Result<(), Errno> {
+        if self.is_relay {
+            self.keep_last_receivers(&mut routes);
+        }
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
         if self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle) {
             return Ok(());
@@ -77,6 +80,16 @@ impl PortTable {
         }
         self.written = Some((routes, nftables::table_handle(filter, IPV4, &self.name)?));
         Ok(())
+    }
+
+    /// The host's rules are written after the relay's, and lead to it until then. So a port whose last receivers drain
+    /// must not close.
+    fn keep_last_receivers(&self, routes: &mut Routes) {
+        let Some((before, _)) = &self.written else { return };
+        for (port, backends) in routes.iter_mut().filter(|(_, backends)| backends.serving.is_empty()) {
+            let last = before.get(port).into_iter().flat_map(|before| &before.serving);
+            backends.serving = last.filter(|one| backends.connected.contains(one)).copied().collect();
+        }
     }
 
     fn create(&self, all: &mut Transaction<'_>) {
@@ -137,4 +150,48 @@ fn drop_stale_connections(
         };
         is_stale && conntrack::is_own(addressed.address)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::kernel::links;
+    use crate::kernel::netlink::Batch;
+    use crate::testing::on_another_host;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn relay_keeps_its_last_receivers_as_long_as_they_run() {
+        on_another_host(|| {
+            let filter = Netlink::netfilter().unwrap();
+            let own = Ipv4Addr::new(192, 0, 2, 1);
+            let mut batch = Batch::default();
+            links::add_address(&mut batch, links::LOOPBACK, own.into());
+            Netlink::route().unwrap().request(batch).unwrap();
+            let [first, second] = [8001, 8002].map(|port| SocketAddrV4::new(own, port));
+            let _listener = TcpListener::bind(first).unwrap();
+            let port =
+                TransportAddress { address: Ipv4Addr::UNSPECIFIED, protocol: Protocol::Tcp, port: 3000 };
+            for is_relay in [true, false] {
+                let mut table = PortTable::new("test", is_relay);
+                let mut is_open = |serving: &[SocketAddrV4], connected: &[SocketAddrV4]| {
+                    let backends = Backends {
+                        serving: serving.to_vec(),
+                        connected: connected.iter().copied().collect(),
+                    };
+                    table.write(&filter, [(port, backends)].into()).unwrap();
+                    TcpStream::connect((own, port.port)).is_ok()
+                };
+                assert!(is_open(&[first], &[first]));
+                assert_eq!(is_open(&[], &[first, second]), is_relay);
+                assert_eq!(is_open(&[], &[first]), is_relay);
+                assert!(!is_open(&[], &[second]));
+                assert!(!is_open(&[], &[first]), "only those that have just served");
+                assert!(is_open(&[first], &[first, second]));
+                assert!(!is_open(&[second], &[first, second]));
+            }
+        });
+    }
 }

@@ -123,33 +123,32 @@ impl Publisher {
         networks.filter_ports()?;
         let elsewhere = |to: SocketAddrV4| (!host.is_here(*to.ip())).then_some(to);
         let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(elsewhere)));
-        let relay = self.maintain_relay(
-            networks,
-            remote.filter(|(_, backends)| !backends.connected.is_empty()).collect_tree(),
-        );
+        let remote: Routes = remote.filter(|(_, backends)| !backends.connected.is_empty()).collect_tree();
+        let relay = (!remote.is_empty()).then(|| self.write_relay(networks, remote));
         for (port, backends) in &mut routes {
             *backends = backends.filter_map(|to| match elsewhere(to) {
-                Some(_) => Some(SocketAddrV4::new((*relay.as_ref().ok()?)?, port.port)),
+                Some(_) => Some(SocketAddrV4::new(*relay.as_ref()?.as_ref().ok()?, port.port)),
                 // Without its mapping the instance has exited.
                 None => Some(host.locate(port.protocol, to)).filter(|inside| *inside != to),
             });
         }
         self.table.write(&filter, routes).map_err(Error::of_nftables)?;
-        relay.map(|_| problems)
+        match relay {
+            Some(written) => written.map(|_| problems),
+            // Not earlier: the host's rules led to it.
+            None => networks.overlay.remove_relay().map(|()| problems),
+        }
     }
 
-    /// Returns the relay's address, if it is needed.
-    fn maintain_relay(&mut self, networks: &Networks, routes: Routes) -> Result<Option<Ipv4Addr>, Error> {
-        if routes.is_empty() {
-            return networks.overlay.remove_relay().map(|()| None);
-        }
+    /// Starts the relay if necessary, and returns its address.
+    fn write_relay(&mut self, networks: &Networks, routes: Routes) -> Result<Ipv4Addr, Error> {
         let (namespace, address) = networks.overlay.open_relay().context("the relay to other agents")?;
         let written = namespace.run(|| -> io::Result<()> {
             self.relay_table.write(&Netlink::netfilter()?, routes)?;
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")
         });
         written.and_then(|written| written).map_err(Error::of("write the rules of the relay"))?;
-        Ok(Some(address))
+        Ok(address)
     }
 
     /// Removes everything from the host. Blocks.

@@ -14,7 +14,7 @@ const SHOP: &str = "services:
     command: [sh, -c, 'sleep 0.3; echo ${VERSION:-1} >/tmp/index.html; exec httpd -f -h /tmp']
     ports: ['3001:80']
     labels: {TEPUI_DRAIN_DELAY: 2, TEPUI_READY_DELAY: 3}
-    deploy: {replicas: 2}
+    deploy: {replicas: '${REPLICAS:-2}'}
   web:
     image: REGISTRY/nginx
     volumes: ['./nginx.conf:/etc/nginx/nginx.conf:ro']
@@ -66,6 +66,20 @@ impl Comparison {
         user.run("VERSION=2 tepui apply -f shop.yaml -p acme/shop && touch updated");
         let answers = load.wait_within(testkit::timeout_secs(60)).stdout;
         assert_eq!(answers.lines().collect::<BTreeSet<_>>(), ["1", "2"].into());
+    }
+
+    /// The host of the remaining instance stops using its relay. That takes milliseconds, so the requests are dense.
+    fn scale_down_under_load(&self) {
+        let user = &self.site.user;
+        let loads = [0, 1, 2].map(|host| {
+            let requests = format!("{}/?[1-50]", self.request(host, 3001));
+            user.spawn(&format!("until [ -e scaled ]; do {requests}; done 2>&1"))
+        });
+        user.run("VERSION=2 REPLICAS=1 tepui apply -f shop.yaml -p acme/shop && touch scaled");
+        for load in loads {
+            let answers = load.wait_within(testkit::timeout_secs(60)).stdout;
+            assert_eq!(answers.lines().collect::<BTreeSet<_>>(), ["2"].into());
+        }
     }
 
     fn keep_teams_apart(&self) {
@@ -131,6 +145,7 @@ fn rolling_update_fails_no_request_and_teams_keep_their_addresses_and_ports() {
     cluster.open_the_firewall_as_advised(&advice);
     cluster.update_under_load();
     cluster.keep_teams_apart();
+    cluster.scale_down_under_load();
 
     hosts[1].run("iptables -A INPUT -p tcp --dport 3000 -j DROP");
     site.wait_for(&format!("{} -m 1", cluster.request(1, 3000)), |output| output.code != 0);
