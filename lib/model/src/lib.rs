@@ -9,6 +9,7 @@
 pub mod attributes;
 pub mod audit;
 mod client_name;
+pub mod clocks;
 pub mod cluster_images;
 mod collect_tree;
 pub mod cow_map;
@@ -47,6 +48,7 @@ pub mod virtual_addresses;
 pub mod volumes;
 
 pub use client_name::{client_name, scheduler_name};
+pub use clocks::{Instant, Moment};
 pub use collect_tree::{CollectTree, Tree};
 pub use cow_map::CowMap;
 pub use error_chain::error_chain;

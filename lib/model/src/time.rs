@@ -12,8 +12,8 @@ use wire::InvalidInput;
 /// The Unix epoch in UTC. `jiff::Timestamp` isn't used, because it lacks the last day of 9999, a common "never".
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 
-/// A point in time in microseconds since the Unix epoch. Servers derive it from a monotonic clock that is set once by
-/// the wall clock, so it never goes back within a process.
+/// A time on the wall clock, in microseconds since the Unix epoch. That clock may be set, so timeouts use an
+/// [`Instant`](crate::Instant).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(i64);
 
