@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, Resources, Timestamp};
+use model::{ContainerId, Resources};
 use network::NetworkManager;
 use runtime::KillReason;
 use runtime::protocol::JoinRequest;
@@ -48,7 +48,7 @@ pub struct ContainerMetrics {
 impl ContainerMetrics {
     /// Records a pull that finished `at` this time after the start of the process.
     pub fn record_pull(&mut self, at: Duration, took: Duration) {
-        self.pulls.add(Timestamp::ZERO + at, took);
+        self.pulls.add(model::Instant::ZERO + at, took);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use coordination::{CandidateInfo, HostPort};
-use model::{CollectTree as _, MasterId, Timestamp};
+use model::{CollectTree as _, MasterId, Moment};
 use serving::address::{advertised_ip, name_of, source_for};
 use serving::files::AttachedPaths;
 use serving::version::VERSION;
@@ -24,7 +24,7 @@ pub struct ServerInfo {
     pub hostname: String,
     /// Address that is published in the leader election.
     pub address: HostPort,
-    pub started: Timestamp,
+    pub started: Moment,
     pub config: Config,
 }
 
@@ -57,7 +57,7 @@ fn is_uncertified(config: &Config, name: &str, ip: IpAddr) -> bool {
 
 impl ServerInfo {
     /// Collects the information. This may query DNS.
-    pub async fn new(config: Config, id: MasterId, bound: SocketAddr, started: Timestamp) -> ServerInfo {
+    pub async fn new(config: Config, id: MasterId, bound: SocketAddr, started: Moment) -> ServerInfo {
         let ip = match config.advertise_ip {
             Some(ip) => ip,
             None => toward_others(&config, advertised_ip(bound.ip())).await,
@@ -145,7 +145,7 @@ mod tests {
         values.set("registry", "in_memory");
         let config = Config::from_flags(&values).unwrap();
         let bound = SocketAddr::from(([127, 0, 0, 1], 5050));
-        let info = ServerInfo::new(config, MasterId::new("m"), bound, Timestamp::default()).await;
+        let info = ServerInfo::new(config, MasterId::new("m"), bound, Moment::ZERO).await;
         let node = info.candidate_info().info;
         assert!(!coordination::is_mesos_master("json.info_0000000001", node.as_bytes()), "{node}");
     }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use agent::logic::{Effect, Event, Reconfiguration, Settings, State};
-use model::{Resources, Timestamp};
+use model::{Instant, Resources};
 use wire::link::from_master;
 use wire::v1;
 
+use crate::clocks::Process;
 use crate::custom_executor::ExecutorEvent;
 use crate::faults::Fault;
 use crate::host::Host;
@@ -28,25 +29,25 @@ pub struct AgentNode {
     /// Number of the process, raised at each start.
     pub process: u64,
     /// Time at which it started.
-    started: Timestamp,
+    started: Instant,
     /// The link to the master, as far as the agent knows.
     pub connection: Option<u64>,
     /// The host is partitioned from the master until this time.
-    pub partitioned_until: Timestamp,
+    pub partitioned_until: Instant,
     /// Attributes that distinguish the host.
     pub attributes: Vec<v1::Attribute>,
     /// Checks that the agent delivers its status updates.
     pub update_checker: UpdateChecker,
     /// The disk refuses every write until this time.
-    pub disk_broken_until: Timestamp,
+    pub disk_broken_until: Instant,
     /// A write takes seconds until this time.
-    pub disk_slow_until: Timestamp,
+    pub disk_slow_until: Instant,
     /// All resources by the agent's flags.
     pub total: Resources,
     /// Whether the host may get more resources while the agent is down.
     growing: bool,
-    tick: Option<Timestamp>,
-    pub disk_busy_until: Timestamp,
+    tick: Option<Instant>,
+    pub disk_busy_until: Instant,
     /// Whether the disk failed to store the id of this process.
     pub is_id_unsaved: bool,
     /// The highest master epoch that this process has received.
@@ -70,16 +71,16 @@ impl AgentNode {
             host: Host::default(),
             state: None,
             process: 0,
-            started: Timestamp::ZERO,
+            started: Instant::ZERO,
             connection: None,
-            partitioned_until: Timestamp::ZERO,
+            partitioned_until: Instant::ZERO,
             attributes: Vec::new(),
             update_checker: UpdateChecker::default(),
-            disk_broken_until: Timestamp::ZERO,
-            disk_slow_until: Timestamp::ZERO,
+            disk_broken_until: Instant::ZERO,
+            disk_slow_until: Instant::ZERO,
             total: resources(total),
             tick: None,
-            disk_busy_until: Timestamp::ZERO,
+            disk_busy_until: Instant::ZERO,
             is_id_unsaved: false,
             last_epoch: 0,
             leaving: false,
@@ -235,13 +236,14 @@ impl World {
     /// Passes an event to the agent's logic, applies the effects and checks them.
     pub fn step_agent(&mut self, index: usize, event: Event) {
         let now = self.now;
+        let clocks = self.clocks(Process::Agent(index));
         let description = if self.tracing { format!("{event:?}") } else { String::new() };
         let node = &mut self.agents[index];
         let Some(state) = &mut node.state else { return };
         let mut out = Vec::new();
         node.update_checker.on_event(&event);
         let tasks_may_change = may_change_tasks(&event);
-        state.step(now, event, &mut out);
+        state.step(clocks, event, &mut out);
         if tasks_may_change {
             node.add_unwritten_updates();
         }

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use agent::logic::{ConnectionId, ContainerExit, ExitStatus, Program, RunId};
 use bytes::Bytes;
-use model::{ContainerId, Resources, TaskId, TaskState, Timestamp};
+use model::{ContainerId, Instant, Resources, TaskId, TaskState};
 use wire::v1;
 use wire::v1::executor::call::{Subscribe, Update};
 use wire::v1::executor::event::Type;
 use wire::v1::task_status::Source;
 
+use crate::clocks::steady;
 use crate::containers::ContainerEvent;
 use crate::world::{SimEvent, World};
 
@@ -81,8 +82,8 @@ pub struct Process {
     /// Place of the latest message among all launches and messages.
     last_message: u64,
     /// Arrival times of the last call and the last event.
-    pub last_call: Timestamp,
-    pub last_event: Timestamp,
+    pub last_call: Instant,
+    pub last_event: Instant,
 }
 
 /// A task of a custom executor.
@@ -106,8 +107,8 @@ impl Process {
             has_worked: false,
             updates: Vec::new(),
             last_message: 0,
-            last_call: Timestamp::ZERO,
-            last_event: Timestamp::ZERO,
+            last_call: Instant::ZERO,
+            last_event: Instant::ZERO,
         }
     }
 
@@ -300,7 +301,7 @@ impl World {
     /// An executor sends the state of a task.
     fn update_work(&mut self, index: usize, id: &ContainerId, launch: &ContainerId, state: TaskState) {
         let uuid = Bytes::copy_from_slice(&self.random.uuid());
-        let timestamp = Some(self.now.as_secs_f64());
+        let timestamp = Some(steady(self.now).wall.as_secs_f64());
         let Some(process) = self.agents[index].host.processes.get_mut(id) else { return };
         let Some(work) = process.tasks.get(launch) else { return };
         let mut status = v1::TaskStatus {

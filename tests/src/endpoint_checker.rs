@@ -5,7 +5,7 @@ use discovery::logic::{Event, State as Tables};
 use discovery::{Directory, messages};
 use master::endpoint_stream;
 use master::logic::{OperatorEvent, State};
-use model::Timestamp;
+use model::Instant;
 
 /// The view of a subscriber, once it has subscribed.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ impl EndpointChecker {
         } else if let Some(tables) = &mut self.0
             && let Some(event) = endpoint_stream::message(event).as_ref().and_then(messages::event)
         {
-            tables.step(Timestamp::ZERO, event);
+            tables.step(Instant::ZERO, event);
         }
     }
 
@@ -38,7 +38,7 @@ fn from_snapshot(state: &State) -> Tables {
     let snapshot = messages::snapshot(&first.expect("a subscription begins with the state"));
     let mut tables = Tables::default();
     let leader = ([10, 0, 0, 1], 5050).into();
-    tables.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+    tables.step(Instant::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
     tables
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Instant;
 
 /// A message that takes longer than this is late.
 const LATE_AFTER: Duration = Duration::from_secs(1);
@@ -134,7 +134,7 @@ impl Faults {
     }
 
     /// Counts a message as late if it takes too long until `when`.
-    pub fn count_if_late(&mut self, now: Timestamp, when: Timestamp) {
+    pub fn count_if_late(&mut self, now: Instant, when: Instant) {
         if when.since(now) > LATE_AFTER {
             self.add(Fault::MessageDelayed);
         }

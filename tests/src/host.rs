@@ -8,9 +8,10 @@ use agent::logic::{
     RecoveredTask, RunId, SavedResources, Ticket, Write,
 };
 use agent::service::MemoryStore;
-use model::{AgentId, ContainerId, FrameworkId, Resources, TaskId, TaskState, Timestamp};
+use model::{AgentId, ContainerId, FrameworkId, Instant, Resources, TaskId, TaskState};
 use wire::v1;
 
+use crate::clocks::steady;
 use crate::custom_executor::Process;
 
 /// Stage of a container.
@@ -135,7 +136,7 @@ impl Host {
     }
 
     /// Completes the first `count` pending writes, and loses the others.
-    pub fn crash(&mut self, now: Timestamp, count: usize) {
+    pub fn crash(&mut self, now: Instant, count: usize) {
         self.last_of_recovery = None;
         let pending: Vec<_> = self.writes.drain(..).take(count).collect();
         for (_, write) in pending {
@@ -152,7 +153,7 @@ impl Host {
     }
 
     /// Applies a write to the disk.
-    pub fn apply(&mut self, now: Timestamp, write: &Write) {
+    pub fn apply(&mut self, now: Instant, write: &Write) {
         match write {
             Write::Agent(info) => self.agent = Some((**info).clone()),
             Write::Resources { saved, volumes } => {
@@ -164,7 +165,7 @@ impl Host {
             }
             _ => {}
         }
-        MemoryStore::apply(&mut self.frameworks, now, write);
+        MemoryStore::apply(&mut self.frameworks, steady(now).wall, write);
     }
 
     /// Whether the disk may refuse a write. A custom executor would keep a task for ever whose end is lost, so of

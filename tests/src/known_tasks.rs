@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use master::logic::{OfferOut, SchedulerAction, TaskKey};
-use model::{AgentId, TaskId, TaskState, Timestamp};
+use model::{AgentId, Instant, TaskId, TaskState};
 use wire::v1;
 use wire::v1::offer::Operation;
 use wire::v1::task_status::{Reason, Source};
@@ -26,7 +26,7 @@ pub struct KnownTask {
     /// The agent that it was launched on.
     pub agent: AgentId,
     /// Time of the launch.
-    launched: Timestamp,
+    launched: Instant,
     /// The last reported state.
     pub last: Option<TaskState>,
     /// The reported end.

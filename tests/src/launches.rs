@@ -11,7 +11,7 @@ use std::sync::Arc;
 use agent::logic::Program;
 use bytes::Bytes;
 use master::logic::{ExecutorKey, SchedulerAction, SchedulerEvent, State as MasterState, TaskKey};
-use model::{AgentId, ContainerId, FrameworkId, TaskId, TaskState, Timestamp};
+use model::{AgentId, ContainerId, FrameworkId, Instant, TaskId, TaskState};
 use wire::link::{from_agent, from_master};
 use wire::{link, v1};
 
@@ -31,16 +31,16 @@ pub struct Launched {
     pub group: Arc<[ContainerId]>,
     /// Its place among all launches and messages for executors.
     pub number: u64,
-    pub sent: Timestamp,
+    pub sent: Instant,
     /// Time at which a master last accepted a request to kill it.
-    pub kill_requested: Option<Timestamp>,
+    pub kill_requested: Option<Instant>,
     /// Whether a master has removed its agent since the launch, because the machine was down.
     was_machine_down: bool,
     /// Whether its agent has killed its container, or reported that it does.
     is_killed: bool,
     has_started: bool,
     /// Its real end, with the time.
-    pub end: Option<(TaskState, Timestamp)>,
+    pub end: Option<(TaskState, Instant)>,
     /// Whether its container has a record of the end. What an executor reports may be lost.
     is_recorded: bool,
     /// The final status that its agent has sent.
@@ -53,7 +53,7 @@ pub struct FinalStatus {
     uuid: Bytes,
     pub state: TaskState,
     /// Time at which it was sent first.
-    pub sent: Timestamp,
+    pub sent: Instant,
 }
 
 /// All launches, by their ids, which are also those of the containers of command tasks and of tasks in groups.
@@ -65,7 +65,7 @@ pub struct Launches {
     /// Launches by the uuids of their updates.
     updates: BTreeMap<Bytes, ContainerId>,
     /// Executors whose shutdown was requested since they were launched, with the time.
-    pub shut_down: BTreeMap<ExecutorKey, Timestamp>,
+    pub shut_down: BTreeMap<ExecutorKey, Instant>,
     /// Numbers of the messages for executors, by their data.
     messages: BTreeMap<Bytes, u64>,
     last_number: u64,
@@ -92,7 +92,7 @@ impl Launches {
     }
 
     /// Records a message that a master sends to an agent.
-    pub fn on_sent(&mut self, now: Timestamp, body: &from_master::Body) {
+    pub fn on_sent(&mut self, now: Instant, body: &from_master::Body) {
         self.last_number += 1;
         match body {
             from_master::Body::RunTask(message) => {
@@ -123,7 +123,7 @@ impl Launches {
 
     fn add(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         framework: &v1::FrameworkInfo,
         (task, launch): (&v1::TaskInfo, ContainerId),
         group: Arc<[ContainerId]>,
@@ -152,7 +152,7 @@ impl Launches {
     /// Records what a scheduler's call has requested from a master, which has executed it.
     pub fn on_call(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         master: &MasterState,
         framework: &FrameworkId,
         action: &SchedulerAction,
@@ -184,7 +184,7 @@ impl Launches {
     }
 
     /// A master kills a launch without a request of its scheduler.
-    pub fn request_kill(&mut self, now: Timestamp, launch: &ContainerId) {
+    pub fn request_kill(&mut self, now: Instant, launch: &ContainerId) {
         if let Some(launched) = self.rows.get_mut(launch) {
             launched.kill_requested = Some(now);
         }
@@ -214,14 +214,14 @@ impl Launches {
     }
 
     /// A task has terminated.
-    pub fn end(&mut self, now: Timestamp, launch: &ContainerId, state: TaskState, is_recorded: bool) {
+    pub fn end(&mut self, now: Instant, launch: &ContainerId, state: TaskState, is_recorded: bool) {
         if let Some(launched) = self.rows.get_mut(launch).filter(|launched| launched.end.is_none()) {
             (launched.end, launched.is_recorded) = (Some((state, now)), is_recorded);
         }
     }
 
     /// Nothing is left of a task on its host, not even a record of its end.
-    pub fn lose(&mut self, now: Timestamp, launch: &ContainerId) {
+    pub fn lose(&mut self, now: Instant, launch: &ContainerId) {
         let Some(launched) = self.rows.get_mut(launch) else { return };
         launched.is_recorded = false;
         if launched.has_started {
@@ -230,7 +230,7 @@ impl Launches {
     }
 
     /// Records an update that an agent sends, and checks it if it is final.
-    fn report(&mut self, now: Timestamp, message: &link::Status, host: &Host) -> Result<(), String> {
+    fn report(&mut self, now: Instant, message: &link::Status, host: &Host) -> Result<(), String> {
         let launch = ContainerId::new(message.launch_id.as_str());
         let (Some(launched), Some(status)) = (self.rows.get_mut(&launch), &message.status) else {
             return Ok(());

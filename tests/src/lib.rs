@@ -12,7 +12,7 @@
 //! updates or ignore SHUTDOWN (`custom_executor`). Disks and the registry are slow, and refuse single writes or all of
 //! them for a while. Hosts are rebooted or wiped, leave, are marked gone or return with more resources. Contending
 //! masters and their servers are stopped, killed and partitioned, sessions end, and writes are delayed or lose their
-//! answers. `faults` counts them by kind.
+//! answers. `faults` counts them by kind. Meanwhile the wall clock of each process jumps by seconds and by months (`clocks`).
 //!
 //! Invariants after each step, and the modules that check them:
 //! - offered + used + free = total on each agent, never more than its resources, and every index agrees with its table:
@@ -54,6 +54,8 @@ mod agent_node;
 mod chaos;
 #[cfg(test)]
 mod chronos;
+#[cfg(test)]
+mod clocks;
 #[cfg(test)]
 mod containers;
 #[cfg(test)]

@@ -10,13 +10,14 @@ use master::logic::{
 };
 use model::overview::OverlayNetwork;
 use model::random::{SeededRng, uuid_text};
-use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId, TaskState, Timestamp};
+use model::{AgentId, ExecutorId, FrameworkId, Instant, OfferId, TaskId, TaskState, Timestamp};
 use wire::link::{NetworkNeed, NetworkNeeds};
 use wire::v1;
 use wire::v1::allocator::inverse_offer_status::Status;
 use wire::v1::executor_info::Type as ExecutorType;
 use wire::v1::framework_info::capability::Type as Capability;
 
+use crate::clocks::{jumping, steady};
 use crate::maintenance;
 use crate::master_node::settings;
 use crate::messages::{discovery, framework_info, launch, resources, task};
@@ -30,7 +31,7 @@ const ID_COUNT: u64 = 6;
 
 struct MasterFuzzer {
     state: State,
-    now: Timestamp,
+    now: Instant,
     random: SeededRng,
     calls: u64,
     offers: Vec<OfferId>,
@@ -42,7 +43,7 @@ struct MasterFuzzer {
 
 impl MasterFuzzer {
     fn new(seed: u64) -> MasterFuzzer {
-        let now = Timestamp::from_micros(1_700_000_000_000_000);
+        let now = Instant::from_micros(1_700_000_000_000_000);
         let mut settings = settings(1, 1);
         settings.max_completed_tasks = 3;
         settings.max_completed_frameworks = 2;
@@ -51,7 +52,7 @@ impl MasterFuzzer {
         settings.max_operator_subscribers = 2;
         settings.agent_removal_interval = seed.is_multiple_of(2).then_some(Duration::from_secs(7));
         let mut fuzzer = MasterFuzzer {
-            state: State::new(settings, seed, now),
+            state: State::new(settings, seed, steady(now)),
             now,
             random: SeededRng::new(seed),
             calls: 0,
@@ -66,7 +67,7 @@ impl MasterFuzzer {
 
     fn step(&mut self, event: Event) {
         let mut out = Vec::new();
-        self.state.step(self.now, event, &mut out);
+        self.state.step(jumping(self.now, 0), event, &mut out);
         for effect in out {
             match effect {
                 Effect::ToOperators(event) | Effect::ToOperator { event, .. } => {
@@ -261,7 +262,7 @@ impl MasterFuzzer {
                 }
             }
             9 if self.chance(30) => {
-                let since = self.chance(50).then_some(model::Timestamp::ZERO);
+                let since = self.chance(50).then_some(Timestamp::ZERO);
                 Event::LinkSilence { link, since }
             }
             9 => Event::Pong { link, problem: self.chance(10).then(|| "full".to_owned()) },

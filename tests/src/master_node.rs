@@ -8,9 +8,10 @@ use master::logic::{
     SchedulerEvent, Settings, State, StreamId,
 };
 use model::networks::Subnet;
-use model::{AgentId, CowMap, MasterId, Timestamp};
+use model::{AgentId, CowMap, Instant, MasterId};
 use wire::link::{from_agent, from_master};
 
+use crate::clocks::{Process, steady};
 use crate::election::Batch;
 use crate::endpoint_checker::EndpointChecker;
 use crate::faults::Fault;
@@ -53,7 +54,7 @@ pub struct MasterNode {
     pub has_registry_failed: bool,
     /// Whether the master has announced that it steps down.
     pub stepped_down: bool,
-    tick: Option<Timestamp>,
+    tick: Option<Instant>,
     checked_tables: CheckedTables,
     checked_agents: CowMap<AgentId, Agent>,
 }
@@ -63,7 +64,7 @@ pub struct MasterNode {
 pub struct Subscribed {
     pub stream: u64,
     /// Time at which the master learned that the stream ended.
-    pub lost: Option<Timestamp>,
+    pub lost: Option<Instant>,
 }
 
 impl MasterNode {
@@ -158,7 +159,7 @@ impl World {
         if self.has_framework() {
             framework::cluster::shorten_timeouts(self.seed, &mut settings);
         }
-        let state = State::new(settings, self.random.next_u64(), self.now);
+        let state = State::new(settings, self.random.next_u64(), steady(self.now));
         self.note(|| format!("master {instance} elected"));
         self.masters.insert(instance, MasterNode::new(state, (instance, process), contents.clone()));
         self.step_master(instance, Event::Elected(Box::new(contents)));
@@ -226,7 +227,7 @@ impl World {
 
     /// Passes an event to the master's logic, applies the effects and checks them.
     pub fn step_master(&mut self, instance: u64, event: Event) {
-        let now = self.now;
+        let now = self.clocks(Process::Master(instance));
         let Some(master) = self.masters.get_mut(&instance) else { return };
         let description = if self.tracing { format!("{event:?}") } else { String::new() };
         let mut out = Vec::new();

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use master::logic::{Event, RegistryState};
-use model::Timestamp;
+use model::Instant;
 
 use crate::detectors::Detectors;
 use crate::election::{Batch, Election, ElectionEvent, MASTERS};
@@ -62,7 +62,7 @@ impl World {
     }
 
     /// Time of the next event of the election.
-    pub(crate) fn next_election_event(&self) -> Option<Timestamp> {
+    pub(crate) fn next_election_event(&self) -> Option<Instant> {
         self.multi_master.as_ref().map(|multi_master| START + multi_master.election.next())
     }
 
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// The time until which the process that should handle this event is stopped.
-    pub(crate) fn stopped_until(&self, event: &SimEvent) -> Option<Timestamp> {
+    pub(crate) fn stopped_until(&self, event: &SimEvent) -> Option<Instant> {
         let multi_master = self.multi_master.as_ref()?;
         let of = |instance: &u64| self.masters.get(instance)?.process;
         let process = match event {

@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use agent::logic::Event as AgentEvent;
 use master::logic::{CallId, Event, NetworkAction, NewNetwork, OperatorAction, RegistryState};
 use model::overview::OverlayNetwork;
-use model::{AgentId, ContainerId, Timestamp};
+use model::{AgentId, ContainerId, Instant};
 use wire::link::{NetworkAssignment, NetworkAssignments, NetworkNeed, NetworkNeeds};
 
 use crate::agent_node::AgentNode;
@@ -270,7 +270,7 @@ impl World {
     }
 
     /// Checks that each container that was launched before this time has an address, or that there is a reason why not.
-    pub(crate) fn check_waiting_containers(&self, before: Timestamp) -> Result<(), String> {
+    pub(crate) fn check_waiting_containers(&self, before: Instant) -> Result<(), String> {
         for node in &self.agents {
             let Some(agent) = node.state.as_ref().and_then(|state| state.agent_id()) else { continue };
             let is_old =

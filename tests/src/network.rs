@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Instant;
 use model::random::SeededRng;
 
 /// The other end of a master's connection. The master's end has the number of its instance, so that no message reaches
@@ -29,8 +29,8 @@ pub struct Connection {
     pub is_master_notified: bool,
     /// Whether the other end was notified.
     pub is_peer_notified: bool,
-    to_master: Timestamp,
-    to_peer: Timestamp,
+    to_master: Instant,
+    to_peer: Instant,
 }
 
 /// All connections, by number.
@@ -56,8 +56,8 @@ impl Network {
             broken: false,
             is_master_notified: false,
             is_peer_notified: false,
-            to_master: Timestamp::ZERO,
-            to_peer: Timestamp::ZERO,
+            to_master: Instant::ZERO,
+            to_peer: Instant::ZERO,
         };
         self.connections.insert(self.last, connection);
         self.last
@@ -84,26 +84,21 @@ impl Network {
     }
 
     /// Arrival time at the master of a message sent now, which never overtakes an earlier one.
-    pub fn arrival_at_master(
-        &mut self,
-        id: u64,
-        now: Timestamp,
-        random: &mut SeededRng,
-    ) -> Option<Timestamp> {
+    pub fn arrival_at_master(&mut self, id: u64, now: Instant, random: &mut SeededRng) -> Option<Instant> {
         let connection = self.connections.get_mut(&id).filter(|c| !c.broken)?;
         connection.to_master = connection.to_master.max(now + delay(random));
         Some(connection.to_master)
     }
 
     /// Arrival time at the peer of a message sent now.
-    pub fn arrival_at_peer(&mut self, id: u64, now: Timestamp, random: &mut SeededRng) -> Option<Timestamp> {
+    pub fn arrival_at_peer(&mut self, id: u64, now: Instant, random: &mut SeededRng) -> Option<Instant> {
         let connection = self.connections.get_mut(&id).filter(|c| !c.broken)?;
         connection.to_peer = connection.to_peer.max(now + delay(random));
         Some(connection.to_peer)
     }
 
     /// Whether a connection is open, and all messages on it have arrived.
-    pub fn is_idle(&self, id: u64, now: Timestamp) -> bool {
+    pub fn is_idle(&self, id: u64, now: Instant) -> bool {
         self.connections.get(&id).is_some_and(|c| {
             !(c.broken || c.is_master_notified || c.is_peer_notified) && c.to_master < now && c.to_peer < now
         })

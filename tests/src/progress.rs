@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use master::logic::{ExecutorKey, Task};
-use model::{AgentId, ContainerId, TaskState, Timestamp};
+use model::{AgentId, ContainerId, Instant, TaskState};
 
 use crate::host::Container;
 use crate::network::Peer;
@@ -46,7 +46,7 @@ impl World {
     }
 
     /// Checks that everything requested before this time is done.
-    fn check_requests(&self, before: Timestamp) -> Result<(), String> {
+    fn check_requests(&self, before: Instant) -> Result<(), String> {
         let Some(master) = self.leader() else { return Ok(()) };
         let is_connected =
             |agent: &AgentId| master.state.agents.get(agent).is_some_and(|row| row.link.is_some());
@@ -70,11 +70,11 @@ impl World {
     }
 
     /// What has not happened to a task that the master considers live.
-    fn overdue(&self, row: &Task, before: Timestamp) -> Option<&'static str> {
+    fn overdue(&self, row: &Task, before: Instant) -> Option<&'static str> {
         let launch = ContainerId::new(row.launch?.to_string());
         // Without checkpoints, a new connection of the agent may change everything.
         let launched = self.launches.get(&launch).filter(|launched| launched.is_checkpointed)?;
-        let is_past = |time: Option<Timestamp>| time.is_some_and(|time| time < before);
+        let is_past = |time: Option<Instant>| time.is_some_and(|time| time < before);
         if row.kill.is_some() && is_past(launched.kill_requested) {
             return Some("was killed, but goes on");
         }

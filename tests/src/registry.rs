@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use master::logic::{Event, RegistryOperation, RegistryState, WriteId};
-use model::Timestamp;
+use model::Instant;
 
 use crate::faults::Fault;
 use crate::network::delay;
@@ -14,11 +14,11 @@ use crate::world::{SimEvent, World};
 pub struct Registry {
     pub contents: RegistryState,
     /// Writes are slow until this time.
-    pub slow_until: Timestamp,
+    pub slow_until: Instant,
     /// The next write fails.
     pub fails_next: bool,
     writes: VecDeque<(WriteId, RegistryOperation)>,
-    last: Timestamp,
+    last: Instant,
 }
 
 impl Registry {

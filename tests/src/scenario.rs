@@ -7,10 +7,11 @@ use master::logic::{
     CallId, Caller, Effect, Event, LinkId, OperatorAction, OperatorEvent, RegistryOperation, RegistryState,
     SchedulerAction, SchedulerEvent, State, StreamId, WriteId,
 };
-use model::{AgentId, FrameworkId, Timestamp};
+use model::{AgentId, FrameworkId, Instant};
 use wire::link::from_master::Body;
 use wire::v1;
 
+use crate::clocks::steady;
 use crate::effect_text::{change_text, event_text, message_text, operator_event_text, seconds};
 use crate::master_node::settings;
 use crate::scripted_agent::ScriptedAgent;
@@ -32,8 +33,8 @@ pub struct ScriptedScheduler {
 
 pub struct Scenario {
     state: State,
-    now: Timestamp,
-    start: Timestamp,
+    now: Instant,
+    start: Instant,
     masters: u64,
     contents: RegistryState,
     writes: Vec<(WriteId, RegistryOperation)>,
@@ -55,9 +56,9 @@ pub struct Scenario {
 impl Scenario {
     /// A scenario with a newly elected master and an empty registry.
     pub fn new() -> Scenario {
-        let now = Timestamp::from_micros(1_700_000_000_000_000);
+        let now = Instant::from_micros(1_700_000_000_000_000);
         let mut scenario = Scenario {
-            state: State::new(settings(1, 1), 1, now),
+            state: State::new(settings(1, 1), 1, steady(now)),
             now,
             start: now,
             masters: 0,
@@ -86,7 +87,7 @@ impl Scenario {
         self.operators.clear();
         let mut settings = settings(self.masters, self.contents.epoch);
         change(&mut settings);
-        self.state = State::new(settings, self.masters, self.now);
+        self.state = State::new(settings, self.masters, steady(self.now));
         self.step(Event::Elected(Box::new(self.contents.clone())));
     }
 
@@ -110,7 +111,7 @@ impl Scenario {
     /// Passes an event to the master, and records its effects.
     pub fn step(&mut self, event: Event) {
         let mut out = Vec::new();
-        self.state.step(self.now, event, &mut out);
+        self.state.step(steady(self.now), event, &mut out);
         if let Err(why) = self.state.check_invariants() {
             self.lines.push(format!("BROKEN: {why}"));
         }
@@ -256,7 +257,7 @@ impl Scenario {
             }
             if self.agents.get(&name).is_some_and(|agent| !agent.silent) {
                 let mut out = Vec::new();
-                self.state.step(self.now, Event::Pong { link, problem: None }, &mut out);
+                self.state.step(steady(self.now), Event::Pong { link, problem: None }, &mut out);
                 assert!(out.is_empty(), "a pong has no effect that shows");
             }
             return;

@@ -9,10 +9,11 @@ use std::time::Duration;
 use master::logic::{
     CallId, Effect, Event, OperatorAction, RegistryOperation, RegistryState, State, WriteId,
 };
-use model::Timestamp;
 use model::random::SeededRng;
 use model::stacks::{LEASE_TIME, Origin, StackChange, StackRequest, StackSettings};
+use model::{Instant, Moment};
 
+use crate::clocks::steady;
 use crate::master_node;
 
 const STACK: &str = "shop";
@@ -30,12 +31,12 @@ struct Facts {
 }
 
 struct Cluster {
-    now: Timestamp,
+    now: Instant,
     master: State,
     registry: RegistryState,
     writes: VecDeque<(WriteId, RegistryOperation)>,
     expected: Facts,
-    renewed: Timestamp,
+    renewed: Instant,
     /// The facts after each change that awaits its answer, and after the last answered one.
     unanswered: VecDeque<Facts>,
     acknowledged: Facts,
@@ -44,12 +45,12 @@ struct Cluster {
 impl Cluster {
     fn new() -> Cluster {
         Cluster {
-            now: Timestamp::ZERO,
-            master: State::new(master_node::settings(0, 0), 0, Timestamp::ZERO),
+            now: Instant::ZERO,
+            master: State::new(master_node::settings(0, 0), 0, Moment::ZERO),
             registry: RegistryState::default(),
             writes: VecDeque::new(),
             expected: Facts::default(),
-            renewed: Timestamp::ZERO,
+            renewed: Instant::ZERO,
             unanswered: VecDeque::new(),
             acknowledged: Facts::default(),
         }
@@ -58,7 +59,7 @@ impl Cluster {
     /// Returns whether a call has succeeded, if one is answered.
     fn step(&mut self, event: Event) -> Option<bool> {
         let mut effects = Vec::new();
-        self.master.step(self.now, event, &mut effects);
+        self.master.step(steady(self.now), event, &mut effects);
         let mut answer = None;
         for effect in effects {
             match effect {
@@ -75,7 +76,7 @@ impl Cluster {
         self.unanswered.clear();
         self.expected = self.acknowledged.clone();
         self.renewed = self.now;
-        self.master = State::new(master_node::settings(term, term), term, self.now);
+        self.master = State::new(master_node::settings(term, term), term, steady(self.now));
         self.step(Event::Elected(self.registry.clone().into()));
     }
 

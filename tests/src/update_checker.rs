@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use agent::logic::{Effect, Event, LinkId, RecoveredRun, RecoveredTask, RunId, Ticket, Write};
 use bytes::Bytes;
-use model::{ContainerId, FrameworkId, TaskId, TaskState, Timestamp};
+use model::{ContainerId, FrameworkId, Instant, TaskId, TaskState};
 use wire::link::{from_agent, from_master};
 use wire::{link, v1};
 
@@ -38,7 +38,7 @@ struct ExpectedUpdate {
     /// Number of times it was sent since the agent registered or its scheduler came back, and the time of the next
     /// repetition.
     sent: u32,
-    due: Timestamp,
+    due: Instant,
 }
 
 /// A write of an update, or of its acknowledgement.
@@ -66,7 +66,7 @@ pub struct UpdateChecker {
     /// Whether the agent has exited, so that its process must deliver nothing more.
     has_exited: bool,
     /// Time of the next repetition.
-    pub deadline: Option<Timestamp>,
+    pub deadline: Option<Instant>,
     /// Number of repeated updates.
     pub repeated: u64,
 }
@@ -79,7 +79,7 @@ impl ExpectedUpdate {
             is_written,
             acknowledged: false,
             sent: 0,
-            due: Timestamp::ZERO,
+            due: Instant::ZERO,
         }
     }
 
@@ -219,7 +219,7 @@ impl UpdateChecker {
     }
 
     /// Checks an effect of the agent.
-    pub fn check_effect(&mut self, now: Timestamp, effect: &Effect, host: &Host) -> Outcome {
+    pub fn check_effect(&mut self, now: Instant, effect: &Effect, host: &Host) -> Outcome {
         match effect {
             Effect::Checkpoint { write: Write::Task { run, launch, .. }, .. } => {
                 self.launches.insert((run.container.clone(), run.task.clone()), launch.clone());
@@ -270,7 +270,7 @@ impl UpdateChecker {
 
     fn check_sent_update(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         link: LinkId,
         message: &link::Status,
         host: &Host,
@@ -329,7 +329,7 @@ impl UpdateChecker {
     }
 
     /// Checks after each step that all updates that can be sent were sent.
-    pub fn check_pending(&mut self, now: Timestamp) -> Outcome {
+    pub fn check_pending(&mut self, now: Instant) -> Outcome {
         self.deadline = None;
         if self.has_exited || !self.registered {
             return Ok(());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use master::logic::{Event as MasterEvent, SchedulerEvent};
 use model::random::SeededRng;
-use model::{ContainerId, FrameworkId, TaskId, Timestamp};
+use model::{ContainerId, FrameworkId, Instant, TaskId};
 use wire::link::{from_agent, from_master};
 
 use crate::agent_node::AgentNode;
@@ -28,7 +28,7 @@ const MAX_TRACE_LINES: usize = 60_000;
 const MAX_STEPS_AT_ONCE: u32 = 20_000;
 
 /// Time at which every simulation begins.
-pub const START: Timestamp = Timestamp::from_micros(1_700_000_000_000_000);
+pub const START: Instant = Instant::from_micros(1_700_000_000_000_000);
 
 /// An event in the simulation's queue. Masters are identified by their instance.
 #[derive(Clone, Debug)]
@@ -97,12 +97,12 @@ pub struct World {
     /// The seed that decides all events.
     pub seed: u64,
     /// Virtual time.
-    pub now: Timestamp,
+    pub now: Instant,
     /// The only source of randomness.
     pub random: SeededRng,
     /// Whether faults are injected.
     pub chaotic: bool,
-    queue: BTreeMap<(Timestamp, u64), SimEvent>,
+    queue: BTreeMap<(Instant, u64), SimEvent>,
     scheduled: u64,
     at_once: u32,
     /// Masters that lead, or believe to lead, by instance.
@@ -202,7 +202,7 @@ impl World {
     }
 
     /// Schedules an event at this time.
-    pub fn at(&mut self, when: Timestamp, event: SimEvent) {
+    pub fn at(&mut self, when: Instant, event: SimEvent) {
         self.scheduled += 1;
         self.queue.insert((when.max(self.now), self.scheduled), event);
     }
@@ -235,14 +235,14 @@ impl World {
     }
 
     /// Runs the simulation until this time. Returns the first violation.
-    pub fn run(&mut self, until: Timestamp) -> Result<(), String> {
+    pub fn run(&mut self, until: Instant) -> Result<(), String> {
         while self.step(until)? {}
         self.now = until;
         Ok(())
     }
 
     /// Handles the next event, unless it is later than `until`. Returns whether it did.
-    pub fn step(&mut self, until: Timestamp) -> Result<bool, String> {
+    pub fn step(&mut self, until: Instant) -> Result<bool, String> {
         let own = self.queue.first_key_value().map(|((when, _), _)| *when);
         let elected = self.next_election_event();
         let Some(when) = own.into_iter().chain(elected).min().filter(|when| *when <= until) else {

@@ -31,12 +31,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{Request, Response, StatusCode};
+use model::Timestamp;
 use security::{Caller, RequestGuard};
 use serde_json::{Value, json};
 use serving::audit::{self, AuditLog};
 use serving::body::{Body, BodyReader};
 use serving::client_limits::ClientLimits;
-use serving::clock::Clock;
 use serving::jsonp;
 use serving::large_body::ResponseBudget;
 use serving::metrics::{PROMETHEUS, RateLimiter};
@@ -77,13 +77,13 @@ pub(crate) struct ServerInfo {
 impl ServerInfo {
     pub(crate) fn new(
         config: &Config,
-        clock: &Clock,
+        started: Timestamp,
         since: Instant,
         recovery: watch::Receiver<Option<Duration>>,
     ) -> Self {
         ServerInfo {
             pid: format!("{PROCESS}@{}", config.endpoint()),
-            started: clock.started().as_secs_f64(),
+            started: started.as_secs_f64(),
             since,
             recovery,
             config: config.clone(),

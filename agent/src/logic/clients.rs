@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{ContainerId, Resources, Timestamp};
+use model::{ContainerId, Instant, Resources};
 use security::Caller;
 use security::access::Path;
 use wire::v1;
@@ -151,7 +151,7 @@ impl State {
     /// Nothing runs in a container anymore that an API call launched.
     pub(super) fn client_container_closed(&mut self, container: &Container, client: &ClientContainer) {
         self.effects.push(Effect::Release { container: container.id.clone() });
-        self.garbage.push_back((self.now, client.run.clone()));
+        self.garbage.push_back((self.now.instant, client.run.clone()));
         self.remember_end(&container.id);
     }
 
@@ -213,7 +213,7 @@ impl State {
     /// sandboxes of all known containers from the list.
     pub(super) fn recover_standalone(
         &mut self,
-        sandboxes: &mut Vec<(Timestamp, Arc<RunId>)>,
+        sandboxes: &mut Vec<(Instant, Arc<RunId>)>,
         found: &mut BTreeMap<ContainerId, ContainerState>,
     ) {
         let of_clients = sandboxes.iter().filter(|(_, run)| run.is_of_client());

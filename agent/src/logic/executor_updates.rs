@@ -154,7 +154,7 @@ impl State {
     /// Adds what the agent knows. Mesos: all other fields are passed on as they are.
     fn complete_status(&self, run: &RunId, mut status: v1::TaskStatus) -> v1::TaskStatus {
         status.agent_id = Some((&run.agent).into());
-        status.timestamp.get_or_insert(self.now.as_secs_f64());
+        status.timestamp.get_or_insert(self.now.wall.as_secs_f64());
         status
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use model::time::format_duration;
-use model::{ExecutorId, FrameworkId, TaskState, Timestamp};
+use model::{ExecutorId, FrameworkId, Instant, TaskState};
 use wire::link;
 use wire::v1::executor::event::Type as EventType;
 use wire::v1::task_status::Reason;
@@ -90,7 +90,7 @@ impl State {
     }
 
     /// Sets the time at which an executor is killed.
-    pub(super) fn set_deadline(&mut self, run: &RunId, deadline: Option<Timestamp>) {
+    pub(super) fn set_deadline(&mut self, run: &RunId, deadline: Option<Instant>) {
         let Some(executor) = self.executor_mut(run) else { return };
         executor.deadline = deadline;
         let run = executor.run.clone();

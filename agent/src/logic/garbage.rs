@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Instant;
 
 use super::effect::Effect;
 use super::state::State;
@@ -15,7 +15,7 @@ impl State {
         self.settings.gc_delay.mul_f64(free)
     }
 
-    pub(super) fn garbage_due(&self) -> Option<Timestamp> {
+    pub(super) fn garbage_due(&self) -> Option<Instant> {
         self.garbage.front().map(|(finished, _)| *finished + self.garbage_age())
     }
 

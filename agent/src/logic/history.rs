@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Instant;
 use prost::Message as _;
 use wire::{link, v1};
 
@@ -17,10 +17,10 @@ const RECENT: Duration = Duration::from_secs(60);
 
 /// Recently completed tasks and the time of their acknowledgement, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RecentlyCompleted(VecDeque<(Timestamp, Arc<Task>)>);
+pub(super) struct RecentlyCompleted(VecDeque<(Instant, Arc<Task>)>);
 
 impl RecentlyCompleted {
-    pub(super) fn add(&mut self, at: Timestamp, task: Arc<Task>) {
+    pub(super) fn add(&mut self, at: Instant, task: Arc<Task>) {
         // Inserted by time: after a restart they are added framework by framework, and clocks may be set back.
         let place = self.0.partition_point(|(other, _)| *other <= at);
         self.0.insert(place, (at, task));

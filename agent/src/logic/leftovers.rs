@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{ContainerId, Timestamp};
+use model::{ContainerId, Instant};
 
 use super::effect::Effect;
 use super::event::ContainerState;
@@ -17,7 +17,7 @@ use super::state::State;
 #[derive(Clone, Debug)]
 pub(super) struct Leftovers {
     /// When they are destroyed.
-    pub(super) due: Timestamp,
+    pub(super) due: Instant,
     pub(super) containers: Vec<ContainerId>,
 }
 

@@ -31,6 +31,7 @@ mod report;
 mod shutdown;
 pub mod state;
 mod status;
+pub(crate) mod stopwatch;
 mod subscriptions;
 mod tables;
 mod tasks;
@@ -43,8 +44,8 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use model::Timestamp;
 use model::random::SeededRng;
+use model::{Instant, Moment};
 use wire::link::from_agent;
 
 pub use clients::{ClientLaunch, ClientLaunchError};
@@ -74,7 +75,7 @@ impl State {
     /// A new agent before its recovery: the first event must be [`Event::Recovered`].
     pub fn new(settings: Settings, seed: u64) -> State {
         State {
-            now: Timestamp::ZERO,
+            now: Moment::ZERO,
             effects: Vec::new(),
             operations: operations::Operations::new(settings.total.clone()),
             held: Default::default(),
@@ -112,7 +113,7 @@ impl State {
     }
 
     /// Applies one event, and appends the resulting effects to `out`.
-    pub fn step(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    pub fn step(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         if self.has_exited {
             return;
         }
@@ -184,7 +185,7 @@ impl State {
     }
 
     /// When the next [`Event::Tick`] is due, if any timer is running.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
+    pub fn next_wakeup(&self) -> Option<Instant> {
         if self.has_exited {
             return None;
         }

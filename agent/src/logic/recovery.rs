@@ -52,7 +52,8 @@ impl State {
                 self.effects.push(Effect::ForgetAgent);
                 // Only the sandboxes of the former id are kept, until they are garbage collected.
                 let runs = found.frameworks.into_values().flat_map(|framework| framework.runs);
-                self.garbage.extend(runs.map(|run| (run.touched, run.run)));
+                let now = self.now;
+                self.garbage.extend(runs.map(|run| (now.past_instant_of(run.touched), run.run)));
             }
             Ok(identity) => {
                 if let Identity::Changed(info) = identity {
@@ -70,12 +71,11 @@ impl State {
         for id in self.frameworks.keys().cloned().collect::<Vec<_>>() {
             self.complete_framework(&id);
         }
-        let mut strays = found.strays;
+        let strays = found.strays.into_iter().map(|(at, run)| (self.now.past_instant_of(at), run));
+        let mut strays: Vec<_> = strays.collect();
         self.recover_standalone(&mut strays, &mut containers);
         self.keep_leftovers(containers);
         self.garbage.extend(strays);
-        // A time in the future, written while the clock was ahead, would block the whole queue.
-        self.garbage.iter_mut().for_each(|(at, _)| *at = (*at).min(self.now));
         self.garbage.make_contiguous().sort_by_key(|(at, _)| *at);
         self.effects.push(Effect::Connect);
     }
@@ -91,10 +91,10 @@ impl State {
             if run.done || is_command && run.tasks.iter().all(RecoveredTask::is_over) {
                 let executor = completed(&run, &entry.info);
                 for task in &executor.completed {
-                    self.recently_completed.add(run.touched.min(self.now), task.clone());
+                    self.recently_completed.add(self.now.past_instant_of(run.touched), task.clone());
                 }
                 entry.completed.push_back(Arc::new(executor));
-                self.garbage.push_back((run.touched, run.run));
+                self.garbage.push_back((self.now.past_instant_of(run.touched), run.run));
                 continue;
             }
             // A command task's id is reused only after its terminal update is acknowledged, so the older run is
@@ -106,7 +106,7 @@ impl State {
                 // Otherwise a restart after the later run would report this one's terminal state again.
                 self.checkpoint_completion(older.run.clone());
                 entry.completed.push_back(Arc::new(completed(&older, &entry.info)));
-                self.garbage.push_back((older.touched, older.run));
+                self.garbage.push_back((self.now.past_instant_of(older.touched), older.run));
             }
             open.push(run);
         }
@@ -192,7 +192,7 @@ impl State {
             let row = restore(found, task, &framework);
             if task.is_over() {
                 let row = Arc::new(row);
-                self.recently_completed.add(found.touched.min(self.now), row.clone());
+                self.recently_completed.add(self.now.past_instant_of(found.touched), row.clone());
                 executor.completed.push_back(row);
             } else {
                 open.push((row, task));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use backoff::Backoff;
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 use wire::link::from_master::Body;
 use wire::{link, v1};
 
@@ -40,7 +40,7 @@ impl State {
     pub(super) fn link_up(&mut self, link: LinkId) {
         // The registration message won't name those executors.
         self.unsent_ends.clear();
-        self.registration = RegistrationState::Connected { link, tries: 0, next: self.now };
+        self.registration = RegistrationState::Connected { link, tries: 0, next: self.now.instant };
     }
 
     pub(super) fn link_lost(&mut self, link: LinkId) {
@@ -104,7 +104,7 @@ impl State {
             Body::ApplyOperation(message) => self.apply_operation(*message),
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
             Body::TellHistory(_) => self.send_history(),
-            Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now)),
+            Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now.wall)),
             Body::NetworkAssignments(message) => self.networks_assigned(message),
             // The link handles these itself.
             Body::Grants(_)
@@ -143,7 +143,7 @@ impl State {
         }
         let timeout = Duration::try_from_secs_f64(message.ping_timeout_seconds).unwrap_or(MAX_BACKOFF);
         let ping_timeout = timeout.max(MIN_PING_TIMEOUT);
-        self.registration = RegistrationState::Registered { link, ping_timeout, pinged: self.now };
+        self.registration = RegistrationState::Registered { link, ping_timeout, pinged: self.now.instant };
         self.resume_updates(|_| true);
         for ended in std::mem::take(&mut self.unsent_ends) {
             self.send_to_master(link, link::from_agent::Body::ExecutorEnded(ended));
@@ -156,7 +156,7 @@ impl State {
         let pong = self.pong(message.sequence);
         self.send_to_master(link, pong);
         let RegistrationState::Registered { pinged, .. } = &mut self.registration else { return };
-        *pinged = self.now;
+        *pinged = self.now.instant;
         if !message.connected {
             self.disconnect();
             let next = self.now + self.backoff(0);
@@ -186,7 +186,7 @@ impl State {
         }
     }
 
-    pub(super) fn registration_due(&self) -> Option<Timestamp> {
+    pub(super) fn registration_due(&self) -> Option<Instant> {
         match self.registration {
             RegistrationState::Disconnected => None,
             RegistrationState::Connected { next, .. } => self.are_resources_settled().then_some(next),

@@ -73,7 +73,7 @@ impl State {
 
     fn queue_status(&mut self, key: &TaskKey, draft: StatusDraft, is_checkpointed: bool) {
         let uuid = Bytes::copy_from_slice(&self.random.uuid());
-        let now = self.now;
+        let now = self.now.wall;
         let own = self.task(key).and_then(|task| task.container.as_ref());
         let container_status = own.and_then(|container| self.status_of_container(container));
         let Some(task) = self.task_mut(key) else { return };
@@ -100,7 +100,7 @@ impl State {
     pub(super) fn report_unknown_task(&mut self, key: &TaskKey, draft: StatusDraft) {
         let Some(agent) = self.agent.clone() else { return };
         let uuid = Bytes::copy_from_slice(&self.random.uuid());
-        let status = to_status(self.now, key, &agent, uuid, draft);
+        let status = to_status(self.now.wall, key, &agent, uuid, draft);
         self.queue_update(key, None, Arc::new(status));
     }
 

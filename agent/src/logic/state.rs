@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::random::SeededRng;
-use model::{AgentId, ContainerId, ExecutorId, FrameworkId, Milli, Resources, TaskId, TaskState, Timestamp};
+use model::{
+    AgentId, ContainerId, ExecutorId, FrameworkId, Instant, Milli, Moment, Resources, TaskId, TaskState,
+    Timestamp,
+};
 use security::access::Acls;
 use wire::{link, v1};
 
@@ -174,7 +177,7 @@ pub struct Executor {
     /// Tasks whose terminal update is acknowledged, oldest first.
     pub completed: VecDeque<Arc<Task>>,
     /// The executor is killed at this time, unless it has subscribed or exited before.
-    pub(super) deadline: Option<Timestamp>,
+    pub(super) deadline: Option<Instant>,
     /// The event stream, while it is open.
     pub(super) connection: Option<ConnectionId>,
     /// Whether the executor has subscribed to this agent process.
@@ -259,13 +262,13 @@ pub(super) enum RegistrationState {
         /// Registration messages sent so far.
         tries: u32,
         /// When the next one is due.
-        next: Timestamp,
+        next: Instant,
     },
     Registered {
         link: LinkId,
         /// The agent reconnects when no ping has come for this long.
         ping_timeout: Duration,
-        pinged: Timestamp,
+        pinged: Instant,
     },
 }
 
@@ -300,16 +303,16 @@ pub(super) struct ShutdownState {
     /// Reason for the log.
     pub(super) why: String,
     /// The agent exits at this time even if tasks still run.
-    pub(super) deadline: Timestamp,
+    pub(super) deadline: Instant,
     /// Set once all tasks have terminated: wait for acknowledgements until this time.
-    pub(super) ended: Option<Timestamp>,
+    pub(super) ended: Option<Instant>,
 }
 
 /// The whole state of an agent.
 #[derive(Clone, Debug)]
 pub struct State {
     /// Time of the current step.
-    pub(super) now: Timestamp,
+    pub(super) now: Moment,
     /// Effects of the current step, in order.
     pub(super) effects: Vec<Effect>,
     pub(super) settings: Arc<Settings>,
@@ -328,7 +331,7 @@ pub struct State {
     /// Exited API containers, oldest first. Some may have been forgotten, or launched again.
     pub(super) ended_clients: VecDeque<ContainerId>,
     /// Deadlines of executors. An executor may have another one, or none, since.
-    pub(super) deadlines: BTreeSet<(Timestamp, Arc<RunId>)>,
+    pub(super) deadlines: BTreeSet<(Instant, Arc<RunId>)>,
     /// Running containers of an earlier process without a checkpoint.
     pub(super) leftovers: Option<Leftovers>,
     /// Executor exits on the current link while the agent isn't registered yet. A master handles only the first
@@ -339,11 +342,11 @@ pub struct State {
     pub(super) streams: BTreeMap<TaskKey, UpdateStream>,
     pub(super) tickets: BTreeMap<Ticket, AfterCheckpoint>,
     pub(super) next_ticket: u64,
-    pub(super) garbage: VecDeque<(Timestamp, Arc<RunId>)>,
+    pub(super) garbage: VecDeque<(Instant, Arc<RunId>)>,
     /// Runs whose completion could not be written to disk.
     pub(super) unsaved_completions: VecDeque<Arc<RunId>>,
     /// When to retry the first of them.
-    pub(super) completion_retry_due: Option<Timestamp>,
+    pub(super) completion_retry_due: Option<Instant>,
     pub(super) disk_used: f64,
     /// The problem that keeps the agent from running new tasks, as a sentence for operators.
     pub(super) problem: Option<String>,

@@ -43,7 +43,7 @@ impl State {
         let Some(framework) = self.frameworks.get_mut(&key.0) else { return };
         let Some(task) = framework.tasks.remove(&key.1) else { return };
         let is_checkpointed = framework.checkpoints();
-        self.recently_completed.add(self.now, task.clone());
+        self.recently_completed.add(self.now.instant, task.clone());
         let run = task.run.clone();
         // The container of a command task goes with its executor.
         if let Some(own) = task.container.as_ref().filter(|own| **own != run.container) {
@@ -76,7 +76,7 @@ impl State {
             self.checkpoint_completion(run.clone());
         }
         if used {
-            self.garbage.push_back((self.now, run.clone()));
+            self.garbage.push_back((self.now.instant, run.clone()));
         } else {
             // The sandbox is empty.
             self.effects.push(Effect::Collect { run: run.clone() });

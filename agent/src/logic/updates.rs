@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use model::{FrameworkId, TaskId, TaskState, Timestamp};
+use model::{FrameworkId, Instant, TaskId, TaskState};
 use wire::{link, v1};
 
 use super::effect::{RunId, Write};
@@ -31,7 +31,7 @@ pub(super) struct UpdateStream {
     run: Option<Arc<RunId>>,
     queue: VecDeque<QueuedUpdate>,
     /// Set while the head is in flight: time of the next retry, and the wait before it.
-    retry: Option<(Timestamp, Duration)>,
+    retry: Option<(Instant, Duration)>,
     /// The acknowledgement of the head is being written.
     acknowledging: bool,
 }
@@ -77,7 +77,7 @@ impl UpdateStream {
         self.retry = None;
     }
 
-    pub(super) fn due(&self) -> Option<Timestamp> {
+    pub(super) fn due(&self) -> Option<Instant> {
         self.retry.map(|(at, _)| at)
     }
 

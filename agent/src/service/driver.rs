@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use background::{JoinHandle, spawn_blocking};
 use model::{AgentId, ContainerId};
-use serving::clock::Clock;
+use serving::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::checkpoint::CheckpointCommand;
@@ -108,7 +108,6 @@ impl Handle {
 /// The event loop, and all components that execute effects.
 pub(crate) struct EventLoop {
     pub(crate) state: State,
-    pub(crate) clock: Clock,
     pub(crate) work_dir: PathBuf,
     pub(crate) link: mpsc::UnboundedSender<LinkCommand>,
     pub(crate) link_task: JoinHandle<()>,
@@ -161,9 +160,9 @@ impl EventLoop {
         mut event_sources: EventSources,
     ) -> Result<(), AgentError> {
         let mut effects = Vec::new();
-        self.state.step(self.clock.now(), Event::Recovered(Box::new(recovered)), &mut effects);
+        self.state.step(clock::now(), Event::Recovered(Box::new(recovered)), &mut effects);
         let problem = event_sources.problem.borrow_and_update().clone();
-        self.state.step(self.clock.now(), Event::ProblemChanged { problem }, &mut effects);
+        self.state.step(clock::now(), Event::ProblemChanged { problem }, &mut effects);
         let mut disk_watch = tokio::time::interval(self.disk_watch_interval);
         disk_watch.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let end = loop {
@@ -178,7 +177,7 @@ impl EventLoop {
                     None => continue,
                 },
                 Some(event) = event_sources.link.recv() => event,
-                () = sleep_until(&self.clock, self.state.next_wakeup()) => Event::Tick,
+                () = sleep_until(self.state.next_wakeup()) => Event::Tick,
                 _ = disk_watch.tick() => match crate::resources::disk_usage(&self.work_dir) {
                     Some(used) => Event::DiskUsage { used },
                     None => continue,
@@ -190,7 +189,7 @@ impl EventLoop {
                 _ = &mut event_sources.stop => break End::Stop,
             };
             tracing::debug!(?event, "event");
-            self.state.step(self.clock.now(), event, &mut effects);
+            self.state.step(clock::now(), event, &mut effects);
             self.log_epoch();
             self.waiters.notify(&self.state);
         };
@@ -356,9 +355,9 @@ impl EventLoop {
     }
 }
 
-async fn sleep_until(clock: &Clock, when: Option<model::Timestamp>) {
+async fn sleep_until(when: Option<model::Instant>) {
     match when {
-        Some(when) => tokio::time::sleep(clock.until(when)).await,
+        Some(when) => tokio::time::sleep(clock::until(when)).await,
         None => std::future::pending().await,
     }
 }

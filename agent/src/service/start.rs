@@ -10,7 +10,7 @@ use coordination::LeaderDetector;
 use futures_util::future::BoxFuture;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
 use model::random::{uuid_text, uuid_v4};
-use serving::clock::Clock;
+use serving::clock;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::v1;
@@ -172,7 +172,7 @@ async fn begin(
 ) -> Result<Running, AgentError> {
     let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing, host_check } =
         frontend;
-    let (clock, since) = (Clock::start(), Instant::now());
+    let (started, since) = (clock::now().wall, Instant::now());
     let paths = Paths::new(&config.work_dir);
     let master = watch::Sender::new(None);
     let (inputs, inputs_out) = mpsc::channel(MAX_QUEUED);
@@ -197,7 +197,7 @@ async fn begin(
         executors: executors.clone(),
         executor_access: ExecutorAccess::new(tokens, network.clone()),
     };
-    let about = ServerInfo::new(&config, &clock, since, recovery_out);
+    let about = ServerInfo::new(&config, started, since, recovery_out);
     // Started before the recovery: Mesos responds with 503 meanwhile.
     let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
     let (parts, recovered) = recover(parts, paths.clone()).await?;
@@ -230,7 +230,6 @@ async fn begin(
         background::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
     let driver = EventLoop {
         state: State::new(settings, u64::from_le_bytes(random())).with_acls(config.acls),
-        clock,
         link,
         link_task,
         disk,

@@ -8,7 +8,7 @@ use marathon::api::change::{create_app, create_group};
 use marathon::api::json::Embed;
 use marathon::api::schema::{Cluster, read_body};
 use marathon::logic::{Effect, Event, PathId, Request, Settings, State};
-use model::Timestamp;
+use model::Moment;
 use serde_json::{Value, json};
 
 fn main() -> ExitCode {
@@ -41,7 +41,7 @@ fn answer(body: &[u8], is_group: bool) -> Result<Value, Refusal> {
         true => create_group(&view, &cluster, None, &body)?,
         false => create_app(&view, &cluster, &body)?,
     };
-    let (now, mut out) = (Timestamp::ZERO, Vec::new());
+    let (now, mut out) = (Moment::ZERO, Vec::new());
     state.step(now, Event::Request(1, Request::Change(change)), &mut out);
     for effect in out {
         if let Effect::Respond(_, Err(error)) = effect {

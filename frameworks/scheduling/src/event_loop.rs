@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use model::problems::{Problem, ProblemList, Subject};
 use security::access::Rights;
+use serving::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::master_connection::MasterConnection;
 use crate::outbox::Outgoing;
-use crate::{Effect, EffectOf, Event, EventOf, SchedulerClock, SchedulerLogic, TermEnd};
+use crate::{Effect, EffectOf, Event, EventOf, SchedulerLogic, TermEnd};
 
 /// Maximum number of inputs that are applied before the next reconciliation.
 const MAX_INPUTS: usize = 256;
@@ -134,7 +135,6 @@ impl<L: SchedulerLogic> LoopHandle<L> {
 
 pub struct EventLoop<L: SchedulerLogic> {
     logic: L,
-    clock: SchedulerClock,
     view: watch::Sender<Arc<L::View>>,
     outbox: mpsc::Sender<Vec<Outgoing<L>>>,
     /// Pending requests by their number.
@@ -148,11 +148,10 @@ impl<L: SchedulerLogic> EventLoop<L> {
     pub fn new(
         logic: L,
         effects: Vec<EffectOf<L>>,
-        clock: SchedulerClock,
         outbox: mpsc::Sender<Vec<Outgoing<L>>>,
     ) -> (EventLoop<L>, watch::Receiver<Arc<L::View>>) {
         let (view, seen) = watch::channel(Arc::new(logic.view()));
-        let mut this = EventLoop { logic, clock, view, outbox, replies: BTreeMap::new(), last_request: 0 };
+        let mut this = EventLoop { logic, view, outbox, replies: BTreeMap::new(), last_request: 0 };
         let first = this.outgoing(effects);
         // The channel is still empty.
         let _ = this.outbox.try_send(first);
@@ -163,7 +162,8 @@ impl<L: SchedulerLogic> EventLoop<L> {
     pub async fn run(mut self, mut inputs: mpsc::Receiver<Input<L>>) -> TermEnd {
         let mut arrived = Vec::new();
         loop {
-            let time = self.clock.sleep(self.logic.next_wakeup());
+            let timer = self.logic.next_wakeup().map(clock::until);
+            let time = timer.into_iter().chain(L::TICK_INTERVAL).min();
             tokio::select! {
                 count = inputs.recv_many(&mut arrived, MAX_INPUTS) => if count == 0 {
                     return TermEnd::Lost("the event loop's input channel is closed".to_owned());
@@ -182,7 +182,7 @@ impl<L: SchedulerLogic> EventLoop<L> {
     }
 
     async fn apply_inputs(&mut self, arrived: &mut Vec<Input<L>>) {
-        let (now, mut effects) = (self.clock.now(), Vec::new());
+        let (now, mut effects) = (clock::now(), Vec::new());
         for input in arrived.drain(..) {
             let event = match input {
                 Input::Event(event) => event,
@@ -195,7 +195,7 @@ impl<L: SchedulerLogic> EventLoop<L> {
             };
             self.logic.apply(now, event, &mut effects);
         }
-        if self.clock.may_be_set() || self.logic.next_wakeup().is_some_and(|when| when <= now) {
+        if L::TICK_INTERVAL.is_some() || self.logic.next_wakeup().is_some_and(|when| when <= now) {
             self.logic.apply(now, Event::Tick, &mut effects);
         }
         self.logic.reconcile(now, &mut effects);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::volumes::{Demand, Origin, Presence, VolumeMap, VolumeRecord, VolumeUpdate};
-use model::{CowMap, Timestamp};
+use model::{CowMap, Instant};
 
 use crate::Agent;
 
@@ -21,7 +21,7 @@ pub struct KnownVolumes {
 
 #[derive(Debug)]
 struct Assumption {
-    since: Timestamp,
+    since: Instant,
     /// The copies as the master has sent them.
     confirmed: Vec<VolumeRecord>,
 }
@@ -36,7 +36,7 @@ impl KnownVolumes {
     }
 
     /// Anticipates what the master makes of a launch, so that the next one follows it to its agent.
-    pub fn assume(&mut self, now: Timestamp, demand: &Demand, agent: &Agent) {
+    pub fn assume(&mut self, now: Instant, demand: &Demand, agent: &Agent) {
         for (path, creates) in demand.mounts.iter().filter(|_| demand.terms.copies.is_some()) {
             let confirmed = self.map.copies(path).to_vec();
             let mut copies = confirmed.clone();
@@ -59,9 +59,9 @@ impl KnownVolumes {
     }
 
     /// Undoes the assumptions about launches that were lost or refused.
-    pub fn expire(&mut self, now: Timestamp) {
+    pub fn expire(&mut self, now: Instant) {
         for (path, assumption) in self.assumed.clone().iter() {
-            if now < assumption.since || now.since(assumption.since) >= ASSUMPTION_TIMEOUT {
+            if now.since(assumption.since) >= ASSUMPTION_TIMEOUT {
                 self.map.set(path.clone(), assumption.confirmed.clone());
                 self.assumed.remove(path);
             }

@@ -16,7 +16,6 @@
 
 mod api_context;
 mod change_log;
-mod clock;
 mod config;
 pub mod container;
 mod effect;
@@ -56,7 +55,6 @@ mod warning;
 
 pub use api_context::ApiContext;
 pub use change_log::{ChangedItem, DryRunResponse};
-pub use clock::SchedulerClock;
 pub use config::{ServiceConfig, ServiceDefaults, duration_flag};
 pub use effect::{Effect, FULL_RECONCILIATION_INTERVAL, MAX_ACCEPT_SIZE, MAX_LAUNCHES, SWEEP_INTERVAL};
 pub use error::{ApiError, BadRecord, SchedulerError};

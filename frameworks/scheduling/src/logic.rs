@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordination::RecordChange;
 use model::endpoints::{READINESS_GATE, ReadinessReport};
-use model::{TaskId, Timestamp};
+use model::{Instant, Moment, TaskId, Timestamp};
 use sdk::launch;
 use wire::v1::scheduler::{Call, call};
 use wire::v1::{ExecutorId, ExecutorInfo, FrameworkInfo, Offer, TaskInfo};
@@ -33,13 +33,16 @@ pub trait SchedulerLogic: Send + Sized + 'static {
     /// Whether calls have deadlines. If so, each is prepared only after the previous one was answered.
     const CALLS_IN_TIME: bool = false;
 
-    fn apply(&mut self, now: Timestamp, event: EventOf<Self>, out: &mut Vec<EffectOf<Self>>);
+    /// The longest time between two ticks. Logic that schedules by the wall clock needs them to notice its jumps.
+    const TICK_INTERVAL: Option<Duration> = None;
+
+    fn apply(&mut self, now: Moment, event: EventOf<Self>, out: &mut Vec<EffectOf<Self>>);
 
     /// Reconciles the state after one or more events.
-    fn reconcile(&mut self, now: Timestamp, out: &mut Vec<EffectOf<Self>>);
+    fn reconcile(&mut self, now: Moment, out: &mut Vec<EffectOf<Self>>);
 
     /// When the next timer is due.
-    fn next_wakeup(&self) -> Option<Timestamp>;
+    fn next_wakeup(&self) -> Option<Instant>;
 
     /// A snapshot of the current state.
     fn view(&self) -> Self::View;

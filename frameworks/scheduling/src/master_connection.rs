@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use coordination::Leader;
-use model::Timestamp;
+use model::{Moment, Timestamp};
 use sdk::http::{HttpClient, HttpRequest};
 use sdk::scheduler::error_chain;
+use serving::clock;
 use tokio::sync::watch;
 
-use crate::{SchedulerClock, TermEnd};
+use crate::TermEnd;
 
 /// Interval between requests to the master.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,28 +25,27 @@ const FAILOVER_TIME: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(crate) struct MasterConnection {
     state: watch::Sender<ConnectionState>,
-    clock: SchedulerClock,
 }
 
 #[derive(Debug)]
 struct ConnectionState {
     is_subscribed: bool,
     /// When the master last answered, or when the term began.
-    last_answer: Timestamp,
+    last_answer: Moment,
     /// The error, if it doesn't answer now.
     cause: Option<String>,
 }
 
 impl MasterConnection {
     /// The state before the first session.
-    pub(crate) fn new(clock: SchedulerClock) -> MasterConnection {
+    pub(crate) fn new() -> MasterConnection {
         let cause = Some("no leading master is known".to_owned());
-        let state = ConnectionState { is_subscribed: false, last_answer: clock.now(), cause };
-        MasterConnection { state: watch::Sender::new(state), clock }
+        let state = ConnectionState { is_subscribed: false, last_answer: clock::now(), cause };
+        MasterConnection { state: watch::Sender::new(state) }
     }
 
     pub(crate) fn on_subscribed(&self) {
-        let last_answer = self.clock.now();
+        let last_answer = clock::now();
         self.state.send_replace(ConnectionState { is_subscribed: true, last_answer, cause: None });
     }
 
@@ -61,7 +61,7 @@ impl MasterConnection {
         let state = self.state.borrow();
         let cause = state.cause.as_ref()?;
         let since = state.last_answer;
-        (self.clock.now().since(since) > FAILOVER_TIME).then(|| problem_text(since, cause))
+        (clock::now().since(since) > FAILOVER_TIME).then(|| problem_text(since.wall, cause))
     }
 
     /// Polls the master of the session, forever.
@@ -84,7 +84,7 @@ impl MasterConnection {
     }
 
     fn on_check(&self, cause: Option<String>) {
-        let now = self.clock.now();
+        let now = clock::now();
         self.state.send_if_modified(|state| {
             // If the session has ended meanwhile, its error is the better one.
             if !state.is_subscribed {
@@ -107,17 +107,17 @@ fn problem_text(since: Timestamp, cause: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serving::clock::Clock;
 
     use super::*;
 
     fn connection() -> MasterConnection {
-        MasterConnection::new(SchedulerClock::Steady(Clock::start()))
+        MasterConnection::new()
     }
 
     /// Pretends that the last response arrived this long ago.
     fn age(connection: &MasterConnection, seconds: u64) {
-        let then = connection.clock.now() - Duration::from_secs(seconds);
+        let now = clock::now();
+        let then = Moment { instant: now.instant - Duration::from_secs(seconds), ..now };
         connection.state.send_modify(|state| state.last_answer = then);
     }
 

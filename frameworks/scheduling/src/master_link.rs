@@ -9,6 +9,7 @@ use model::volumes::VolumeUpdate;
 use sdk::launch;
 use sdk::scheduler::{Scheduler, SchedulerEvent, error_chain};
 use sdk::{Client, Notification, SessionOptions};
+use serving::clock;
 use tokio::sync::mpsc;
 use wire::v1::framework_info::{Capability, capability};
 use wire::v1::scheduler::{Call, Event as Message, event};
@@ -17,7 +18,7 @@ use wire::v1::{FrameworkInfo, OfferId};
 use crate::master_connection::MasterConnection;
 use crate::refused_calls::RefusedCalls;
 use crate::{
-    EffectOf, Event, EventOf, Input, PreparedCall, SchedulerClock, SchedulerError, SchedulerLogic, TermEnd,
+    EffectOf, Event, EventOf, Input, PreparedCall, SchedulerError, SchedulerLogic, TermEnd,
     read_inverse_offer, read_offer, read_status,
 };
 
@@ -37,7 +38,6 @@ pub(crate) struct MasterLink<L: SchedulerLogic> {
     pub client: Client,
     pub info: FrameworkInfo,
     pub seed: u64,
-    pub clock: SchedulerClock,
     pub connection: MasterConnection,
     pub inputs: mpsc::Sender<Input<L>>,
 }
@@ -104,7 +104,7 @@ impl<L: SchedulerLogic> MasterLink<L> {
                     pending = self.call(&scheduler, call).await;
                 }
                 Some(effect) = effects.recv(), if pending.is_none() => {
-                    let PreparedCall { call, late } = L::prepare(effect, self.clock.now());
+                    let PreparedCall { call, late } = L::prepare(effect, clock::now().wall);
                     for task in late {
                         self.send_event(Event::TooLate(task)).await;
                     }

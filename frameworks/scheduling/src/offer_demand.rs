@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Instant;
 
 use crate::Effect;
 
@@ -20,16 +20,16 @@ pub struct OfferDemand {
     has_increased: bool,
     /// Whether the next REVIVE is for the offer of another agent.
     is_searching: bool,
-    last_revive: Timestamp,
+    last_revive: Instant,
     /// When the revives so far would have been sent at the average rate; `None` before the first of a session.
-    paced_until: Option<Timestamp>,
+    paced_until: Option<Instant>,
     is_suppressed: bool,
 }
 
 impl OfferDemand {
     /// A new session begins. The master then offers everything, as after a REVIVE, but may still receive a SUPPRESS
     /// that was sent before.
-    pub fn new(now: Timestamp) -> OfferDemand {
+    pub fn new(now: Instant) -> OfferDemand {
         OfferDemand { has_increased: true, last_revive: now, ..OfferDemand::default() }
     }
 
@@ -53,12 +53,10 @@ impl OfferDemand {
     /// Requests or suppresses offers if necessary. Returns when to try again if it is too early for a REVIVE.
     pub fn update<L, R, A, N>(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         needs_offers: bool,
         out: &mut Vec<Effect<L, R, A, N>>,
-    ) -> Option<Timestamp> {
-        // The clock may have been set back.
-        self.last_revive = self.last_revive.min(now);
+    ) -> Option<Instant> {
         if !needs_offers {
             if !std::mem::replace(&mut self.is_suppressed, true) {
                 out.push(Effect::Suppress);

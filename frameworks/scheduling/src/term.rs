@@ -7,6 +7,7 @@ use coordination::{FencedStore, Leader, LeaderDetector, Lease, StoreContents};
 use sdk::Client;
 use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
+use serving::clock;
 use tokio::sync::mpsc;
 use wire::media::ContentType;
 use wire::v1::FrameworkInfo;
@@ -15,8 +16,8 @@ use crate::master_connection::MasterConnection;
 use crate::master_link::MasterLink;
 use crate::permissions::{store_grants, stored_grants};
 use crate::{
-    Event, EventLoop, LoopHandle, MAX_WAITING_BATCHES, MasterClient, Outbox, SchedulerClock, SchedulerError,
-    SchedulerLogic, TermEnd,
+    Event, EventLoop, LoopHandle, MAX_WAITING_BATCHES, MasterClient, Outbox, SchedulerError, SchedulerLogic,
+    TermEnd,
 };
 
 /// Capacity of the event loop's input queue.
@@ -42,7 +43,6 @@ pub struct TermParts<L: SchedulerLogic> {
     pub stored: L::Stored,
     /// The framework info for the subscription.
     pub info: FrameworkInfo,
-    pub clock: SchedulerClock,
     /// Publishes a notice. It must not block.
     pub publish: Box<dyn FnMut(L::Notice) + Send>,
 }
@@ -70,23 +70,22 @@ impl Term {
         let (inputs, arriving) = mpsc::channel(MAX_WAITING_INPUTS);
         let (outgoing, to_execute) = mpsc::channel(MAX_WAITING_BATCHES);
         let (master, to_send) = mpsc::unbounded_channel();
-        let TermParts { mut logic, stored, info, clock, publish } = parts;
-        let (now, mut effects) = (clock.now(), Vec::new());
+        let TermParts { mut logic, stored, info, publish } = parts;
+        let (now, mut effects) = (clock::now(), Vec::new());
         logic.apply(now, Event::Elected(Box::new(stored)), &mut effects);
         logic.reconcile(now, &mut effects);
         let stored_grants = stored_grants(&self.contents);
         stored_grants.iter().for_each(|stored| self.grants.restore_record(stored.clone()));
         let storing = store_grants(self.grants, stored_grants, outgoing.clone());
-        let (event_loop, view) = EventLoop::new(logic, effects, clock, outgoing);
+        let (event_loop, view) = EventLoop::new(logic, effects, outgoing);
         let outbox = Outbox { store: self.store, lease: self.lease, master, publish };
-        let connection = MasterConnection::new(clock);
+        let connection = MasterConnection::new();
         let check = connection.clone().check(self.client.clone(), self.detector.leader());
         let link = MasterLink {
             detector: self.detector,
             client: Client::new(self.client, ContentType::Protobuf),
             info,
             seed,
-            clock,
             connection: connection.clone(),
             inputs: inputs.clone(),
         };

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use background::{JoinError, JoinSet};
 use http_client::HttpClient;
-use model::Timestamp;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -76,7 +75,7 @@ async fn publish(mut events: mpsc::Receiver<Event>, directory: watch::Sender<Dir
     let mut state = State::default();
     let mut batch = Vec::new();
     loop {
-        let wakeup = state.next_wakeup().map(|when| start + when.since(Timestamp::ZERO));
+        let wakeup = state.next_wakeup().map(|when| start + when.since(model::Instant::ZERO));
         tokio::select! {
             count = events.recv_many(&mut batch, EVENT_QUEUE_SIZE) => {
                 if count == 0 {
@@ -86,7 +85,7 @@ async fn publish(mut events: mpsc::Receiver<Event>, directory: watch::Sender<Dir
             () = sleep_until(wakeup.unwrap_or(start)), if wakeup.is_some() => batch.push(Event::Timer),
         }
         // The state's clock begins at zero.
-        let now = Timestamp::ZERO + start.elapsed();
+        let now = model::Instant::ZERO + start.elapsed();
         match apply(state, now, std::mem::take(&mut batch)).await {
             Ok(next) => state = next,
             Err(_) => return,
@@ -97,7 +96,7 @@ async fn publish(mut events: mpsc::Receiver<Event>, directory: watch::Sender<Dir
     }
 }
 
-async fn apply(mut state: State, now: Timestamp, events: Vec<Event>) -> Result<State, JoinError> {
+async fn apply(mut state: State, now: model::Instant, events: Vec<Event>) -> Result<State, JoinError> {
     let has_whole_state = events.iter().any(|event| matches!(event, Event::Subscribed { .. }));
     let work = move || {
         events.into_iter().for_each(|event| state.step(now, event));

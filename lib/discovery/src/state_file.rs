@@ -85,7 +85,6 @@ fn save(path: &Path, directory: &Directory) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use model::Timestamp;
     use model::endpoints::{Endpoint, EndpointStatus};
     use model::resources::Ranges;
 
@@ -110,13 +109,13 @@ mod tests {
         let snapshot = Snapshot { tasks: vec![(("F".into(), "T".into()), task)], ..Snapshot::default() };
         let mut before = State::default();
         let leader = ([10, 0, 0, 9], 5050).into();
-        before.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+        before.step(model::Instant::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
         assert!(load(&path).is_empty());
         save(&path, before.directory()).unwrap();
         let mut after = State::default();
-        load(&path).into_iter().for_each(|event| after.step(Timestamp::ZERO, event));
+        load(&path).into_iter().for_each(|event| after.step(model::Instant::ZERO, event));
         assert!(after.directory().is_known() && after.directory().tasks().eq(before.directory().tasks()));
         fs::write(&path, "{").unwrap();
         assert!(load(&path).is_empty());

@@ -1,37 +1,27 @@
-//! Wall-clock time that never goes back: the wall clock is read once, and then advanced by the monotonic clock.
+//! Reads the wall clock and the monotonic clock for the logic.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::LazyLock;
+use std::time::{Duration, UNIX_EPOCH};
 
-use model::Timestamp;
+use model::{Instant, Moment, Timestamp};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Wall-clock time of the start, and the monotonic clock since.
-#[derive(Clone, Copy, Debug)]
-pub struct Clock {
-    wall: Timestamp,
-    start: Instant,
+/// The monotonic time at the first reading: a century after [`Instant::ZERO`], so that all stored times are later.
+const ORIGIN: Instant = Instant::from_micros(100 * 365 * 86_400 * 1_000_000);
+
+static FIRST_READING: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
+
+/// The current time on both clocks.
+pub fn now() -> Moment {
+    Moment {
+        instant: ORIGIN + FIRST_READING.elapsed(),
+        wall: Timestamp::ZERO + UNIX_EPOCH.elapsed().unwrap_or_default(),
+    }
 }
 
-impl Clock {
-    /// Starts a clock with the current wall-clock time.
-    pub fn start() -> Clock {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Clock { wall: Timestamp::ZERO + wall, start: Instant::now() }
-    }
-
-    /// The current time.
-    pub fn now(&self) -> Timestamp {
-        self.wall + self.start.elapsed()
-    }
-
-    pub fn started(&self) -> Timestamp {
-        self.wall
-    }
-
-    /// Time until `when`; zero if that has passed.
-    pub fn until(&self, when: Timestamp) -> Duration {
-        when.since(self.now())
-    }
+/// Time until `when`; zero if that has passed.
+pub fn until(when: Instant) -> Duration {
+    when.since(ORIGIN + FIRST_READING.elapsed())
 }
 
 /// CPU time of the calling thread.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Resources, Timestamp};
+use model::{Instant, Resources};
 
 use super::accounts::AgentSlot;
 use super::roles::MemberId;
@@ -14,7 +14,7 @@ const MAX_PER_AGENT: usize = 16;
 /// Declined resources, not allocated to a role.
 #[derive(Clone, Debug)]
 pub(super) struct Filter {
-    pub(super) until: Timestamp,
+    pub(super) until: Instant,
     pub(super) refused: Arc<Resources>,
 }
 
@@ -32,12 +32,12 @@ pub(super) struct Filters {
     by_agent: Vec<AgentFilters>,
     by_member: BTreeMap<MemberId, (usize, BTreeSet<AgentSlot>)>,
     /// The earliest expiry of each list.
-    ends: BTreeSet<(Timestamp, AgentSlot, MemberId)>,
+    ends: BTreeSet<(Instant, AgentSlot, MemberId)>,
 }
 
 impl Filters {
     /// Adds a filter, unless an existing one covers its resources and lasts as long.
-    pub(super) fn add(&mut self, agent: AgentSlot, member: MemberId, refused: Resources, until: Timestamp) {
+    pub(super) fn add(&mut self, agent: AgentSlot, member: MemberId, refused: Resources, until: Instant) {
         if self.by_agent.len() <= agent {
             self.by_agent.resize_with(agent + 1, AgentFilters::default);
         }
@@ -90,12 +90,12 @@ impl Filters {
     }
 
     /// When the next filter expires.
-    pub(super) fn next_expiry(&self) -> Option<Timestamp> {
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
         self.ends.first().map(|(end, ..)| *end)
     }
 
     /// Removes the expired filters of one list, and returns their agent; none if no filter has expired.
-    pub(super) fn expire_next(&mut self, now: Timestamp) -> Option<AgentSlot> {
+    pub(super) fn expire_next(&mut self, now: Instant) -> Option<AgentSlot> {
         let (_, agent, member) = *self.ends.first().filter(|(end, ..)| *end <= now)?;
         self.edit(agent, member, |filters| filters.retain(|filter| filter.until > now));
         Some(agent)
@@ -119,8 +119,8 @@ impl Filters {
 mod tests {
     use super::*;
 
-    fn at(seconds: i64) -> Timestamp {
-        Timestamp::from_micros(seconds * 1_000_000)
+    fn at(seconds: i64) -> Instant {
+        Instant::from_micros(seconds * 1_000_000)
     }
 
     fn of(text: &str) -> Resources {

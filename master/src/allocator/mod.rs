@@ -29,7 +29,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, FrameworkId, Resources, Role, Timestamp};
+use model::{AgentId, CollectTree as _, FrameworkId, Instant, Resources, Role};
 
 pub use accounts::{AgentState, Described};
 pub use constraints::{RoleConstraints, parse_constraints};
@@ -61,7 +61,7 @@ pub struct Grant {
 #[derive(Clone, Debug)]
 pub struct Allocator {
     /// Time from which the intervals between batches are counted.
-    origin: Timestamp,
+    origin: Instant,
     interval: Duration,
     roles: RoleTree,
     agents: Accounts,
@@ -77,12 +77,12 @@ pub struct Allocator {
     last_spare: Quantities,
     /// Promised resources that were not free after offers were last checked against quota.
     checked_shortage: Quantities,
-    batch: Option<Timestamp>,
+    batch: Option<Instant>,
     urgent: bool,
     /// Time of the early round, and its agents.
-    early: Option<(Timestamp, BTreeSet<AgentSlot>)>,
+    early: Option<(Instant, BTreeSet<AgentSlot>)>,
     /// Time since which agents wait for the planned batch.
-    waits_since: Option<Timestamp>,
+    waits_since: Option<Instant>,
     /// Time that agents waited for the last round.
     pub latency: Duration,
     /// Number of agents that the last round looked at.
@@ -91,7 +91,7 @@ pub struct Allocator {
 
 impl Allocator {
     /// Creates an empty allocator that runs a batch every `interval` since `origin`.
-    pub fn new(origin: Timestamp, interval: Duration, settings: AllocatorSettings) -> Allocator {
+    pub fn new(origin: Instant, interval: Duration, settings: AllocatorSettings) -> Allocator {
         Allocator {
             origin,
             interval,
@@ -212,7 +212,7 @@ impl Allocator {
     }
 
     /// Adds a filter: until then the framework isn't offered these resources, or a part of them, for the role.
-    pub fn refuse(&mut self, refused: &Grant, until: Timestamp) {
+    pub fn refuse(&mut self, refused: &Grant, until: Instant) {
         let member = self.connected_member(&refused.framework, &refused.role);
         if let (Some(member), Some(agent)) = (member, self.agents.ids.get(&refused.agent)) {
             self.filters.add(*agent, member, refused.resources.allocated_to(None), until);
@@ -278,14 +278,14 @@ impl Allocator {
     }
 
     /// Plans an early round for an agent on which resources are no longer used.
-    pub fn plan_early_round(&mut self, agent: &AgentId, now: Timestamp) {
+    pub fn plan_early_round(&mut self, agent: &AgentId, now: Instant) {
         if let Some(agent) = self.agents.ids.get(agent).filter(|_| self.open_members > 0) {
             self.early.get_or_insert_with(|| (now + EARLY_ROUND_DELAY, BTreeSet::new())).1.insert(*agent);
         }
     }
 
     /// When the early round is due.
-    pub fn next_early_round(&self) -> Option<Timestamp> {
+    pub fn next_early_round(&self) -> Option<Instant> {
         self.early.as_ref().map(|(due, _)| *due)
     }
 
@@ -295,7 +295,7 @@ impl Allocator {
     }
 
     /// Sets the time of the next batch if there is work for one.
-    pub fn plan_batch(&mut self, now: Timestamp) {
+    pub fn plan_batch(&mut self, now: Instant) {
         let has_agents = || self.open_members > 0 && (!self.agents.candidates.is_empty() || self.has_eased());
         if self.batch.is_none() && (has_agents() || self.must_check_offers()) {
             self.batch = Some(self.after(now));
@@ -304,18 +304,18 @@ impl Allocator {
     }
 
     /// When the next batch is due.
-    pub fn next_batch(&self) -> Option<Timestamp> {
+    pub fn next_batch(&self) -> Option<Instant> {
         // An expired filter takes effect at the next batch, so that many of them cause only one round.
         let expiry = self.filters.next_expiry().map(|end| self.after(end - Duration::from_micros(1)));
         self.batch.into_iter().chain(expiry).min()
     }
 
     /// The first batch time after `now`.
-    fn after(&self, now: Timestamp) -> Timestamp {
+    fn after(&self, now: Instant) -> Instant {
         let step = i64::try_from(self.interval.as_micros()).unwrap_or(i64::MAX).max(1);
         let passed = now.micros().saturating_sub(self.origin.micros()).max(0);
         let next = (passed / step).saturating_add(1).saturating_mul(step);
-        Timestamp::from_micros(self.origin.micros().saturating_add(next))
+        Instant::from_micros(self.origin.micros().saturating_add(next))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the first thing that prevents an offer of an agent to a framework, with the selection that rounds use.
 
-use model::{AgentId, FrameworkId, Milli, Resource, Resources, Role, Timestamp};
+use model::{AgentId, FrameworkId, Instant, Milli, Resource, Resources, Role};
 
 use super::Allocator;
 use super::accounts::AgentSlot;
@@ -43,20 +43,14 @@ pub enum Obstacle {
     /// This amount of a resource is kept free for guarantees of other roles.
     Guarantees(String, Milli),
     /// A filter hides the resources until then.
-    Declined(Timestamp),
+    Declined(Instant),
     /// Nothing: the framework is offered these resources unless another one comes first.
     None(Resources),
 }
 
 impl Allocator {
     /// The first thing that prevents an offer of an agent that may be offered, to a framework for one of its roles.
-    pub fn obstacle(
-        &self,
-        agent: &AgentId,
-        framework: &FrameworkId,
-        role: &Role,
-        now: Timestamp,
-    ) -> Obstacle {
+    pub fn obstacle(&self, agent: &AgentId, framework: &FrameworkId, role: &Role, now: Instant) -> Obstacle {
         let Some(member) = self.roles.find_member(framework, role) else { return Obstacle::Disconnected };
         let row = &self.roles.members[member];
         if let Err(refusal) = super::selection::wanted(row) {

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use model::random::SeededRng;
-use model::{Resources, Timestamp};
+use model::{Instant, Resources};
 
 use super::accounts::{AgentSlot, is_unreserved, set_contains, unreserved_scalars};
 use super::order::List;
@@ -34,7 +34,7 @@ enum Pass {
 
 struct Round<'a> {
     allocator: &'a mut Allocator,
-    now: Timestamp,
+    now: Instant,
     grants: Vec<Grant>,
     /// No role may take more than this. Allowances only shrink during a round.
     ceiling: Quantities,
@@ -45,14 +45,14 @@ struct Round<'a> {
     /// Whether quota has kept a framework from some of its resources.
     is_cut: bool,
     /// Members that are asked last for this agent, with the time until which they yield. None while they are asked.
-    yielding: Option<Vec<(Timestamp, MemberId)>>,
+    yielding: Option<Vec<(Instant, MemberId)>>,
 }
 
 impl Allocator {
     /// Runs a round, and returns its decisions. They count as offered from now on.
     ///
     /// Mesos: agents in random order; for each the roles by their share, then the frameworks of the role by theirs.
-    pub fn round(&mut self, now: Timestamp, random: &mut SeededRng) -> Vec<Grant> {
+    pub fn round(&mut self, now: Instant, random: &mut SeededRng) -> Vec<Grant> {
         self.urgent = false;
         self.batch = None;
         self.early = None;
@@ -68,7 +68,7 @@ impl Allocator {
     }
 
     /// Runs the early round, which looks only at the agents that it was planned for.
-    pub fn early_round(&mut self, now: Timestamp, random: &mut SeededRng) -> Vec<Grant> {
+    pub fn early_round(&mut self, now: Instant, random: &mut SeededRng) -> Vec<Grant> {
         let planned = self.early.take().into_iter().flat_map(|(_, agents)| agents);
         let agents =
             planned.filter(|agent| self.agents.candidates.remove(agent)).map(|agent| (agent, true)).collect();
@@ -82,7 +82,7 @@ impl Allocator {
         &mut self,
         mut agents: Vec<(AgentSlot, bool)>,
         revived: &[MemberId],
-        now: Timestamp,
+        now: Instant,
         random: &mut SeededRng,
     ) -> Vec<Grant> {
         self.visited_agents = agents.len();

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use model::resources::Amount;
-use model::{Milli, Resource, Resources, Role, Timestamp};
+use model::{Instant, Milli, Resource, Resources, Role};
 use wire::v1::resource::disk_info::source::Type as SourceType;
 
 use super::Allocator;
@@ -23,7 +23,7 @@ pub(super) enum Refusal {
     /// The resources that the framework may have are less than its minimum.
     TooLittle,
     /// A filter hides the resources until then.
-    Declined(Timestamp),
+    Declined(Instant),
 }
 
 /// Resources for an offer.
@@ -43,7 +43,7 @@ impl Allocator {
         agent: AgentSlot,
         member: MemberId,
         allowance: &Quantities,
-        now: Timestamp,
+        now: Instant,
     ) -> Result<Selection<'_>, Refusal> {
         let account = &self.agents.rows[agent];
         let row = &self.roles.members[member];

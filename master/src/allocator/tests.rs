@@ -11,8 +11,8 @@ use super::*;
 const INTERVAL: Duration = Duration::from_secs(1);
 const TEN: &str = "cpus:10;mem:10000";
 
-fn at(millis: i64) -> Timestamp {
-    Timestamp::from_micros(millis * 1000)
+fn at(millis: i64) -> Instant {
+    Instant::from_micros(millis * 1000)
 }
 
 fn of(text: &str) -> Resources {
@@ -35,7 +35,7 @@ struct Cluster {
     agents: BTreeMap<AgentId, (Arc<v1::AgentInfo>, Resources, Resources)>,
     offers: Vec<Grant>,
     random: SeededRng,
-    now: Timestamp,
+    now: Instant,
 }
 
 impl Cluster {
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// Returns the offers of a framework, with a filter if `until` is given.
-    fn decline(&mut self, framework: &str, until: Option<Timestamp>) {
+    fn decline(&mut self, framework: &str, until: Option<Instant>) {
         let (own, others) = self.offers.drain(..).partition(|offer| offer.framework.as_str() == framework);
         self.offers = others;
         for offer in own as Vec<Grant> {

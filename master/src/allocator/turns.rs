@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{AgentId, Role, Timestamp};
+use model::{AgentId, Instant, Role};
 
 use super::Allocator;
 use super::accounts::AgentSlot;
@@ -19,14 +19,14 @@ const MAX_YIELD: Duration = Duration::from_secs(60);
 
 /// For each agent, the time until which each team yields. A team is a top-level role.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Turns(BTreeMap<AgentSlot, BTreeMap<Role, Timestamp>>);
+pub(super) struct Turns(BTreeMap<AgentSlot, BTreeMap<Role, Instant>>);
 
 impl Turns {
-    pub(super) fn count_offer(&mut self, agent: AgentSlot, team: &Role, now: Timestamp) {
+    pub(super) fn count_offer(&mut self, agent: AgentSlot, team: &Role, now: Instant) {
         self.count(agent, team, Duration::from_secs(1), now);
     }
 
-    fn count(&mut self, agent: AgentSlot, team: &Role, held: Duration, now: Timestamp) {
+    fn count(&mut self, agent: AgentSlot, team: &Role, held: Duration, now: Instant) {
         let teams = self.0.entry(agent).or_default();
         teams.retain(|_, until| *until > now);
         let until = teams.entry(team.clone()).or_insert(now);
@@ -34,14 +34,14 @@ impl Turns {
     }
 
     /// Until when a team is asked last for an agent; none if it isn't.
-    pub(super) fn yields_until(&self, agent: AgentSlot, team: &Role, now: Timestamp) -> Option<Timestamp> {
+    pub(super) fn yields_until(&self, agent: AgentSlot, team: &Role, now: Instant) -> Option<Instant> {
         self.0.get(&agent)?.get(team).copied().filter(|until| *until > now)
     }
 }
 
 impl Allocator {
     /// Counts the time for which a framework that takes turns has held an offer.
-    pub fn count_held_offer(&mut self, agent: &AgentId, role: &Role, since: Timestamp, now: Timestamp) {
+    pub fn count_held_offer(&mut self, agent: &AgentId, role: &Role, since: Instant, now: Instant) {
         if let Some(agent) = self.agents.ids.get(agent) {
             self.turns.count(*agent, &team_of(role), now.since(since), now);
         }

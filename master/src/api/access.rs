@@ -77,7 +77,7 @@ pub async fn handle(
             super::teams::change(api, request, &caller).await?;
             json!(visible(&api.policy(), &caller))
         }
-        AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query, super::tokens::now(api))?,
+        AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query, super::tokens::now())?,
         AccessPage::Tokens => super::tokens::handle(api, request, &caller).await?,
         AccessPage::Teams if is_read(&method) => {
             let mut stored = api.handle.view().await.map_err(super::stopped)?.stored_by_team.clone();
@@ -102,7 +102,7 @@ async fn submit(api: &Api, mut request: GrantsRequest, caller: &Caller) -> Resul
         AccessChange::Token { .. } => "change tokens".to_owned(),
     }]);
     if let AccessChange::RemoveUser { name } = &request.change {
-        request.change = TokenChange::RemoveUser { name: name.clone() }.at(super::tokens::now(api));
+        request.change = TokenChange::RemoveUser { name: name.clone() }.at(super::tokens::now());
     }
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
 }

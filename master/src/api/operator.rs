@@ -214,7 +214,7 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
 fn master(about: &ServerInfo, view: &ClientView<'_>) -> response::GetMaster {
     response::GetMaster {
         master_info: Some(about.master_info()),
-        start_time: Some(about.started.as_secs_f64()),
-        elected_time: Some(view.elected.as_secs_f64()),
+        start_time: Some(about.started.wall.as_secs_f64()),
+        elected_time: Some(view.elected.wall.as_secs_f64()),
     }
 }

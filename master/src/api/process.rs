@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::StatusCode;
+use serving::clock;
 use serving::files::AttachedPaths;
 use serving::metrics::{PROMETHEUS, RateLimiter, Snapshot};
 use serving::process_api::MesosProcess;
@@ -26,7 +27,7 @@ impl MesosProcess for Api {
     /// Cluster metrics are included only while this master leads.
     async fn metrics(&self) -> Result<Snapshot, ErrorResponse> {
         let inputs = MetricInputs {
-            now: self.handle.clock().now(),
+            now: clock::now(),
             is_leading: *self.leading.borrow(),
             queued: self.handle.queued(),
             cache_hits: self.cache.hits(),

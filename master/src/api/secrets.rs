@@ -8,6 +8,7 @@ use security::Caller;
 use security::access::{AccessRecord, Action, Object, Path};
 use serde::Deserialize;
 use serde_json::json;
+use serving::clock;
 
 use super::{
     Api, Body, ErrorResponse, HttpRequest, HttpResult, bad_request, is_read, json_response, not_allowed,
@@ -75,7 +76,7 @@ async fn seal(
     let sealed =
         sealed.map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
     let changed_by = caller.principal.clone().unwrap_or_default();
-    Ok(Arc::new(StoredSecret { sealed, changed: api.handle.clock().now(), changed_by }))
+    Ok(Arc::new(StoredSecret { sealed, changed: clock::now().wall, changed_by }))
 }
 
 /// Computes keyed digests, by which `tepui apply` names the secrets of files. Whoever may ask can test guesses, so

@@ -12,6 +12,7 @@ use security::jwt::Key;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use serving::audit;
+use serving::clock;
 
 use super::{Api, ErrorResponse, HttpRequest, bad_request, is_read, not_allowed, operator};
 use crate::logic::{GrantsRequest, OperatorAction};
@@ -73,8 +74,8 @@ struct Call<'a> {
 }
 
 /// The current time in seconds since 1970.
-pub(super) fn now(api: &Api) -> u64 {
-    u64::try_from(api.handle.clock().now().micros() / 1_000_000).unwrap_or_default()
+pub(super) fn now() -> u64 {
+    u64::try_from(clock::now().wall.micros() / 1_000_000).unwrap_or_default()
 }
 
 fn conflict(why: &str) -> ErrorResponse {
@@ -89,7 +90,7 @@ pub(super) async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> 
         policy: api.policy(),
         own_id: api.guard.authenticator().token_id(request.headers()),
         own_expiry: api.guard.authenticator().token_expiry(request.headers()),
-        now: now(api),
+        now: now(),
     };
     let method = request.method().clone();
     // The body may arrive much later than the head, so the policy is read again.

@@ -9,11 +9,12 @@ use model::volumes::backups::{Schedule, ShareLimit};
 use model::volumes::operations::{Operation, OperationStatus, Plan};
 use model::volumes::transfers::{Replacement, Transfer, VolumeRef};
 use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Moment};
 use security::Caller;
 use security::access::{AccessRecord, Action, Object, PATH_LABEL};
 use serde::Deserialize;
 use serde_json::json;
+use serving::clock;
 
 use super::{
     Api, HttpRequest, HttpResult, is_read, not_allowed, operator, query_of, routes, transfers, with_type,
@@ -62,7 +63,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         }
         let path = query.get("path").map(str::to_owned);
         let grants = api.policy().grants;
-        let now = api.handle.clock().now();
+        let now = clock::now();
         return api
             .encode(&api.encoders, caller, move |_, view| {
                 let json = serde_json::to_string(&list(view, &grants, path.as_deref(), now))
@@ -147,7 +148,7 @@ async fn read_part(api: &Api, operation: Option<String>, caller: Caller) -> Http
 }
 
 /// All volumes that the client may see, or the copies of one.
-fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: Timestamp) -> VolumeList {
+fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: Moment) -> VolumeList {
     let table = &view.whole.volumes;
     let users = users(view);
     let is_shown = |record: &&VolumeRecord| {

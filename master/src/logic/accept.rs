@@ -153,7 +153,7 @@ pub(super) fn fail_task(
 ) {
     let Some(row) = state.frameworks.get(framework) else { return };
     let agent = AgentId::from(&info.agent_id);
-    let status = master_status(state.now, row, &TaskId::from(&info.task_id), Some(&agent), update);
+    let status = master_status(state.now.wall, row, &TaskId::from(&info.task_id), Some(&agent), update);
     state.send_status(framework, status.clone());
     state.counters.status(framework, &status);
 }

@@ -187,7 +187,7 @@ impl State {
         let offer = self.offers.remove(id, &mut self.agents)?;
         self.allocator.release(&offer.framework, &offer.resources);
         if let Some(lease) = offer.lease {
-            self.allocator.count_held_offer(&offer.agent, &offer.role, lease.start, self.now);
+            self.allocator.count_held_offer(&offer.agent, &offer.role, lease.start, self.now.instant);
         }
         self.changed_agents.insert(offer.agent.clone());
         Some(offer)
@@ -211,7 +211,7 @@ impl State {
         };
         if self.agents.update(agent, subtract) {
             self.allocator.release(framework, resources);
-            self.allocator.plan_early_round(agent, self.now);
+            self.allocator.plan_early_round(agent, self.now.instant);
             self.changed_agents.insert(agent.clone());
         }
     }

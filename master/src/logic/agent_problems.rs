@@ -33,7 +33,7 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
         let remedy = "it gets no new tasks until that is fixed";
         Some(Problem::critical("agent_not_ready", Subject::new("agent", host), why.text, remedy).on_agent(id))
     });
-    let not_back = AgentProblem::disconnected(state.elected);
+    let not_back = AgentProblem::disconnected(state.elected.wall);
     let recovered =
         state.agents.recovered().iter().map(|(id, info)| agent_down(state, id, &info.hostname, &not_back));
     let lost = state.agents.unreachable().iter();
@@ -74,7 +74,7 @@ pub(super) fn of_drains(state: &State) -> Vec<Problem> {
 }
 
 fn stuck_drain(state: &State, agent: &Agent) -> Option<Problem> {
-    let drain = agent.drain().filter(|drain| state.now.since(drain.since) > DRAIN_TIME)?;
+    let drain = agent.drain().filter(|drain| state.age_of(drain.since) > DRAIN_TIME)?;
     let id = &agent.facts.id;
     let host = &agent.facts.info.hostname;
     let remedy = match drain.phase {

@@ -42,7 +42,7 @@ pub(super) fn mark_unreachable(state: &mut State, agent: &AgentId) {
     let facts = state.agents.get(agent).map(|row| &row.facts);
     let info =
         facts.map(|facts| &facts.info).or_else(|| state.agents.recovered().get(agent).map(|info| &**info));
-    let lost = Arc::new(LostAgent::new(state.now, info, facts.map(|facts| &*facts.address)));
+    let lost = Arc::new(LostAgent::new(state.now.wall, info, facts.map(|facts| &*facts.address)));
     tracing::warn!(
         agent_id = %agent, address = %lost.address, hostname = %lost.hostname,
         "agent does not answer; marking it unreachable"
@@ -103,8 +103,8 @@ pub(super) fn mark_gone(state: &mut State, call: OperatorCall<'_>, agent: AgentI
 pub(super) fn persist_gone(state: &mut State, agent: &AgentId, call: Option<CallId>) {
     offers::rescind_of_agent(state, agent);
     super::volumes::before_removal(state, agent);
-    let write = AgentWrite::new(agent, AgentChange::Gone { at: state.now, call });
-    state.persist_agent(RegistryOperation::MarkGone(agent.clone(), state.now), write);
+    let write = AgentWrite::new(agent, AgentChange::Gone { at: state.now.wall, call });
+    state.persist_agent(RegistryOperation::MarkGone(agent.clone(), state.now.wall), write);
 }
 
 /// Continues when the registry has stored that an agent is unreachable.

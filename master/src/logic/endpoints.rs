@@ -7,7 +7,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use model::endpoints::{Endpoint, READINESS_GATE, Reachability, ReadinessReport, TaskFacts, host_address};
-use model::{AgentId, CowMap, FrameworkId, TaskState, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Moment, TaskState};
 use wire::v1;
 
 use super::networks::isolation::Source;
@@ -89,7 +89,7 @@ pub(super) fn set_cut_off(state: &mut State, agent: &AgentId, is_cut_off: bool) 
 }
 
 /// Handles the expiry of [`DISCONNECT_GRACE`] for an agent that lost its link at this time.
-pub(super) fn on_grace_over(state: &mut State, agent: &AgentId, lost: Timestamp) {
+pub(super) fn on_grace_over(state: &mut State, agent: &AgentId, lost: Moment) {
     if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(lost)) {
         set_cut_off(state, agent, true);
     }

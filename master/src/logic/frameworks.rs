@@ -74,7 +74,7 @@ pub(super) fn subscribe(
 }
 
 fn insert(state: &mut State, id: &FrameworkId, spec: FrameworkSpec, recovered: bool) {
-    state.frameworks.insert(id, spec, recovered, state.now);
+    state.frameworks.insert(id, spec, recovered, state.now.wall);
     state.counters.frameworks.insert(id.clone(), Default::default());
 }
 
@@ -94,7 +94,7 @@ fn update(state: &mut State, id: &FrameworkId, mut valid: FrameworkSpec) {
     // The first subscription of a recovered framework is not a re-subscription.
     state.frameworks.update(id, |row| {
         if !std::mem::take(&mut row.recovered) {
-            row.reregistered = Some(state.now);
+            row.reregistered = Some(state.now.wall);
         }
     });
     let new = state.frameworks.describe(id, valid);
@@ -203,7 +203,8 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     state.allocator.deactivate_framework(id);
     state.timers.cancel_failover(id);
     state.effects.extend(stream.map(|stream| Effect::CloseStream { stream }));
-    let Some(row) = state.frameworks.remove(id, state.now, state.settings.max_completed_frameworks) else {
+    let Some(row) = state.frameworks.remove(id, state.now.wall, state.settings.max_completed_frameworks)
+    else {
         return;
     };
     state.counters.frameworks.remove(id);

@@ -177,7 +177,7 @@ fn changed(
         _ => Vec::new(),
     };
     draft.apply(&request.change).map_err(CallError::Invalid)?;
-    draft.update_team_records(state.now);
+    draft.update_team_records(state.now.wall);
     let after = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
     if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
         policy.role.iter().try_for_each(|role| check_role(state, role))?;

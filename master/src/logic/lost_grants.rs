@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use model::Timestamp;
+use model::Instant;
 use security::access::AccessRecord;
 
 use super::ids::LinkId;
@@ -16,7 +16,7 @@ use super::state::State;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AdoptedCopy {
     version: u64,
-    replaceable_until: Timestamp,
+    replaceable_until: Instant,
 }
 
 /// Whether agents are coming back after the loss of the registry, which had their principals.
@@ -65,12 +65,14 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
 mod tests {
     use std::time::Duration;
 
+    use model::Moment;
+
     use super::*;
     use crate::logic::{AgentReport, Effect, Event, Settings, fixture};
 
     fn step(state: &mut State, seconds: u64, event: Event) {
         let mut effects = Vec::new();
-        state.step(Timestamp::ZERO + Duration::from_secs(seconds), event, &mut effects);
+        state.step(Moment::ZERO.after(Duration::from_secs(seconds)), event, &mut effects);
         for effect in effects {
             if let Effect::Persist { write_id, .. } = effect {
                 step(state, seconds, Event::Persisted { write_id, done: true });
@@ -103,7 +105,7 @@ mod tests {
             agent_ping_timeout: timeout,
             ..fixture::settings()
         };
-        let mut state = State::new(settings, 1, Timestamp::ZERO);
+        let mut state = State::new(settings, 1, Moment::ZERO);
         step(&mut state, 0, Event::Elected(Box::default()));
         assert!(comes_back(&mut state, 0, 1, "a1"));
         state

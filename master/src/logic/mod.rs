@@ -70,7 +70,7 @@ mod vips;
 mod volumes;
 mod watch;
 
-use model::Timestamp;
+use model::{Instant, Moment, Timestamp};
 
 pub use call_error::{CallError, SubscriptionError};
 pub use claims::{ClaimAction, ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
@@ -129,7 +129,7 @@ use timers::{MAX_TIMERS_PER_STEP, Timer};
 
 impl State {
     /// Applies one event: changes the state and appends effects to `out`, which must be executed in order.
-    pub fn step(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    pub fn step(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         if self.begin_step(now, event) {
             self.finish_step();
         }
@@ -137,19 +137,29 @@ impl State {
     }
 
     /// First half of a step: applies the event. Returns whether the second half, [`State::finish_step`], must follow.
-    pub(crate) fn begin_step(&mut self, now: Timestamp, event: Event) -> bool {
+    pub(crate) fn begin_step(&mut self, now: Moment, event: Event) -> bool {
         // Events are ignored before the election and after a registry failure.
         if self.has_stepped_down() || self.phase == Phase::Starting && !matches!(event, Event::Elected(_)) {
             return false;
         }
         self.now = now;
+        if let Some(before) = self.jumps.observe(now) {
+            tracing::warn!("the wall clock was set from {} to {}", before.wall_of(now.instant), now.wall);
+            stacks::on_clock_jump(self, before);
+            volumes::delays::review(self);
+        }
         self.apply(event);
         self.count_events(0);
         true
     }
 
+    /// The time since a stored time, without the jumps of the wall clock.
+    fn age_of(&self, stored: Timestamp) -> std::time::Duration {
+        self.jumps.age(self.now, stored)
+    }
+
     /// Time of the next [`Event::Tick`]; earlier ticks do no harm.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
+    pub fn next_wakeup(&self) -> Option<Instant> {
         if self.has_stepped_down() {
             return None;
         }
@@ -224,7 +234,7 @@ impl State {
 
     fn fire_timers(&mut self) {
         for _ in 0..MAX_TIMERS_PER_STEP {
-            let Some(timer) = self.timers.pop_due(self.now) else { break };
+            let Some(timer) = self.timers.pop_due(self.now.instant) else { break };
             match timer {
                 Timer::Heartbeat(stream) => frameworks::heartbeat(self, stream),
                 Timer::Failover(framework) => frameworks::on_failover_timeout(self, &framework),
@@ -248,6 +258,7 @@ impl State {
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::Volumes => volumes::on_timer(self),
+                Timer::BackupDelays => volumes::delays::review(self),
                 Timer::Services => services::on_timer(self),
                 Timer::Recall(call) => networks::on_recall_timeout(self, call),
                 Timer::Vips => vips::on_timer(self),
@@ -276,7 +287,7 @@ impl State {
         } else if self.allocator.next_early_round().is_some_and(|due| due <= self.now) {
             offers::run_early_round(self);
         }
-        self.allocator.plan_batch(self.now);
+        self.allocator.plan_batch(self.now.instant);
         self.count_events(before);
     }
 

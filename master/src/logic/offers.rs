@@ -24,13 +24,13 @@ const MAX_OFFERS_PER_EVENT: usize = 1000;
 /// Runs a round of the allocator and sends its offers.
 pub(super) fn run_round(state: &mut State) {
     roles::rescind_excess_offers(state);
-    let grants = state.allocator.round(state.now, &mut state.generators.allocation);
+    let grants = state.allocator.round(state.now.instant, &mut state.generators.allocation);
     send_offers(state, grants);
 }
 
 /// Offers the agents on which tasks have just terminated.
 pub(super) fn run_early_round(state: &mut State) {
-    let grants = state.allocator.early_round(state.now, &mut state.generators.allocation);
+    let grants = state.allocator.early_round(state.now.instant, &mut state.generators.allocation);
     send_offers(state, grants);
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{AgentId, TaskState, Timestamp};
+use model::{AgentId, Moment, TaskState};
 use wire::link;
 use wire::v1::task_status::Reason;
 
@@ -70,7 +70,11 @@ pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u6
     let count = pings.missed;
     if count > 0 && state.agents.is_connected(agent) {
         // Agents of earlier versions send no heartbeats, so a missed ping is the first sign of a problem.
-        problems::set_silent_since(state, agent, Some(state.now - state.settings.agent_ping_timeout * count));
+        problems::set_silent_since(
+            state,
+            agent,
+            Some(state.now.wall - state.settings.agent_ping_timeout * count),
+        );
     }
     // Mesos: pings continue while the agent is disconnected, so that it is marked unreachable before its
     // re-registration timeout expires.
@@ -118,7 +122,7 @@ pub(super) fn mark_disconnected(state: &mut State, agent: &AgentId) {
 }
 
 /// Marks an agent unreachable if it is disconnected since `lost` without interruption.
-pub(super) fn on_reregister_timeout(state: &mut State, agent: &AgentId, lost: Timestamp) {
+pub(super) fn on_reregister_timeout(state: &mut State, agent: &AgentId, lost: Moment) {
     if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(lost)) {
         unreachable_queue::schedule(state, agent);
     }

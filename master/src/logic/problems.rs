@@ -19,7 +19,7 @@ pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>
         Some(problem) => tracing::warn!(agent_id = %agent, %address, "agent gets no new tasks: {problem}"),
         None => tracing::info!(agent_id = %agent, %address, "agent gets new tasks again"),
     }
-    let since = before.map_or(state.now, |before| before.since);
+    let since = before.map_or(state.now.wall, |before| before.since);
     if problem.is_some() {
         offers::rescind_of_agent(state, agent);
     }
@@ -61,6 +61,7 @@ pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option
 mod tests {
     use std::time::Duration;
 
+    use model::Moment;
     use model::problems::{Problem, Subject};
     use wire::v1;
 
@@ -72,12 +73,12 @@ mod tests {
     /// A master with one agent on link 1 and a subscribed framework.
     struct Cluster {
         state: State,
-        now: Timestamp,
+        now: Moment,
     }
 
     impl Cluster {
         fn new(problem: Option<&str>) -> Cluster {
-            let now = Timestamp::ZERO + SECOND;
+            let now = Moment::ZERO.after(SECOND);
             let mut cluster = Cluster { state: State::new(fixture::settings(), 1, now), now };
             cluster.give(Event::Elected(Box::default()));
             let info = v1::FrameworkInfo { user: "u".to_owned(), name: "f".to_owned(), ..Default::default() };
@@ -136,7 +137,7 @@ mod tests {
         }
 
         fn tick(&mut self) -> (usize, usize) {
-            self.now = self.now + SECOND;
+            self.now = self.now.after(SECOND);
             self.give(Event::Tick)
         }
 
@@ -172,7 +173,7 @@ mod tests {
     #[test]
     fn silent_agent_is_reported_and_not_offered() {
         let mut cluster = Cluster::new(None);
-        let since = Some(cluster.now);
+        let since = Some(cluster.now.wall);
         assert_eq!(cluster.give(Event::LinkSilence { link: LinkId(1), since }), (0, 1));
         assert_eq!(cluster.kinds(), ["agent_down"]);
         assert_eq!(cluster.problem().as_deref(), Some("no answer since 1970-01-01T00:00:01Z"));
@@ -206,6 +207,6 @@ mod tests {
             cluster.tick();
         }
         let lost = cluster.state.agents.unreachable().values().next().unwrap();
-        assert_eq!((&*lost.hostname, &*lost.address, lost.since), ("a1", "10.0.0.1:5051", cluster.now));
+        assert_eq!((&*lost.hostname, &*lost.address, lost.since), ("a1", "10.0.0.1:5051", cluster.now.wall));
     }
 }

@@ -75,7 +75,7 @@ fn current_status(
         _ => (TaskState::Unknown, "Reconciliation: Task is unknown"),
     };
     let update = StatusUpdate::new(found, Reason::Reconciliation, message);
-    let mut status = master_status(state.now, framework, task, agent, update);
+    let mut status = master_status(state.now.wall, framework, task, agent, update);
     status.unreachable_time = since.filter(|_| found == TaskState::Unreachable).map(time_info);
     Some(status)
 }
@@ -92,7 +92,7 @@ fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option
 /// Builds a status with the last sent state, and the last known health, check results and container.
 fn known_status(state: &State, framework: &Framework, task: &Task) -> v1::TaskStatus {
     let update = StatusUpdate::new(task.sent_state, Reason::Reconciliation, LATEST);
-    let mut status = task_status(state.now, framework, task, update);
+    let mut status = task_status(state.now.wall, framework, task, update);
     super::restore::add_facts(state, framework, task, &mut status);
     // A task that has returned with its agent still has the master's status about its absence, which has none of these.
     let is_absence = |status: &v1::TaskStatus| {

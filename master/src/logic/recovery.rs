@@ -157,10 +157,11 @@ pub(super) fn prune(state: &mut State) {
     let limits = Retention { age: settings.registry_max_agent_age, count: settings.registry_max_agent_count };
     state.timers.set(state.now + settings.registry_gc_interval, Timer::Prune);
     let in_transition = |agent: &AgentId| state.writes.is_changing(agent);
+    let age = |since| state.age_of(since);
     let lost = state.agents.unreachable().iter().map(|(agent, lost)| (lost.since, agent));
     let unreachable: Vec<AgentId> =
-        outdated(lost, state.now, limits).into_iter().filter(|agent| !in_transition(agent)).collect();
-    let gone = outdated(state.agents.gone().iter().map(|(agent, at)| (*at, agent)), state.now, limits);
+        outdated(lost, age, limits).into_iter().filter(|agent| !in_transition(agent)).collect();
+    let gone = outdated(state.agents.gone().iter().map(|(agent, at)| (*at, agent)), age, limits);
     if unreachable.is_empty() && gone.is_empty() {
         return;
     }
@@ -178,18 +179,20 @@ pub(super) struct Retention {
 /// Selects the entries that exceed the maximum age or number, oldest first.
 pub(super) fn outdated<'a, T: Ord + Clone + 'a>(
     entries: impl Iterator<Item = (Timestamp, &'a T)>,
-    now: Timestamp,
+    age: impl Fn(Timestamp) -> Duration,
     limits: Retention,
 ) -> Vec<T> {
     let mut by_age: Vec<(Timestamp, &T)> = entries.collect();
     by_age.sort_unstable();
     let beyond = by_age.len().saturating_sub(limits.count);
-    let too_old = by_age.partition_point(|(since, _)| now.since(*since) > limits.age);
+    let too_old = by_age.partition_point(|(since, _)| age(*since) > limits.age);
     by_age[..beyond.max(too_old)].iter().map(|(_, entry)| (*entry).clone()).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use model::Moment;
+
     use super::*;
     use crate::logic::{Event, StreamId, fixture};
 
@@ -197,16 +200,16 @@ mod tests {
 
     #[test]
     fn missing_agents_are_marked_unreachable_once_in_batches() {
-        let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
         let agents: Vec<AgentId> =
             (0..3 * MAX_TIMERS_PER_STEP + 7).map(|n| AgentId::new(format!("a{n:03}"))).collect();
         let admitted = agents.iter().map(|agent| (agent.clone(), Default::default())).collect();
         let (mut out, mut marked) = (Vec::new(), Vec::new());
         let contents = RegistryState { admitted, ..RegistryState::default() };
-        state.step(Timestamp::ZERO, Event::Elected(Box::new(contents)), &mut out);
-        let mut now = Timestamp::ZERO;
-        while let Some(due) = state.next_wakeup().filter(|due| *due <= Timestamp::ZERO + 2 * SECOND) {
-            now = now.max(due);
+        state.step(Moment::ZERO, Event::Elected(Box::new(contents)), &mut out);
+        let mut now = Moment::ZERO;
+        while let Some(due) = state.next_wakeup().filter(|due| *due <= Moment::ZERO + 2 * SECOND) {
+            now = now.after(due.since(now));
             state.step(now, Event::Tick, &mut out);
             assert!(out.len() <= MAX_TIMERS_PER_STEP, "{} in one step", out.len());
             for effect in out.drain(..) {
@@ -228,7 +231,7 @@ mod tests {
     fn a_dead_agent_blocks_quota_only_until_its_pings_would_have_timed_out() {
         let mut settings = fixture::settings();
         settings.agent_reregister_timeout = 600 * SECOND;
-        let mut state = State::new(settings, 1, Timestamp::ZERO);
+        let mut state = State::new(settings, 1, Moment::ZERO);
         let cpus = wire::v1::Resource {
             name: "cpus".to_owned(),
             scalar: Some(wire::v1::value::Scalar { value: 4.0 }),
@@ -237,22 +240,22 @@ mod tests {
         let info = wire::v1::AgentInfo { resources: vec![cpus], ..Default::default() };
         let admitted = [(AgentId::new("dead"), info.into())].into_iter().collect();
         let contents = RegistryState { admitted, ..RegistryState::default() };
-        state.step(Timestamp::ZERO, Event::Elected(Box::new(contents)), &mut Vec::new());
-        state.step(Timestamp::ZERO + 4 * SECOND, Event::Tick, &mut Vec::new());
+        state.step(Moment::ZERO, Event::Elected(Box::new(contents)), &mut Vec::new());
+        state.step(Moment::ZERO.after(4 * SECOND), Event::Tick, &mut Vec::new());
         assert!(!state.allocator.missing().is_zero());
-        state.step(Timestamp::ZERO + 5 * SECOND, Event::Tick, &mut Vec::new());
+        state.step(Moment::ZERO.after(5 * SECOND), Event::Tick, &mut Vec::new());
         assert!(state.allocator.missing().is_zero());
         assert_eq!(state.agents.recovered().len(), 1);
     }
 
     #[test]
     fn many_due_timers_fire_in_batches() {
-        let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
         let mut out = Vec::new();
-        state.step(Timestamp::ZERO, Event::Elected(Box::default()), &mut out);
-        let now = Timestamp::ZERO + SECOND;
+        state.step(Moment::ZERO, Event::Elected(Box::default()), &mut out);
+        let now = Moment::ZERO.after(SECOND);
         for n in 0..2 * MAX_TIMERS_PER_STEP as u64 + 1 {
-            state.timers.set(now, Timer::Heartbeat(StreamId(n)));
+            state.timers.set(now.instant, Timer::Heartbeat(StreamId(n)));
         }
         let mut steps = 0;
         while state.next_wakeup().is_some_and(|due| due <= now) {
@@ -268,7 +271,7 @@ mod tests {
         let now = Timestamp::from_micros(30 * 24 * 3_600_000_000);
         let entry = |n: usize, days: u32| (AgentId::new(format!("a{n:06}")), now - DAY * days);
         let old = |entries: Vec<(AgentId, Timestamp)>, limits| {
-            outdated(entries.iter().map(|(agent, since)| (*since, agent)), now, limits)
+            outdated(entries.iter().map(|(agent, since)| (*since, agent)), |since| now.since(since), limits)
         };
         let few = vec![entry(1, 15), entry(2, 14), entry(3, 1)];
         assert_eq!(old(few, Retention { age: 14 * DAY, count: 100 }), [AgentId::from("a000001")]);

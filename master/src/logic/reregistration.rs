@@ -273,7 +273,7 @@ fn returned_status(state: &State, key: &TaskKey, shown: TaskState) -> Option<v1:
     let task = state.tasks.get(key)?;
     let framework = state.frameworks.get(&key.framework)?;
     let update = StatusUpdate::new(shown, Reason::AgentReregistered, "The task's agent reregistered");
-    Some(task_status(state.now, framework, task, update))
+    Some(task_status(state.now.wall, framework, task, update))
 }
 
 /// The last launch of a task that terminated on this agent, if it is still among the completed tasks of its framework.

@@ -41,8 +41,8 @@ impl State {
 
     /// Whether agents may still return with addresses and networks that the restored registry lacks.
     pub(super) fn is_recently_restored(&self) -> bool {
-        let end = |seconds| Timestamp::ZERO + Duration::from_secs(seconds) + RETURN_PERIOD;
-        self.policy.grants.restored_at.is_some_and(|seconds| self.now < end(seconds))
+        let age = |seconds| self.age_of(Timestamp::ZERO + Duration::from_secs(seconds));
+        self.policy.grants.restored_at.is_some_and(|seconds| age(seconds) < RETURN_PERIOD)
     }
 }
 

@@ -7,7 +7,7 @@ use model::stacks::{
     LEASE_TIME, Lease, MAX_HISTORY, NOT_FINISHED, Origin, StackChange, StackRecord, StackRequest,
     StackResult, StackSettings,
 };
-use model::{CowMap, Timestamp};
+use model::{CowMap, Moment, Timestamp};
 use security::access::Path;
 
 use super::call_error::CallError;
@@ -31,9 +31,20 @@ pub type StackTable = CowMap<String, StackRecord>;
 pub(super) fn on_elected(state: &mut State, records: BTreeMap<String, StackRecord>) {
     for (name, mut record) in records {
         if let Some(lease) = &mut record.lease {
-            lease.expires = (state.now + LEASE_TIME).as_secs_f64();
+            lease.expires = (state.now.wall + LEASE_TIME).as_secs_f64();
         }
         state.stacks.insert(name, record);
+    }
+}
+
+/// Clients read the end of a lease as a date, so it moves with the wall clock. `before` is the last time before the jump.
+pub(super) fn on_clock_jump(state: &mut State, before: Moment) {
+    for name in state.stacks.clone().iter().filter(|(_, record)| record.lease.is_some()).map(|(name, _)| name)
+    {
+        if let Some(lease) = state.stacks.get_mut(name).and_then(|record| record.lease.as_mut()) {
+            let end = before.instant_of(Timestamp::from_secs_f64(lease.expires));
+            lease.expires = state.now.wall_of(end).as_secs_f64();
+        }
     }
 }
 
@@ -46,7 +57,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
     if let Some(deleted) = find_evicted(&state.stacks, &name) {
         write(state, deleted, None, None);
     }
-    match decide(&state.stacks, state.now, user, request) {
+    match decide(&state.stacks, state.now.wall, user, request) {
         Err(error) => state.answer(call.id, Err(error)),
         Ok(Some(record)) if is_renewal => {
             state.stacks.insert(name, record);

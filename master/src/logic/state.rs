@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::clocks::Jumps;
 use model::networks::Subnet;
 use model::random::SeededRng;
-use model::{AgentId, MasterId, Timestamp};
+use model::{AgentId, MasterId, Moment};
 use security::access::AccessPolicy;
 use wire::v1;
 
@@ -94,7 +95,7 @@ pub struct Settings {
 pub struct State {
     pub settings: Arc<Settings>,
     /// Time when this leadership began.
-    pub elected: Timestamp,
+    pub elected: Moment,
 
     pub agents: Agents,
     pub frameworks: Frameworks,
@@ -132,7 +133,8 @@ pub struct State {
     pub(super) phase: Phase,
 
     /// Time of the current step.
-    pub(super) now: Timestamp,
+    pub(super) now: Moment,
+    pub(super) jumps: Jumps,
     /// Effects of the current step, in order.
     pub(crate) effects: Vec<Effect>,
     /// Agents whose free resources changed in the current step.
@@ -162,9 +164,13 @@ pub(super) struct Generators {
 impl State {
     /// Creates the state of a master that was just elected, before `Event::Elected`. `seed` determines every random
     /// choice.
-    pub fn new(settings: Settings, seed: u64, now: Timestamp) -> State {
+    pub fn new(settings: Settings, seed: u64, now: Moment) -> State {
         State {
-            allocator: Allocator::new(now, settings.allocation_interval, settings.sharing.allocator.clone()),
+            allocator: Allocator::new(
+                now.instant,
+                settings.allocation_interval,
+                settings.sharing.allocator.clone(),
+            ),
             settings: Arc::new(settings),
             elected: now,
             agents: Default::default(),
@@ -204,6 +210,7 @@ impl State {
             },
             phase: Phase::Starting,
             now,
+            jumps: Jumps::default(),
             effects: Vec::new(),
             changed_agents: BTreeSet::new(),
         }

@@ -93,7 +93,7 @@ impl State {
     pub(super) fn update_task_state(&mut self, task: &mut Task, update: StatusUpdate) {
         let Some(framework) = self.frameworks.get(&task.framework) else { return };
         let state = update.state;
-        let mut status = task_status(self.now, framework, task, update);
+        let mut status = task_status(self.now.wall, framework, task, update);
         status.unreachable_time =
             task.unreachable_since.filter(|_| state == TaskState::Unreachable).map(time_info);
         let before = task.latest_state;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{AgentId, TaskState, Timestamp, scheduler_name};
+use model::{AgentId, Instant, TaskState, scheduler_name};
 
 use super::state::State;
 use super::tables::{ExecutorKey, TaskKey};
@@ -22,7 +22,7 @@ const EXECUTORS: &str = "executors";
 /// Rate limit of log lines about tasks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskLog {
-    window_end: Timestamp,
+    window_end: Instant,
     lines: u32,
     /// Number of omitted lines, by the state of the terminal tasks.
     omitted: BTreeMap<&'static str, u64>,
@@ -87,18 +87,20 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use model::Moment;
+
     use super::*;
     use crate::logic::{Event, fixture};
 
     #[test]
     fn lines_beyond_the_limit_are_counted() {
-        let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
-        state.step(Timestamp::ZERO, Event::Elected(Box::default()), &mut Vec::new());
-        state.now = Timestamp::ZERO + WINDOW;
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
+        state.step(Moment::ZERO, Event::Elected(Box::default()), &mut Vec::new());
+        state.now = Moment::ZERO.after(WINDOW);
         let admitted = (0..1000).filter(|_| state.admit_line(KILLS)).count();
         assert_eq!(admitted, 100);
         assert_eq!(state.task_log.omitted, [(KILLS, 900)].into());
-        let next = state.now + WINDOW;
+        let next = state.now.after(WINDOW);
         state.step(next, Event::Tick, &mut Vec::new());
         assert!(state.task_log.omitted.is_empty());
         assert!(state.admit_line(KILLS));

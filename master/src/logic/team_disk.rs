@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, Role, Timestamp};
+use model::{AgentId, CollectTree as _, Instant, Role};
 use wire::link::{TeamDiskQuota, TeamDiskQuotas, TeamDiskUsage};
 
 use super::ids::LinkId;
@@ -20,7 +20,7 @@ const MAX_TEAMS: usize = 10_000;
 pub(super) struct TeamDisk {
     reports: BTreeMap<AgentId, BTreeMap<String, u64>>,
     totals: BTreeMap<String, u64>,
-    next_prune: Timestamp,
+    next_prune: Instant,
 }
 
 impl TeamDisk {

@@ -48,7 +48,7 @@ pub(super) fn offer_lease(state: &State, agent: &AgentId, role: &Role) -> OfferL
     let offers = state.agents.get(agent).into_iter().flat_map(|row| state.offers.on(row));
     let held = offers.filter(|offer| offer.role.is_within(&team));
     let earliest = held.filter_map(|offer| Some(offer.lease?.deadline)).min();
-    OfferLease { start: state.now, deadline: earliest.unwrap_or(state.now + OFFER_TIMEOUT) }
+    OfferLease { start: state.now.instant, deadline: earliest.unwrap_or(state.now + OFFER_TIMEOUT) }
 }
 
 /// Limits the frameworks of each team in which a member's subscription has a role.

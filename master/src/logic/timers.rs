@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{AgentId, FrameworkId, OfferId, Timestamp};
+use model::{AgentId, FrameworkId, Instant, Moment, OfferId};
 
 use super::ids::StreamId;
 
@@ -21,9 +21,9 @@ pub enum Timer {
     /// The next ping of an agent. Ignored if the agent has registered again since, which changes the generation.
     Ping(AgentId, u64),
     /// The re-registration timeout has expired for an agent that lost its link at this time.
-    Reregister(AgentId, Timestamp),
+    Reregister(AgentId, Moment),
     /// The tasks of an agent that lost its link at this time leave the rotation.
-    DisconnectGrace(AgentId, Timestamp),
+    DisconnectGrace(AgentId, Moment),
     /// Agents that aren't back after an election stop counting against quota limits.
     ReleaseQuota,
     /// The re-registration timeout after an election has expired.
@@ -53,6 +53,8 @@ pub enum Timer {
     Recall(super::ids::CallId),
     /// Review the named volumes that launches are about to create.
     Volumes,
+    /// A delayed change of backups has waited for some time.
+    BackupDelays,
     /// Send the next changes of network isolation.
     Isolation,
     /// The next heartbeat of an operator's stream.
@@ -61,7 +63,7 @@ pub enum Timer {
 
 /// The time of a timer, and its sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct TimerKey(Timestamp, u64);
+struct TimerKey(Instant, u64);
 
 /// Queue of timers in the order of their time. Timers with the same time keep the order in which they were set.
 #[derive(Clone, Debug, Default)]
@@ -73,13 +75,13 @@ pub struct Timers {
 }
 
 impl Timers {
-    pub fn set(&mut self, due: Timestamp, timer: Timer) {
+    pub fn set(&mut self, due: Instant, timer: Timer) {
         self.set += 1;
         self.queue.insert(TimerKey(due, self.set), timer);
     }
 
     /// Sets or replaces the failover timer of a framework.
-    pub fn set_failover(&mut self, due: Timestamp, framework: FrameworkId) {
+    pub fn set_failover(&mut self, due: Instant, framework: FrameworkId) {
         self.cancel_failover(&framework);
         self.set(due, Timer::Failover(framework.clone()));
         self.failovers.insert(framework, TimerKey(due, self.set));
@@ -91,12 +93,12 @@ impl Timers {
         }
     }
 
-    pub fn next(&self) -> Option<Timestamp> {
+    pub fn next(&self) -> Option<Instant> {
         self.queue.keys().next().map(|key| key.0)
     }
 
     /// Removes and returns the first timer that is due.
-    pub fn pop_due(&mut self, now: Timestamp) -> Option<Timer> {
+    pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
         let first = self.queue.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
@@ -109,7 +111,7 @@ mod tests {
     #[test]
     fn timers_fire_in_order() {
         let mut timers = Timers::default();
-        let at = Timestamp::from_micros;
+        let at = Instant::from_micros;
         timers.set(at(5), Timer::Prune);
         timers.set(at(3), Timer::RecoveryOver);
         timers.set(at(3), Timer::Heartbeat(StreamId(1)));

@@ -21,7 +21,7 @@ const EXPIRY_NOTICE: u64 = 14 * 86_400;
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
     let before = super::grants::latest(state).grants;
     let Some(mut next) = before.with_removals_of(copy) else { return };
-    revoke_derived(&before, &mut next, state.now.micros().unsigned_abs() / 1_000_000);
+    revoke_derived(&before, &mut next, state.now.wall.micros().unsigned_abs() / 1_000_000);
     tracing::info!("adopted an agent's removals of tokens, grants or members that are newer than the backup");
     let grants = Arc::new(next);
     state.access.unwritten = Some(grants.clone());
@@ -49,7 +49,7 @@ fn revoke_derived(before: &AccessRecord, next: &mut AccessRecord, now: u64) {
 /// A pipeline stops when the maker of its token leaves a team, which is easy to overlook.
 pub(super) fn suspended(state: &State) -> Vec<Problem> {
     let record = &state.policy.grants;
-    let now = state.now.micros().unsigned_abs() / 1_000_000;
+    let now = state.now.wall.micros().unsigned_abs() / 1_000_000;
     let problems = record.tokens.current(now).filter_map(|(id, token)| {
         let (limit, maker) = (token.limit.as_ref()?, &token.maker.as_ref()?.name);
         let left = record.limits_of(token, now).filter(|left| !left.contains(limit))?;
@@ -68,7 +68,7 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
 }
 
 pub(super) fn expiring(state: &State) -> Vec<Problem> {
-    expiring_tokens(&state.policy.grants, state.now.micros().unsigned_abs() / 1_000_000)
+    expiring_tokens(&state.policy.grants, state.now.wall.micros().unsigned_abs() / 1_000_000)
 }
 
 fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
@@ -102,7 +102,7 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
     if !tokens.needs_review() {
         return Vec::new();
     }
-    let now = state.now.micros().unsigned_abs() / 1_000_000;
+    let now = state.now.wall.micros().unsigned_abs() / 1_000_000;
     let restored = tokens.current(now).filter(|(_, token)| tokens.is_restored(token));
     let mut names: Vec<String> = restored.map(|(id, token)| format!("{} ({id})", token.name)).collect();
     names.sort();

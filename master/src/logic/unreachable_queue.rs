@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 
 use super::agent_removal;
 use super::counters::CounterName;
@@ -17,7 +17,7 @@ pub(super) struct UnreachableQueue {
     number: u64,
     queue: BTreeMap<u64, AgentId>,
     scheduled: BTreeMap<AgentId, u64>,
-    next: Option<Timestamp>,
+    next: Option<Instant>,
     timer: bool,
 }
 

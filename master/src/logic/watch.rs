@@ -157,7 +157,7 @@ impl State {
             executor_id: earlier.executor_id.clone(),
             container_status: earlier.container_status.clone(),
             message: end_reason.map(str::to_owned),
-            timestamp: Some(self.now.as_secs_f64()),
+            timestamp: Some(self.now.wall.as_secs_f64()),
             ..Default::default()
         };
         status.set_state(end.into());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use model::{Milli, Resource, TaskState, Timestamp};
+use model::{Milli, Moment, Resource, TaskState};
 use serving::metrics::{MetricKind, Snapshot, add_process};
 
 mod descriptions;
@@ -27,7 +27,7 @@ const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 /// Inputs for metrics that are not in the tables.
 #[derive(Clone, Debug)]
 pub struct MetricInputs {
-    pub now: Timestamp,
+    pub now: Moment,
     pub is_leading: bool,
     /// Number of inputs that wait for the event loop.
     pub queued: usize,

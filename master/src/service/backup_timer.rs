@@ -7,15 +7,15 @@ use std::time::Duration;
 use background::JoinSet;
 use model::volumes::backups::{ClusterTarget, DuePurge};
 use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, Transfer, VolumeRef};
+use serving::clock;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::transfers::{Transfers, agents_up, open_cluster_passphrase, open_target};
-use crate::logic::{BackupChange, BackupEntry, unix_secs};
+use crate::logic::{BackupChange, unix_secs};
 use crate::view::View;
 
 const INTERVAL: Duration = Duration::from_secs(3);
-const MAINTENANCE_INTERVAL: u64 = 86_400;
 /// The pause after a delayed purge or a scan has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -43,13 +43,9 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
             continue;
         }
         let Ok(view) = transfers.handle.view().await else { continue };
-        target.send_replace(cluster_target(&view));
-        let now = unix_secs(transfers.handle.clock().now());
-        if view.volumes.has_expired(now) {
-            // A failure means that this master no longer leads.
-            let _ = transfers.record(BackupChange::Expire).await;
-        }
-        let purges: Vec<DuePurge> = view.volumes.purges().filter(|purge| purge.due <= now).cloned().collect();
+        let now = unix_secs(clock::now().wall);
+        target.send_replace(cluster_target(&view, now));
+        let purges: Vec<DuePurge> = view.volumes.purges().filter(|purge| purge.is_due()).cloned().collect();
         let needs_scan = view.volumes.needs_scan && view.volumes.target().is_some();
         if tidying.is_empty() && (needs_scan || !purges.is_empty()) {
             // After a failure it is another agent's turn.
@@ -67,14 +63,15 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
             let transfers = transfers.clone();
             sealing.spawn(async move { transfers.seal_due(None).await });
         }
-        for (transfer, members) in due(&transfers, &view, &mut busy) {
+        for (transfer, members) in due(&transfers, &view, now, &mut busy) {
             running.spawn(follow(transfers.clone(), transfer, members));
         }
     }
 }
 
-fn cluster_target(view: &View) -> Option<ClusterTarget> {
-    let last = view.volumes.statuses().filter_map(|status| status.history.succeeded).max();
+fn cluster_target(view: &View, now: u64) -> Option<ClusterTarget> {
+    let times = view.volumes.statuses().filter_map(|status| status.history.succeeded);
+    let last = times.filter(|time| *time <= now).max();
     let target = open_target(view).ok()?;
     Some(ClusterTarget {
         target,
@@ -113,25 +110,22 @@ async fn follow(transfers: Transfers, transfer: Transfer, members: Vec<Member>) 
 }
 
 /// The jobs to start now, which it marks as busy.
-fn due(transfers: &Transfers, view: &View, busy: &mut BTreeSet<String>) -> Vec<(Transfer, Vec<Member>)> {
+fn due(
+    transfers: &Transfers,
+    view: &View,
+    now: u64,
+    busy: &mut BTreeSet<String>,
+) -> Vec<(Transfer, Vec<Member>)> {
     let table = &view.volumes;
     let mut jobs = Vec::new();
     if table.target().is_none() {
         return jobs;
     }
-    let now = unix_secs(transfers.handle.clock().now());
     let up = BTreeSet::from_iter(agents_up(view));
-    for entry in table.backups.values() {
-        if let BackupEntry::Repository { volume, history } = &**entry
-            // A damaged one is read whole, which is too costly for retries. It isn't pruned meanwhile.
-            && let (step, due) = match table.is_damaged(volume) {
-                true => (Step::Verify, history.ended + MAINTENANCE_INTERVAL),
-                false => (Step::Maintain, history.due(MAINTENANCE_INTERVAL)),
-            }
-            && due <= now
-            && !busy.contains(&volume.repository())
+    for (volume, step, failures) in table.due_maintenance(now) {
+        if !busy.contains(&volume.repository())
             // After a failure it is another agent's turn.
-            && let Some(agent) = up.iter().nth(history.failures as usize % up.len().max(1))
+            && let Some(agent) = up.iter().nth(failures as usize % up.len().max(1))
             && busy.insert(agent.clone())
         {
             busy.insert(volume.repository());
@@ -139,17 +133,7 @@ fn due(transfers: &Transfers, view: &View, busy: &mut BTreeSet<String>) -> Vec<(
         }
     }
     let sources = table.sources(view.agents.values().map(|row| &**row));
-    let timed = sources.iter().filter_map(|source| {
-        let every = source.member.schedule?.every_secs;
-        // A volume that has come into use is due at once, so that the target shows it as a live one.
-        let history = table.history(&source.member);
-        let history = history.filter(|last| !last.was_idle || source.member.is_idle || last.failures > 0);
-        Some((history.map_or(0, |history| history.due(every)), source))
-    });
-    let mut waiting: Vec<_> =
-        timed.filter(|(due, source)| *due <= now && up.contains(&source.agent)).collect();
-    waiting.sort_by_key(|(due, _)| *due);
-    for (_, source) in waiting {
+    for source in table.due_backups(&sources, now).into_iter().filter(|source| up.contains(&source.agent)) {
         let volume = &source.member.volume;
         if !busy.contains(&volume.repository()) && busy.insert(source.agent.clone()) {
             jobs.push((

@@ -12,10 +12,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 use coordination::{LeaderTerm, Leadership};
-use model::{AgentId, Timestamp};
+use model::{AgentId, Moment};
 use security::access::{AccessRecord, Action, Object, Subject, TokenScope};
 use serving::audit::AuditLog;
-use serving::clock::thread_cpu_time;
+use serving::clock::{self, thread_cpu_time};
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::link::{self, FromMaster, OpenTunnel, from_master};
 
@@ -193,7 +193,7 @@ impl EventLoop {
         leadership: &mut watch::Receiver<Leadership>,
         stop: &mut oneshot::Receiver<()>,
     ) -> LoopEvent {
-        let due = self.state.next_wakeup().map_or(IDLE_TIMEOUT, |when| self.handle.clock().until(when));
+        let due = self.state.next_wakeup().map_or(IDLE_TIMEOUT, |when| clock::until(when));
         tokio::select! {
             biased;
             _ = stop => LoopEvent::Stop,
@@ -218,7 +218,7 @@ impl EventLoop {
             return;
         }
         self.handle_event(event);
-        if self.state.next_wakeup().is_some_and(|when| when <= self.handle.clock().now()) {
+        if self.state.next_wakeup().is_some_and(|when| when <= clock::now()) {
             self.step(Event::Tick);
         }
         let mut more = MAX_EVENTS;
@@ -332,14 +332,14 @@ impl EventLoop {
             Input::View(answer) => _ = answer.send(self.view()),
             Input::Problems(answer) => _ = answer.send(self.state.problems()),
             Input::Explain(request, answer) => {
-                let _ = answer.send(self.state.explain_offers(&request, self.handle.clock().now()));
+                let _ = answer.send(self.state.explain_offers(&request, clock::now().instant));
             }
             Input::OpenTunnel(agent, request, answer) => {
                 let _ = answer.send(self.open_tunnel(&agent, *request));
             }
             Input::PullImage(key, agents, answer) => {
                 let is_supported = |link| self.links.get(&link).is_some_and(|it| it.features.pulls_images);
-                let outcome = self.state.pull_image(self.handle.clock().now(), &key, &agents, &is_supported);
+                let outcome = self.state.pull_image(clock::now().instant, &key, &agents, &is_supported);
                 for (link, message) in outcome.iter().flat_map(|outcome| &outcome.messages) {
                     self.send_to_agent(*link, message.clone().into());
                 }
@@ -393,7 +393,7 @@ impl EventLoop {
     fn step(&mut self, event: Event) {
         let mut next = Some(event);
         while let Some(event) = next {
-            let now = self.handle.clock().now();
+            let now = clock::now();
             if self.state.begin_step(now, event) {
                 self.finish_step(now);
             }
@@ -443,13 +443,13 @@ impl EventLoop {
     }
 
     /// Runs the second half of a step, which includes the allocator's rounds, and measures them.
-    fn finish_step(&mut self, now: Timestamp) {
+    fn finish_step(&mut self, now: Moment) {
         let began = Instant::now();
         let rounds = self.state.counters.get(CounterName::AllocationRuns);
         self.state.finish_step();
         if self.state.counters.get(CounterName::AllocationRuns) != rounds {
             let latency = self.state.allocator.latency;
-            self.handle.service_metrics().allocated(now, began.elapsed(), latency);
+            self.handle.service_metrics().allocated(now.instant, began.elapsed(), latency);
         }
     }
 

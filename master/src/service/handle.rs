@@ -12,7 +12,6 @@ use prost::Message as _;
 use security::Caller;
 use security::access::AccessPolicy;
 use serving::Revocation;
-use serving::clock::Clock;
 use serving::server::ConnectionHandle;
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::link::{FromMaster, OpenTunnel};
@@ -191,11 +190,10 @@ pub struct Handle {
     stream_budget: Budget,
     watch_budget: Budget,
     service_metrics: Arc<ServiceMetrics>,
-    clock: Clock,
 }
 
 /// Creates a handle and the receivers of its queues.
-pub fn channel(clock: Clock, config: &Config) -> (Handle, EventSources) {
+pub fn channel(config: &Config) -> (Handle, EventSources) {
     let (inputs, input_receiver) = mpsc::channel(QUEUE_CAPACITY);
     let (lost_streams, lost_receiver) = mpsc::unbounded_channel();
     let handle = Handle {
@@ -208,16 +206,11 @@ pub fn channel(clock: Clock, config: &Config) -> (Handle, EventSources) {
         stream_budget: Budget::new(config.stream_limits),
         watch_budget: Budget::new(config.watch_limits),
         service_metrics: Arc::default(),
-        clock,
     };
     (handle, EventSources { inputs: input_receiver, lost_streams: lost_receiver })
 }
 
 impl Handle {
-    pub fn clock(&self) -> Clock {
-        self.clock
-    }
-
     /// Timings of the event loop, the registry and the allocator.
     pub fn service_metrics(&self) -> &Arc<ServiceMetrics> {
         &self.service_metrics

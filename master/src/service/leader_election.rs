@@ -8,6 +8,7 @@ use coordination::{LeaderTerm, Leadership, MemoryStore};
 use model::MasterId;
 use security::access::AccessRecord;
 use serving::audit::AuditLog;
+use serving::clock;
 use tokio::sync::{oneshot, watch};
 
 use super::cluster_servers::{self, Gateways};
@@ -133,7 +134,6 @@ async fn run_term(
     sources: EventSources,
     stop: &mut oneshot::Receiver<()>,
 ) -> (TermEnd, EventSources) {
-    let clock = context.handle.clock();
     let loaded = tokio::select! {
         loaded = load(context, term) => loaded,
         _ = &mut *stop => return (TermEnd::Stopped, sources),
@@ -154,14 +154,13 @@ async fn run_term(
     tracing::info!(epoch, agents = contents.admitted.len(), "leading");
     let master = id.unwrap_or_else(|| context.about.id.clone());
     let settings = Settings { master, epoch, ..context.about.config.settings.clone() };
-    let mut state = State::new(settings, seed, clock.now());
+    let mut state = State::new(settings, seed, clock::now());
     state.secrets.keys =
         Arc::new(registry_secrets::load_keys(&context.about.config, !contents.secrets.is_empty()));
     state.policy.acls.clone_from(&context.about.config.acls);
     let registrar = registrar::RegistrarContext {
         store,
         limit: context.about.config.registry_store_timeout,
-        clock,
         service_metrics: context.handle.service_metrics().clone(),
     };
     let mut event_loop = EventLoop::new(
@@ -203,10 +202,9 @@ async fn load(
             opened.ok_or(MasterError::Ended("election without an ensemble"))?
         }
     };
-    let clock = context.handle.clock();
     // Agents ignore a master with a lower epoch than the last one. So a registry that was deleted, or is only in
     // memory, must not start at epoch one again. Milliseconds of wall time grow with every start.
-    let least = u64::try_from(clock.now().micros() / 1000).unwrap_or(0);
+    let least = u64::try_from(clock::now().wall.micros() / 1000).unwrap_or(0);
     let began = std::time::Instant::now();
     let limit = context.about.config.registry_fetch_timeout;
     let slow = MasterError::Slow { what: "loading the registry", limit, flag: "registry_fetch_timeout" };
@@ -220,7 +218,7 @@ async fn load(
         Ok::<_, MasterError>(contents)
     };
     let contents = tokio::time::timeout(limit, loading).await.map_err(|_| slow)??;
-    context.handle.service_metrics().fetched(clock.now(), began.elapsed(), store.size());
+    context.handle.service_metrics().fetched(clock::now().instant, began.elapsed(), store.size());
     Ok((store, contents))
 }
 

@@ -18,6 +18,7 @@ use security::access::{AccessPolicy, Action, Denied, Object, Subject};
 use security::authenticator::Authenticator;
 use security::{Certificate, GuardError, RequestGuard, ServerTls, TlsPeer, TlsSettings, await_optional};
 use serving::body::Body;
+use serving::clock;
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tonic::Status;
@@ -382,7 +383,7 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: 
         match received {
             None => {
                 is_silent = true;
-                let since = Some(handle.clock().now() - MAX_SILENCE - SILENCE_CHECK);
+                let since = Some(clock::now().wall - MAX_SILENCE - SILENCE_CHECK);
                 sent = handle.send(Event::LinkSilence { link, since }).await;
             }
             Some(Received::End) => {

@@ -48,7 +48,7 @@ use model::MasterId;
 use model::random::{uuid_text, uuid_v4};
 use rustix::process::{getpriority_process, setpriority_process};
 use security::{RequestGuard, ServerTls, await_optional};
-use serving::clock::Clock;
+use serving::clock;
 use serving::metrics::RateLimiter;
 use tokio::sync::{oneshot, watch};
 
@@ -86,7 +86,7 @@ pub fn start(
     coordination: Arc<dyn Coordination>,
 ) -> BoxFuture<'static, Result<RunningMaster, MasterError>> {
     Box::pin(async move {
-        let clock = Clock::start();
+        let started = clock::now();
         let refused = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
         let listener = serving::server::listen(config.ip, config.port).map_err(refused)?;
         let address = listener.local_addr().map_err(refused)?;
@@ -96,9 +96,9 @@ pub fn start(
         registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
         let store = leader_election::open_store(&config).await?;
         let id = MasterId::new(uuid()?);
-        let about = Arc::new(ServerInfo::new(config, id.clone(), address, clock.started()).await);
+        let about = Arc::new(ServerInfo::new(config, id.clone(), address, started).await);
         let config = &about.config;
-        let (handle, sources) = handle::channel(clock, config);
+        let (handle, sources) = handle::channel(config);
         let (leading, is_leading) = watch::channel(false);
         let metrics_rate =
             RateLimiter::from_environment().map_err(|why| MasterError::Environment(why.to_string()))?;

@@ -140,7 +140,7 @@ impl MemorySize for OperatorStreamItem {
 mod tests {
     use std::collections::VecDeque;
 
-    use model::{FrameworkId, Timestamp};
+    use model::FrameworkId;
     use wire::v1::master::event::{FrameworkAdded, Type};
 
     use super::super::view_reclaimer::ViewReclaimer;
@@ -158,7 +158,7 @@ mod tests {
             stream_token: None,
             active: true,
             recovered: false,
-            registered: Timestamp::default(),
+            registered: Default::default(),
             reregistered: None,
             unregistered: None,
             generation: 0,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use background::JoinHandle;
-use serving::clock::Clock;
+use serving::clock;
 use tokio::sync::mpsc;
 
 use super::registry_store::RegistryStore;
@@ -31,7 +31,6 @@ pub struct RegistrarContext {
     pub store: RegistryStore,
     /// Timeout for one write.
     pub limit: Duration,
-    pub clock: Clock,
     /// Receives the duration of writes.
     pub service_metrics: Arc<ServiceMetrics>,
 }
@@ -73,7 +72,7 @@ async fn serve(
     mut requested: mpsc::UnboundedReceiver<Vec<(WriteId, RegistryOperation)>>,
     written: mpsc::UnboundedSender<Written>,
 ) {
-    let RegistrarContext { mut store, limit, clock, service_metrics } = context;
+    let RegistrarContext { mut store, limit, service_metrics } = context;
     while let Some(mut batch) = requested.recv().await {
         let began = Instant::now();
         while let Ok(more) = requested.try_recv() {
@@ -82,7 +81,7 @@ async fn serve(
         let (write_ids, operations): (Vec<WriteId>, Vec<RegistryOperation>) = batch.into_iter().unzip();
         match tokio::time::timeout(limit, store.apply(&operations)).await {
             Ok(Ok(())) => {
-                service_metrics.stored(clock.now(), began.elapsed(), store.size());
+                service_metrics.stored(clock::now().instant, began.elapsed(), store.size());
                 if written.send(Written { write_ids, done: true }).is_err() {
                     return;
                 }
@@ -152,8 +151,7 @@ mod tests {
     ) -> Registrar {
         let mut store = RegistryStore::new(store);
         store.lead(0).await.unwrap();
-        RegistrarContext { store, limit, clock: Clock::start(), service_metrics: Arc::default() }
-            .start(written)
+        RegistrarContext { store, limit, service_metrics: Arc::default() }.start(written)
     }
 
     #[tokio::test]

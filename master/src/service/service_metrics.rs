@@ -4,7 +4,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use model::Timestamp;
 use serving::metrics::Timer;
 
 use crate::lock;
@@ -127,19 +126,19 @@ impl ServiceMetrics {
         timings.longest = timings.longest.max(iteration);
     }
 
-    pub(super) fn allocated(&self, now: Timestamp, took: Duration, latency: Duration) {
+    pub(super) fn allocated(&self, now: model::Instant, took: Duration, latency: Duration) {
         let mut timings = lock(&self.timings);
         timings.allocation.add(now, took);
         timings.latency.add(now, latency);
     }
 
-    pub(super) fn stored(&self, now: Timestamp, took: Duration, size: Option<u64>) {
+    pub(super) fn stored(&self, now: model::Instant, took: Duration, size: Option<u64>) {
         let mut timings = lock(&self.timings);
         timings.store.add(now, took);
         timings.registry_bytes = size;
     }
 
-    pub(super) fn fetched(&self, now: Timestamp, took: Duration, size: Option<u64>) {
+    pub(super) fn fetched(&self, now: model::Instant, took: Duration, size: Option<u64>) {
         let mut timings = lock(&self.timings);
         timings.fetch.add(now, took);
         timings.registry_bytes = size;

@@ -10,6 +10,7 @@ use model::volumes::transfers::{Member, Order, Progress, Replacement, Step, Tran
 use model::{AgentId, CollectTree as _};
 use security::Sealed;
 use serde_json::json;
+use serving::clock;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -98,7 +99,7 @@ pub struct Transfers {
 impl Transfers {
     /// A request of the master itself.
     pub(super) fn own(&self, agent: &str, volume: VolumeRef, job: &str, step: Step) -> Transfer {
-        let request = self.handle.clock().now().micros().unsigned_abs();
+        let request = clock::now().wall.micros().unsigned_abs();
         Transfer { agent_id: agent.to_owned(), volume, job: job.to_owned(), request, step, max_pause: None }
     }
 

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use model::virtual_addresses::VirtualPort;
-use model::{AgentId, CowMap, FrameworkId, OfferId, Role, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Moment, OfferId, Role};
 use security::Caller;
 use security::access::{Action, Object, Rights};
 use wire::v1;
@@ -25,7 +25,7 @@ use crate::logic::{
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    pub elected: Timestamp,
+    pub elected: Moment,
     /// Bytes on all agents. Like the counters, it is not filtered for a client.
     pub stored_by_team: std::collections::BTreeMap<String, u64>,
     pub agents: CowMap<AgentId, Agent>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ::chronos::logic::{
     Effect, HistoryEntry, Job, JobName, Launch, Outcome, Reason, RecordChange, RunId, Schedule, Time, Trigger,
 };
-use model::{TaskId, TaskState, Timestamp};
+use model::{Instant, TaskId, TaskState, Timestamp};
 use wire::v1;
 
 use super::Simulation;
@@ -32,7 +32,7 @@ struct Missed {
     series: u64,
     first: u64,
     end: u64,
-    when: Timestamp,
+    when: Instant,
 }
 
 #[derive(Default)]
@@ -41,9 +41,9 @@ pub(super) struct Checks {
     /// again.
     started: BTreeMap<(JobName, RunId), Option<TaskId>>,
     launched: BTreeSet<TaskId>,
-    last_start: BTreeMap<JobName, Timestamp>,
+    last_start: BTreeMap<JobName, Instant>,
     /// Time at which the record of each task was written.
-    recorded: BTreeMap<TaskId, Timestamp>,
+    recorded: BTreeMap<TaskId, Instant>,
     missed: Vec<Missed>,
     missed_requests: BTreeSet<u64>,
     /// Runs reported as failed, lost or killed. It may be unknown whether they were started.
@@ -60,16 +60,16 @@ pub(super) struct Checks {
     /// Successes on disk some seconds before the end of the simulation.
     settled: BTreeMap<JobName, u64>,
     /// Time at which a clock was last set back, or a leader with another clock took over.
-    clock_set_back: Timestamp,
-    clock_changed: Timestamp,
+    clock_set_back: Instant,
+    clock_changed: Instant,
     /// Time at which all faults had ended and the clocks were right again.
-    pub repaired: Timestamp,
+    pub repaired: Instant,
     /// Numbers of started tasks, reports of missed runs, and started runs of dependent jobs.
     pub counts: [u64; 3],
 }
 
 impl Checks {
-    pub(super) fn clock_changes(&mut self, now: Timestamp, is_back: bool) {
+    pub(super) fn clock_changes(&mut self, now: Instant, is_back: bool) {
         self.clock_changed = now;
         if is_back {
             self.clock_set_back = now;
@@ -218,7 +218,7 @@ impl Simulation {
                 _ if previous.disabled => series.end,
                 // Chronos knew these runs when it changed the job.
                 Trigger::Schedule(schedule) if self.checks.clock_changed + 2 * MAX_DELAY < self.world.now => {
-                    Some(schedule.due_end(self.time_at(Timestamp::from_micros(long_ago))))
+                    Some(schedule.due_end(self.time_at(Instant::from_micros(long_ago))))
                 }
                 Trigger::Schedule(schedule) => Some(previous.next.min(schedule.due_end(self.time()))),
                 Trigger::Parents(_) => Some(previous.next),
@@ -333,7 +333,7 @@ impl Simulation {
         let long_ago = self.world.now.micros() - i64::try_from(MAX_DELAY.as_micros()).unwrap_or(0);
         let end = match &series.trigger {
             _ if series.end.is_some() => series.end.unwrap_or(0),
-            Trigger::Schedule(schedule) => schedule.due_end(self.time_at(Timestamp::from_micros(long_ago))),
+            Trigger::Schedule(schedule) => schedule.due_end(self.time_at(Instant::from_micros(long_ago))),
             Trigger::Parents(_) => series.allowed(&self.checks.settled).unwrap_or(0),
         };
         for number in series.runs(end) {
@@ -369,7 +369,7 @@ impl Simulation {
     /// Whether a run may still wait for another run of its job, or for the end of its task.
     fn may_wait(&self, name: &JobName, run: RunId) -> bool {
         let job = &self.store.jobs[name];
-        let is_recent = |when: &Timestamp| *when + 2 * MAX_DELAY > self.world.now;
+        let is_recent = |when: &Instant| *when + 2 * MAX_DELAY > self.world.now;
         if let Some(known) = job.runs.iter().find(|known| known.id == run) {
             let task = known.task.as_ref().map(::chronos::logic::Task::id);
             // The task runs, or was launched or failed a moment ago.

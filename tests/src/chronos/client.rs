@@ -65,7 +65,7 @@ impl Simulation {
     }
 
     fn put(&self, definition: &Value) -> Request {
-        let now = self.clock(self.store.epoch).into();
+        let now = self.clock(self.store.epoch).wall.into();
         let (name, definition) = read_job(definition, &Defaults::default(), now).expect("it is valid");
         Request::Put(name, Box::new(definition))
     }

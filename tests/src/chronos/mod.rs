@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::chronos::logic::{Event, StoredState, Time};
-use model::{TaskId, Timestamp};
+use model::{Instant, TaskId};
 use scheduling::time::parse_millis;
 
 use crate::framework::{self, simulation::Simulation as _};
@@ -118,7 +118,7 @@ impl Simulation {
         self.time_at(self.world.now)
     }
 
-    fn time_at(&self, when: Timestamp) -> Time {
+    fn time_at(&self, when: Instant) -> Time {
         Time::from_millis(when.micros() / 1000 + self.ahead)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ::chronos::logic::{Effect, Event, RecordChange, Settings, State, StoredState};
 use master::logic::SchedulerEvent;
-use model::{FrameworkId, TaskId, Timestamp};
+use model::{FrameworkId, Moment, TaskId, Timestamp};
 use scheduling::{PreparedCall, SchedulerLogic as _};
 
 use super::mutations::Mutation;
@@ -98,14 +98,19 @@ impl Simulation {
     }
 
     /// The time on the clock of a process.
-    pub(super) fn clock(&self, id: u64) -> Timestamp {
+    pub(super) fn clock(&self, id: u64) -> Moment {
         let error = self.processes.get(&id).map_or(0, |process| process.clock_error);
-        Timestamp::from_micros((self.time().millis() + error) * 1000)
+        Moment {
+            instant: self.world.now,
+            wall: Timestamp::from_micros((self.time().millis() + error) * 1000),
+        }
     }
 
-    /// Corrects the leader's clock, or changes it by seconds, minutes or days.
+    /// Corrects the leader's clock, or changes it by seconds, minutes or months.
     pub(super) fn set_clock(&mut self) {
-        let error = self.one_of(&[0, 0, 0, 1_500, -1_500, 50_000, -50_000, 600_000, -600_000, 864_000_000]);
+        const MONTHS: i64 = 8_000_000_000;
+        let error =
+            self.one_of(&[0, 0, 0, 1_500, -1_500, 50_000, -50_000, 600_000, -600_000, MONTHS, -MONTHS]);
         let error = if self.is_chaotic { error } else { 0 };
         let epoch = self.store.epoch;
         if let Some(process) = self.processes.get_mut(&epoch) {
@@ -229,7 +234,7 @@ impl Simulation {
 
     /// Sends calls as the service does: each is prepared after the previous one was answered.
     fn make_calls(&mut self, id: u64) {
-        let (clock, is_chaotic) = (self.clock(id), self.is_chaotic);
+        let (clock, is_chaotic) = (self.clock(id).wall, self.is_chaotic);
         let in_order = self.mutation != Some(Mutation::ReorderedCalls);
         while let Some(process) = self.processes.get_mut(&id).filter(|process| !process.is_calling)
             && let Some(effect) = process.calls.pop_front()

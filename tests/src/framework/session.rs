@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use master::logic::{CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId, Subscription};
-use model::{AgentId, FrameworkId, OfferId, TaskId, Timestamp};
+use model::{AgentId, FrameworkId, Instant, OfferId, TaskId};
 use scheduling::{Event as LogicEvent, capabilities, read_offer, read_status};
 use wire::v1;
 use wire::v1::scheduler::Call;
@@ -26,7 +26,7 @@ pub struct Connection {
     /// Whether the process has received SUBSCRIBED.
     pub is_subscribed: bool,
     /// Arrival time of the last call.
-    last_call: Timestamp,
+    last_call: Instant,
     /// Whether a call got no answer, so that no further one is sent.
     pub call_lost: bool,
 }
@@ -40,7 +40,7 @@ impl World {
             stream,
             instance,
             is_subscribed: false,
-            last_call: Timestamp::ZERO,
+            last_call: Instant::ZERO,
             call_lost: false,
         })
     }

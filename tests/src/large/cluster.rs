@@ -2,17 +2,18 @@
 //! messages have no delay, so that memory holds only the cluster's state; `seeds` simulates slow and broken ones.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use agent::logic::{Event as AgentEvent, LinkId as AgentLink};
 use master::logic::{
     CallId, Effect, Event, LinkId, OperatorAction, RegistryState, SchedulerAction, State, StreamId,
     Subscription,
 };
-use model::{AgentId, Resources, TaskState, Timestamp};
+use model::{AgentId, Instant, Resources, TaskState};
 
 use super::fleet::{AgentEffects, Fleet};
 use super::framework::Framework;
+use crate::clocks::steady;
 use crate::master_node::settings;
 use crate::messages::event_of;
 
@@ -27,7 +28,7 @@ const MAX_ROUNDS: u32 = 1000;
 
 pub struct Cluster {
     /// Virtual time.
-    pub now: Timestamp,
+    pub now: Instant,
     /// The master's real logic.
     pub master: Option<State>,
     /// The registry's contents, which survive masters.
@@ -53,7 +54,7 @@ impl Cluster {
     /// A cluster in which no process runs yet.
     pub fn new(agents: usize, total: &Resources, frameworks: usize, tasks: usize) -> Cluster {
         Cluster {
-            now: Timestamp::from_micros(1_700_000_000_000_000),
+            now: Instant::from_micros(1_700_000_000_000_000),
             master: None,
             registry: RegistryState::default(),
             fleet: Fleet::new(agents, total),
@@ -80,7 +81,7 @@ impl Cluster {
         self.last_instance += 1;
         self.registry.epoch += 1;
         let settings = settings(self.last_instance, self.registry.epoch);
-        self.master = Some(State::new(settings, self.last_instance, self.now));
+        self.master = Some(State::new(settings, self.last_instance, steady(self.now)));
         self.step_master(Event::Elected(Box::new(self.registry.clone())));
         for at in 0..self.frameworks.len() {
             self.subscribe(at);
@@ -179,8 +180,8 @@ impl Cluster {
         let mut out = Vec::new();
         while let Some(event) = todo.pop_front() {
             let master = self.master.as_mut().expect("a master leads");
-            let started = Instant::now();
-            master.step(self.now, event, &mut out);
+            let started = std::time::Instant::now();
+            master.step(steady(self.now), event, &mut out);
             self.longest = self.longest.max(started.elapsed());
             self.steps += 1;
             for effect in out.drain(..) {
@@ -309,7 +310,7 @@ impl Cluster {
             let master = self.master.as_ref().and_then(State::next_wakeup);
             let due = [master, self.fleet.next_due()].into_iter().flatten().min().unwrap_or(end);
             let next = if busy { self.now } else { due.clamp(self.now, self.now + MAX_PAUSE) };
-            self.now = Timestamp::from_micros((next.micros() / STEP_MICROS + 1) * STEP_MICROS);
+            self.now = Instant::from_micros((next.micros() / STEP_MICROS + 1) * STEP_MICROS);
             assert!(self.now < end, "not within {limit:?} of virtual time: {what}\n{}", self.describe());
         }
     }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use agent::logic::{ContainerExit, Effect, Event, ExitStatus, KillCause, LinkId, State};
 use model::random::SeededRng;
-use model::{ContainerId, Resources, Timestamp};
+use model::{ContainerId, Instant, Resources};
 use wire::link::from_agent;
 
 use crate::agent_node::settings;
+use crate::clocks::steady;
 use crate::containers::ContainerEvent;
 use crate::host::Host;
 
@@ -28,9 +29,9 @@ pub struct Member {
     total: Resources,
     process: u64,
     random: SeededRng,
-    container_events: BTreeMap<(Timestamp, u64), (ContainerId, ContainerEvent)>,
+    container_events: BTreeMap<(Instant, u64), (ContainerId, ContainerEvent)>,
     last_event: u64,
-    due: Option<Timestamp>,
+    due: Option<Instant>,
     /// Number of containers that were started on the host.
     pub launched: u64,
 }
@@ -53,7 +54,7 @@ pub struct AgentEffects {
 pub struct Fleet {
     /// All hosts by index.
     pub members: Vec<Member>,
-    agenda: BTreeSet<(Timestamp, usize)>,
+    agenda: BTreeSet<(Instant, usize)>,
     threads: usize,
 }
 
@@ -82,7 +83,7 @@ impl Member {
         Event::Recovered(Box::new(self.host.recovered()))
     }
 
-    fn schedule_event(&mut self, when: Timestamp, container: ContainerId, event: ContainerEvent) {
+    fn schedule_event(&mut self, when: Instant, container: ContainerId, event: ContainerEvent) {
         self.last_event += 1;
         self.container_events.insert((when, self.last_event), (container, event));
     }
@@ -92,7 +93,7 @@ impl Member {
     }
 
     /// Handles events and expired timers.
-    fn step(&mut self, now: Timestamp, mut todo: VecDeque<Event>) -> AgentEffects {
+    fn step(&mut self, now: Instant, mut todo: VecDeque<Event>) -> AgentEffects {
         let mut effects = AgentEffects::default();
         while let Some(entry) = self.container_events.first_entry().filter(|entry| entry.key().0 <= now) {
             let (container, event) = entry.remove();
@@ -112,7 +113,7 @@ impl Member {
                 }
                 _ => {}
             }
-            state.step(now, event, &mut out);
+            state.step(steady(now), event, &mut out);
             for effect in out.drain(..) {
                 self.apply_effect(now, effect, &mut todo, &mut effects);
             }
@@ -127,7 +128,7 @@ impl Member {
 
     fn apply_effect(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         effect: Effect,
         todo: &mut VecDeque<Event>,
         effects: &mut AgentEffects,
@@ -182,7 +183,7 @@ impl Member {
         }
     }
 
-    fn next_due(&self) -> Option<Timestamp> {
+    fn next_due(&self) -> Option<Instant> {
         let container = self.container_events.keys().next().map(|key| key.0);
         let agent = self.state.as_ref().and_then(State::next_wakeup);
         container.into_iter().chain(agent).min()
@@ -210,7 +211,7 @@ impl Fleet {
     }
 
     /// Ends every running container on these hosts within this time, one in ten with an error.
-    pub fn end_all(&mut self, now: Timestamp, within: Duration, hosts: impl Iterator<Item = usize>) {
+    pub fn end_all(&mut self, now: Instant, within: Duration, hosts: impl Iterator<Item = usize>) {
         for index in hosts {
             let member = &mut self.members[index];
             let all: Vec<ContainerId> =
@@ -226,14 +227,14 @@ impl Fleet {
     }
 
     /// Time of the next timer or container end.
-    pub fn next_due(&self) -> Option<Timestamp> {
+    pub fn next_due(&self) -> Option<Instant> {
         self.agenda.first().map(|entry| entry.0)
     }
 
     /// Steps all agents with events or expired timers. Returns their effects by index.
     pub fn step(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         mut inbox: BTreeMap<usize, VecDeque<Event>>,
     ) -> Vec<(usize, AgentEffects)> {
         for (_, index) in self.agenda.iter().take_while(|entry| entry.0 <= now) {
@@ -247,7 +248,7 @@ impl Fleet {
 
     fn step_agents(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         work: Vec<(usize, VecDeque<Event>)>,
     ) -> Vec<(usize, AgentEffects)> {
         if work.len() < MIN_AGENTS_PER_THREAD {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ::marathon::logic::{Instance, InstanceId, PathId, RecordChange};
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 
 use super::Simulation;
 use super::apps::plain;
@@ -26,7 +26,7 @@ const HEALTH_DETECTION: Duration = Duration::from_secs(45);
 #[derive(Default)]
 pub(super) struct Checks {
     /// Times at which instances of an app failed, became unreachable or returned, or were killed by a user.
-    faults: BTreeMap<PathId, Vec<Timestamp>>,
+    faults: BTreeMap<PathId, Vec<Instant>>,
     launched: BTreeSet<InstanceId>,
     /// Instances that a user killed regardless of the required number.
     killed_by_user: BTreeSet<InstanceId>,

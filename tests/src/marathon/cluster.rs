@@ -5,7 +5,7 @@ use std::time::Duration;
 use ::marathon::logic::{ConfigId, Effect, InstanceId, ReservationId, SharedSpec};
 use agent::logic::{ContainerExit, ExitStatus, Program};
 use master::logic::TaskKey;
-use model::{AgentId, ContainerId, Timestamp};
+use model::{AgentId, ContainerId, Instant};
 
 use super::apps::{Behaviour, behaviour};
 use super::process::Call;
@@ -21,7 +21,7 @@ const HOSTS: usize = 6;
 pub(super) struct Contact {
     pub agent: Option<AgentId>,
     pub lost: bool,
-    pub changed: Timestamp,
+    pub changed: Instant,
 }
 
 /// The tasks of an instance that a master launched: one for an app, and one for each container of a pod.
@@ -32,9 +32,9 @@ pub(super) struct Task {
     /// Host and containers of the tasks, once there is one.
     pub containers: Option<(usize, Vec<ContainerId>)>,
     /// Time from which all of them serve; none if one never does.
-    pub serves_from: Option<Timestamp>,
+    pub serves_from: Option<Instant>,
     /// Time from which its readiness check passes.
-    pub ready_from: Option<Timestamp>,
+    pub ready_from: Option<Instant>,
 }
 
 impl Task {
@@ -42,11 +42,11 @@ impl Task {
     fn add_container(
         &mut self,
         (host, id): (usize, &ContainerId),
-        serves: Option<Timestamp>,
-        ready: Option<Timestamp>,
+        serves: Option<Instant>,
+        ready: Option<Instant>,
     ) {
         let is_first = self.containers.is_none();
-        let latest = |before: Option<Timestamp>, new: Option<Timestamp>| {
+        let latest = |before: Option<Instant>, new: Option<Instant>| {
             if is_first { new } else { before.zip(new).map(|(before, new)| before.max(new)) }
         };
         (self.serves_from, self.ready_from) =

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ::marathon::logic::spec::{Share, UpgradeStrategy};
 use ::marathon::logic::{PathId, Spec};
-use model::{Milli, Timestamp};
+use model::{Instant, Milli};
 
 use super::cluster::Task;
 use super::mutations::Mutation;
@@ -50,7 +50,7 @@ impl Simulation {
     }
 
     /// Raises the extension of each app to the longest pull that it is waiting for.
-    fn extend_deadlines(&self, calm_since: Timestamp, extensions: &mut BTreeMap<PathId, Duration>) {
+    fn extend_deadlines(&self, calm_since: Instant, extensions: &mut BTreeMap<PathId, Duration>) {
         let deployment_of = |app: &PathId| Some(self.store.apps.get(app)?.rollout.as_ref()?.deployment);
         for (id, task) in &self.tasks {
             let Some(began) = self.pulling_since(task) else { continue };
@@ -67,7 +67,7 @@ impl Simulation {
     }
 
     /// The time of an instance's launch, if one of its containers is still pulling its image.
-    fn pulling_since(&self, task: &Task) -> Option<Timestamp> {
+    fn pulling_since(&self, task: &Task) -> Option<Instant> {
         let (host, ids) = task.containers.as_ref().filter(|_| task.spec.images().next().is_some())?;
         let containers = &self.world.agents[*host].host.containers;
         let pulling = ids

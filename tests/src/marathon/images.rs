@@ -65,7 +65,7 @@ impl Simulation {
         if self.withholds_pull_orders() {
             return;
         }
-        for order in view.pull_orders(self.world.now) {
+        for order in view.pull_orders(crate::clocks::steady(self.world.now)) {
             // A response may be lost, with the results that the master reports only once.
             let is_lost = self.is_chaotic() && self.percent(5);
             if let Some(response) = self.send_order(&order).filter(|_| !is_lost) {

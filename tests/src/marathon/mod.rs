@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ::marathon::logic::{InstanceId, StoredState};
-use model::Timestamp;
+use model::Instant;
 
 use crate::framework::{self, simulation::Simulation as _};
 use crate::world::World;
@@ -79,7 +79,7 @@ struct Simulation {
     /// The protection that is removed.
     mutation: Option<mutations::Mutation>,
     /// Time at which the faults ended.
-    calm_since: Option<Timestamp>,
+    calm_since: Option<Instant>,
     /// The records on disk, as the process wrote them.
     disk: BTreeMap<String, Vec<u8>>,
     /// The same records, for the checks.
@@ -91,7 +91,7 @@ struct Simulation {
     /// All tasks that a master ever launched.
     tasks: BTreeMap<InstanceId, cluster::Task>,
     /// All health checks fail until this time.
-    checker_broken_until: Timestamp,
+    checker_broken_until: Instant,
     /// The next container of a task stays in preparation until it is killed.
     next_container_hangs: bool,
     client: client::Client,
@@ -119,7 +119,7 @@ impl Simulation {
             processes: BTreeMap::new(),
             hosts: Vec::new(),
             tasks: BTreeMap::new(),
-            checker_broken_until: Timestamp::ZERO,
+            checker_broken_until: Instant::ZERO,
             next_container_hangs: false,
             client: client::Client::default(),
             checks: check::Checks::default(),

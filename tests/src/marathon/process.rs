@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use ::marathon::logic::{Effect, Event, InstanceId, RecordChange, Settings, State, StoredState};
 use master::logic::SchedulerEvent;
-use model::{FrameworkId, Timestamp};
+use model::{FrameworkId, Instant};
 
 use super::mutations::Mutation;
 use super::{MarathonEvent, Simulation, logic};
+use crate::clocks;
 use crate::framework::queue::{EffectQueue, Next};
 use crate::framework::session::Connection;
 use crate::framework::simulation::Simulation as _;
@@ -27,7 +28,7 @@ pub(super) struct Process {
     pub state: State,
     /// Effects that are still to be applied.
     effects: EffectQueue<Effect>,
-    next_tick: Timestamp,
+    next_tick: Instant,
     /// The framework's id, as far as this process knows.
     framework: Option<FrameworkId>,
     connection: Option<Connection>,
@@ -42,7 +43,7 @@ impl Process {
         Process {
             state: State::new(Settings::default(), seed),
             effects: EffectQueue::new(|effect| matches!(effect, Effect::Store(_))),
-            next_tick: Timestamp::ZERO,
+            next_tick: Instant::ZERO,
             framework,
             connection: None,
             killed: BTreeSet::new(),
@@ -92,7 +93,8 @@ impl Simulation {
     /// Passes an event to the logic of a process.
     pub(super) fn deliver(&mut self, id: u64, event: Event) {
         // Sometimes more events are applied before the process reconciles.
-        let (now, waits) = (self.world.now, self.percent(20));
+        let now = self.world.clocks(clocks::Process::Scheduler(id));
+        let waits = self.percent(20);
         let Some(process) = self.processes.get_mut(&id) else { return };
         let mut out = Vec::new();
         if waits {
@@ -109,7 +111,7 @@ impl Simulation {
     }
 
     pub(super) fn reconcile(&mut self, id: u64) {
-        let now = self.world.now;
+        let now = self.world.clocks(clocks::Process::Scheduler(id));
         let Some(process) = self.processes.get_mut(&id) else { return };
         let mut out = Vec::new();
         process.state.reconcile_dirty(now, &mut out);
@@ -121,7 +123,7 @@ impl Simulation {
         let now = self.world.now;
         let Some(process) = self.processes.get_mut(&id) else { return };
         process.effects.extend(queued);
-        let is_new = |when: &Timestamp| process.next_tick <= now || *when < process.next_tick;
+        let is_new = |when: &Instant| process.next_tick <= now || *when < process.next_tick;
         if let Some(when) = process.state.next_wakeup().filter(is_new) {
             process.next_tick = when.max(now + Duration::from_millis(1));
             let delay = process.next_tick.since(now).as_micros().div_ceil(1000);

@@ -13,11 +13,12 @@ use ::marathon::logic::spec::{
 use ::marathon::logic::{
     Event, InstanceId, InverseOffer, PathId, Request, Reservation, ReservationId, Spec, Stage,
 };
-use model::{OfferId, Resource, Timestamp};
+use model::{Instant, OfferId, Resource};
 use scheduling::reservation::{Operation, label};
 
 use super::logic::count;
 use super::{MarathonEvent, Simulation};
+use crate::clocks::Process;
 use crate::framework::simulation::Simulation as _;
 
 /// Time that Marathon may need to act on the end of a drain.
@@ -34,7 +35,7 @@ pub(super) struct Residents {
     /// The host that is being drained.
     drained: Option<usize>,
     /// Until when apps may have extra instances because of a drain.
-    moving_until: Timestamp,
+    moving_until: Instant,
 }
 
 /// Whether the app or the pod with this path is resident in simulations with volumes.
@@ -122,7 +123,8 @@ impl Simulation {
         let Some(agent) = self.residents.drained.and_then(|host| self.hosts[host].agent.clone()) else {
             return;
         };
-        let offer = InverseOffer { id: OfferId::new("drain"), agent, start: self.world.now };
+        let start = self.world.clocks(Process::Scheduler(process)).wall;
+        let offer = InverseOffer { id: OfferId::new("drain"), agent, start };
         self.deliver(process, Event::InverseOffers(vec![offer]));
     }
 

@@ -5,6 +5,7 @@
 //! fails over, or is restored from an old backup. Some launches ignore the placement rule. When the faults stop, every
 //! volume must be usable again. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
+mod clock_jumps;
 mod host;
 mod operations;
 mod protection;
@@ -21,7 +22,7 @@ use master::logic::{
 use model::named_volumes::NamedVolume;
 use model::random::SeededRng;
 use model::volumes::{Terms, VolumeUpdate, WATCH_LABEL};
-use model::{FrameworkId, Role, Timestamp, resources};
+use model::{FrameworkId, Instant, Moment, Role, resources};
 use scheduling::{Agent, KnownVolumes};
 use security::access::PATH_LABEL;
 use wire::v1;
@@ -37,7 +38,9 @@ const FRAMEWORK: &str = "scheduler";
 
 struct Cluster {
     random: SeededRng,
-    now: Timestamp,
+    now: Instant,
+    /// The seconds by which the wall clock is ahead.
+    clock_error: i64,
     /// The source of ids.
     count: u64,
     master: State,
@@ -56,9 +59,10 @@ impl Cluster {
     fn new(seed: u64, checks_ids: bool) -> Cluster {
         Cluster {
             random: SeededRng::new(seed),
-            now: Timestamp::ZERO,
+            now: Instant::ZERO,
+            clock_error: 0,
             count: 0,
-            master: State::new(master_node::settings(0, 0), seed, Timestamp::ZERO),
+            master: State::new(master_node::settings(0, 0), seed, Moment::ZERO),
             registry: RegistryState::default(),
             backup: RegistryState::default(),
             writes: VecDeque::new(),
@@ -67,6 +71,10 @@ impl Cluster {
             lines: BTreeMap::new(),
             is_server: false,
         }
+    }
+
+    fn clocks(&self) -> Moment {
+        crate::clocks::wrong(self.now, self.clock_error)
     }
 
     fn pick(&mut self, bound: usize) -> usize {
@@ -80,7 +88,7 @@ impl Cluster {
 
     fn step(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.master.step(self.now, event, &mut effects);
+        self.master.step(self.clocks(), event, &mut effects);
         for effect in effects {
             match effect {
                 Effect::Persist { write_id, change } => self.writes.push_back((write_id, change)),
@@ -113,7 +121,7 @@ impl Cluster {
             server_ports: self.is_server.then(Default::default),
             ..master_node::settings(term, term)
         };
-        self.master = State::new(settings, self.random.next_u64(), self.now);
+        self.master = State::new(settings, self.random.next_u64(), self.clocks());
         self.known = KnownVolumes::default();
         self.step(Event::Elected(self.registry.clone().into()));
         let info = v1::FrameworkInfo {

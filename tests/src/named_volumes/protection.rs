@@ -2,7 +2,6 @@
 //! target has, and changes that only an admin makes at once.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use master::logic::{BackupChange, CallId, Coverage, Event, ForgottenVolume, OperatorAction};
 use model::problems::Severity;
@@ -159,9 +158,9 @@ fn only_an_admin_weakens_a_schedule_at_once() {
     assert_eq!(cluster.severity_of("volume_purge_pending"), Some(Severity::Warning));
     assert_eq!(set(&mut cluster, "anna", PATH, Some(5)), Some(5));
     assert_eq!(set(&mut cluster, "ci", PATH, Some(4)), Some(5));
-    cluster.now = cluster.now + cluster.master.settings.backup_purge_delay + Duration::from_secs(1);
-    let caller = Caller { principal: Some("anna".to_owned()), ..Caller::default() };
-    let action = OperatorAction::Backups(BackupChange::Expire.into());
-    cluster.step(Event::Operator { call: CallId(0), caller, action });
+    cluster.clock_error = 8_000_000;
+    cluster.pass(1);
+    assert_eq!(set(&mut cluster, "ci", "/other", Some(4)), Some(5));
+    cluster.pass(cluster.master.settings.backup_purge_delay.as_secs());
     assert_eq!(set(&mut cluster, "ci", PATH, Some(4)), Some(4));
 }

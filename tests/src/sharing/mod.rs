@@ -15,11 +15,12 @@ use master::logic::{
     SchedulerEvent, State, StreamId, Subscription, TaskKey, WriteId,
 };
 use model::random::SeededRng;
-use model::{AgentId, FrameworkId, OfferId, Resources, Role, TaskId, Timestamp};
+use model::{AgentId, FrameworkId, Instant, OfferId, Resources, Role, TaskId};
 use wire::link::{self, from_agent, from_master};
 use wire::v1;
 use wire::v1::framework_info::capability::Type as Capability;
 
+use crate::clocks::{jumping, steady};
 use crate::master_node::settings;
 use crate::messages::{event_of, framework_info, launch, resources, task};
 use crate::world::START;
@@ -49,13 +50,13 @@ struct Scheduler {
     stream: Option<StreamId>,
     is_suppressed: bool,
     /// The end of its last filter.
-    declined_until: Timestamp,
+    declined_until: Instant,
     offers: BTreeMap<OfferId, Offer>,
 }
 
 struct Cluster {
     random: SeededRng,
-    now: Timestamp,
+    now: Instant,
     master: State,
     registry: RegistryState,
     writes: VecDeque<(WriteId, RegistryOperation)>,
@@ -75,7 +76,7 @@ impl Cluster {
         let mut cluster = Cluster {
             random: SeededRng::new(seed),
             now: START,
-            master: State::new(settings(0, 0), seed, START),
+            master: State::new(settings(0, 0), seed, steady(START)),
             registry: RegistryState::default(),
             writes: VecDeque::new(),
             hosts: Vec::new(),
@@ -151,7 +152,7 @@ impl Cluster {
         self.registry.epoch += 1;
         let mut settings = settings(self.registry.epoch, self.registry.epoch);
         std::sync::Arc::make_mut(&mut settings.sharing).quota_for_subroles = true;
-        self.master = State::new(settings, self.random.next_u64(), self.now);
+        self.master = State::new(settings, self.random.next_u64(), steady(self.now));
         self.hosts.iter_mut().for_each(|host| host.link = None);
         self.schedulers
             .iter_mut()
@@ -183,7 +184,7 @@ impl Cluster {
 
     fn step(&mut self, event: Event) -> Result<(), String> {
         let (mut effects, mut offered, mut pongs) = (Vec::new(), Vec::new(), Vec::new());
-        self.master.step(self.now, event, &mut effects);
+        self.master.step(jumping(self.now, 0), event, &mut effects);
         self.master.check_invariants()?;
         for effect in effects {
             match effect {

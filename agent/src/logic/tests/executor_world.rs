@@ -190,7 +190,7 @@ impl World {
             rebooted,
             frameworks: self.written.clone(),
             containers: self.containers.clone(),
-            strays: of_clients.map(|run| (self.now, run.clone())).collect(),
+            strays: of_clients.map(|run| (self.now.wall, run.clone())).collect(),
             ..Default::default()
         };
         self.writes.clear();

@@ -15,7 +15,8 @@ fn new_agent_retries_registration_until_answered() {
     let mut tries = 0;
     let mut moments = Vec::new();
     while tries < 40 {
-        world.now = world.state.next_wakeup().expect("it wants to register");
+        let due = world.state.next_wakeup().expect("it wants to register");
+        world.now = world.now.after(due.since(world.now));
         world.step(Event::Tick);
         moments.push(world.now);
         tries += 1;

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, FrameworkId, Resources, Role, Timestamp};
+use model::{ContainerId, FrameworkId, Moment, Resources, Role};
 use wire::link::from_agent;
 use wire::link::from_master::Body;
 use wire::{link, v1};
@@ -20,7 +20,7 @@ use crate::service::MemoryStore;
 /// The agent, its clock, and its effects.
 pub(crate) struct World {
     pub(crate) state: State,
-    pub(crate) now: Timestamp,
+    pub(crate) now: Moment,
     pub(crate) link: LinkId,
     /// Requested checkpoint writes without a result yet.
     pub(crate) writes: Vec<(Ticket, Write)>,
@@ -116,7 +116,7 @@ impl World {
     pub(crate) fn with(settings: Settings, found: Recovered) -> World {
         let mut world = World {
             state: State::new(settings, 1),
-            now: Timestamp::from_micros(1_000_000_000),
+            now: Moment::from_micros(1_000_000_000),
             link: LinkId(0),
             writes: Vec::new(),
             launched: Vec::new(),
@@ -231,16 +231,16 @@ impl World {
     pub(crate) fn saved(&mut self, outcome: Result<(), String>) {
         let (ticket, write) = self.writes.remove(0);
         if outcome.is_ok() {
-            MemoryStore::apply(&mut self.written, self.now, &write);
+            MemoryStore::apply(&mut self.written, self.now.wall, &write);
         }
         self.step(Event::Checkpointed { ticket, outcome });
     }
 
     /// Advances the clock, and sends a tick whenever one is due.
     pub(crate) fn pass(&mut self, seconds: f64) {
-        let end = self.now + Duration::from_secs_f64(seconds);
+        let end = self.now.after(Duration::from_secs_f64(seconds));
         while let Some(due) = self.state.next_wakeup().filter(|due| *due <= end) {
-            self.now = self.now.max(due);
+            self.now = self.now.after(due.since(self.now));
             self.step(Event::Tick);
             assert!(self.state.next_wakeup() != Some(due), "it does not ask for the same moment again");
         }
@@ -255,7 +255,7 @@ impl World {
             match effect {
                 Effect::Checkpoint { ticket, write } if !self.disk => self.writes.push((ticket, write)),
                 Effect::Checkpoint { ticket, write } => {
-                    MemoryStore::apply(&mut self.written, self.now, &write);
+                    MemoryStore::apply(&mut self.written, self.now.wall, &write);
                     self.step(Event::Checkpointed { ticket, outcome: Ok(()) });
                 }
                 Effect::Launch(launch) => {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
-use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY};
+use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY, retention_flags};
 use model::volumes::transfers::{Backup, Member, Order, SCHEDULED_JOB, VolumeRef};
 
 use super::catalogue::Snapshot;
@@ -99,11 +99,19 @@ impl Restic<'_> {
     /// catches up.
     fn expire(&self, member: &Member, tags: &str) {
         let Some(schedule) = member.schedule else { return };
-        let keep = format!("--keep-last={}", schedule.keep);
-        let daily = format!("--keep-daily={}", schedule.keep_daily);
         let tags = format!("{tags},{}", tag("job", SCHEDULED_JOB));
-        let arguments = ["forget", "--group-by=host", "--tag", &tags, &keep, &daily];
-        if let Err(error) = self.run(&arguments) {
+        let forget = || -> Result<()> {
+            let backups = self.snapshots(&format!("--tag={tags}"))?;
+            if backups.len() > schedule.keep as usize {
+                let times = backups.iter().map(|backup| backup.number("time=") / 1000);
+                let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+                let [last, daily] =
+                    retention_flags(schedule.keep as usize, schedule.keep_daily as usize, times, now);
+                self.run(&["forget", "--group-by=host", "--tag", &tags, &last, &daily])?;
+            }
+            Ok(())
+        };
+        if let Err(error) = forget() {
             tracing::warn!(volume = %member.volume, "keeping expired backups for now: {error}");
         }
     }

@@ -1,6 +1,7 @@
 //! Metrics, as JSON in the format of Chronos' metrics library, and for Prometheus.
 
 use scheduling::LeadershipState;
+use serving::clock;
 
 use super::server::Api;
 use crate::logic::{Time, View};
@@ -8,7 +9,7 @@ use crate::logic::{Time, View};
 impl Api {
     /// All gauges; those of the jobs only on the leader.
     pub(super) fn gauges(&self) -> Vec<(&'static str, f64)> {
-        let now = self.clock.now();
+        let now = clock::now();
         let mut all = vec![("chronos.uptime.seconds", now.since(self.started).as_secs_f64())];
         let LeadershipState::Leading(leader) = self.context.leadership.state() else {
             all.push(("chronos.leading", 0.0));
@@ -16,7 +17,7 @@ impl Api {
         };
         all.push(("chronos.leading", 1.0));
         all.push(("chronos.master.connected", if leader.problem().is_none() { 1.0 } else { 0.0 }));
-        all.extend(gauges(&leader.view(), now.into()));
+        all.extend(gauges(&leader.view(), now.wall.into()));
         all
     }
 }

@@ -9,10 +9,11 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Method, StatusCode};
-use model::Timestamp;
-use scheduling::{ApiContext, LoopHandle, RequestTarget, SchedulerClock, metrics, subject_of, with_body};
+use model::Instant;
+use scheduling::{ApiContext, LoopHandle, RequestTarget, metrics, subject_of, with_body};
 use security::access::{AccessRecord, Rights};
 use serde_json::{Value, json};
+use serving::clock;
 use serving::server::ConnectionHandle;
 use wire::query::Query;
 
@@ -24,8 +25,7 @@ use crate::service::Config;
 
 pub(crate) struct Api {
     pub(super) config: Config,
-    pub(super) clock: SchedulerClock,
-    pub(super) started: Timestamp,
+    pub(super) started: Instant,
     pub(super) context: ApiContext<LoopHandle<State>>,
 }
 
@@ -42,12 +42,8 @@ pub(super) struct ApiRequest {
 }
 
 impl Api {
-    pub(crate) fn router(
-        config: Config,
-        clock: SchedulerClock,
-        context: ApiContext<LoopHandle<State>>,
-    ) -> Router {
-        let api = Api { config, clock, started: clock.now(), context };
+    pub(crate) fn router(config: Config, context: ApiContext<LoopHandle<State>>) -> Router {
+        let api = Api { config, started: clock::now().instant, context };
         Router::new().fallback(handle).with_state(Arc::new(api))
     }
 
@@ -90,7 +86,7 @@ impl Api {
             rights,
             grants: self.context.permissions.current_grants(),
             leader,
-            now: self.clock.now().into(),
+            now: clock::now().wall.into(),
         };
         if request.method != Method::GET && request.method != Method::HEAD {
             return self.change(&request, route).await;

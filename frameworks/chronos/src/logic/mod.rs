@@ -35,7 +35,7 @@ mod zone;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::{Instant, Moment};
 
 pub use api::JobName;
 pub use cron::CronLine;
@@ -61,24 +61,23 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 impl State {
     /// The state of a new leader, before [`Event::Elected`].
     pub fn new(settings: Settings) -> State {
-        State { settings: Arc::new(settings), disconnected: Some(Time::ZERO), ..State::default() }
+        State { settings: Arc::new(settings), disconnected: Some(Instant::ZERO), ..State::default() }
     }
 
     /// Applies one event and reconciles what it changed.
-    pub fn step(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    pub fn step(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         self.apply(now, event, out);
         self.reconcile(now, out);
     }
 
     /// The first half of a step. The service applies all events that have arrived before it reconciles.
-    pub fn apply(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
-        let now = Time::from(now);
-        self.observe_clock(now);
+    pub fn apply(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
+        let now = self.observe_clock(now);
         match event {
             Event::Elected(stored) => self.on_elected(now, *stored, out),
             Event::Subscribed(framework) => {
                 self.volumes = Default::default();
-                self.on_subscribed(now, framework, out);
+                self.on_subscribed(framework, out);
             }
             Event::Volumes(update) => {
                 let before = update.paths.keys().flat_map(|path| self.volumes.map.copies(path));
@@ -91,11 +90,11 @@ impl State {
                     self.offer_demand.increase();
                 }
             }
-            Event::Disconnected => self.disconnected = self.disconnected.or(Some(now)),
+            Event::Disconnected => self.disconnected = self.disconnected.or(Some(self.clocks.instant)),
             Event::Offers(offers) => {
                 // Time has passed since the last step: windows may have closed.
                 self.reconcile_dirty(now, out);
-                self.volumes.expire(now.into());
+                self.volumes.expire(self.clocks.instant);
                 self.match_offers(now, offers, out);
             }
             Event::Status(status) => self.on_status(now, status, out),
@@ -112,19 +111,19 @@ impl State {
     }
 
     /// The second half of a step.
-    pub fn reconcile(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
-        let now = Time::from(now);
+    pub fn reconcile(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        let now = self.observe_clock(now);
         self.reconcile_dirty(now, out);
-        self.sweep(now, out);
+        self.sweep(out);
         self.revive_at = match self.disconnected {
-            None => self.request_offers(now.into(), out),
+            None => self.request_offers(self.clocks.instant, out),
             Some(_) => None,
         };
     }
 
     /// When the next [`Event::Tick`] is due.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
-        let timer = self.timers.first().map(|(when, _)| Timestamp::from(*when));
+    pub fn next_wakeup(&self) -> Option<Instant> {
+        let timer = self.timers.first().map(|(when, _)| self.clocks.instant_of((*when).into()));
         timer.into_iter().chain(self.revive_at).min()
     }
 
@@ -141,17 +140,27 @@ impl State {
         }
     }
 
-    fn observe_clock(&mut self, now: Time) {
-        if now < self.last_step {
+    /// Notes the time of a step, and returns that of the wall clock.
+    fn observe_clock(&mut self, clocks: Moment) -> Time {
+        let before = Time::from(std::mem::replace(&mut self.clocks, clocks).wall);
+        let now = Time::from(clocks.wall);
+        if now < before {
             self.dirty.extend(self.jobs.keys().cloned());
-            self.unreachable.values_mut().for_each(|since| *since = now.min(*since));
-            self.disconnected = self.disconnected.map(|since| now.min(since));
-            (self.next_sweep, self.next_full_reconciliation) = (now, now);
             self.unwatched.0 = now.min(self.unwatched.0);
-        } else if now > self.last_step + MAX_PAUSE {
+        } else if now > before + MAX_PAUSE {
             self.unwatched = (now, Reason::ClockJumped);
         }
-        self.last_step = now;
+        now
+    }
+
+    fn time_of(&self, instant: Instant) -> Time {
+        self.clocks.wall_of(instant).into()
+    }
+
+    /// The time for a job's timer that waits for a timeout. After a jump of the wall clock the job sets it again.
+    pub(super) fn wakeup_at(&self, deadline: Instant) -> Time {
+        // Rounded up to a millisecond.
+        self.time_of(deadline + Duration::from_micros(999))
     }
 
     pub(super) fn reconcile_dirty(&mut self, now: Time, out: &mut Vec<Effect>) {
@@ -172,7 +181,7 @@ impl State {
         self.close_windows(now, due, &mut job);
         self.end_runs(now, &mut job);
         let next = job.next_run(now, due);
-        let delay = next.and_then(|(run, _)| self.delayed_until(now, run));
+        let delay = next.and_then(|(run, _)| self.delayed_until(run));
         let wakeup = self.job_wakeup(now, due, &job).into_iter().chain(delay).min();
         let may_launch = next.is_some() && delay.is_none() && !self.is_held(name, &job);
         let priority = job.spec.high_priority;
@@ -251,7 +260,7 @@ impl State {
         match self.unwatched {
             (until, reason) if window_end <= until => reason,
             _ if !job.spec.concurrent && was_running => Reason::StillRunning,
-            _ if self.disconnected.is_some_and(|since| since <= window_end) => Reason::NoMaster,
+            _ if self.disconnected.is_some_and(|since| self.time_of(since) <= window_end) => Reason::NoMaster,
             _ => Reason::NoOffer,
         }
     }
@@ -268,7 +277,7 @@ impl State {
                 None if now > run.latest_start => {
                     Outcome::Missed(self.missed_reason(job, Some(run.due), run.latest_start))
                 }
-                Some(task) if self.is_given_up(now, &task.id(), job) => {
+                Some(task) if self.is_given_up(&task.id(), job) => {
                     self.forget_task(&task.id());
                     Outcome::Lost
                 }
@@ -291,9 +300,9 @@ impl State {
         }
     }
 
-    fn is_given_up(&self, now: Time, task: &model::TaskId, job: &JobState) -> bool {
+    fn is_given_up(&self, task: &model::TaskId, job: &JobState) -> bool {
         let after = job.spec.lost_after.unwrap_or(self.settings.lost_after);
-        self.unreachable.get(task).is_some_and(|since| now >= *since + after)
+        self.unreachable.get(task).is_some_and(|since| self.clocks >= *since + after)
     }
 
     fn job_wakeup(&self, now: Time, due: u64, job: &JobState) -> Option<Time> {
@@ -310,7 +319,7 @@ impl State {
         let of_run = |run: &Run| match &run.task {
             None if run.not_before > now => Some(run.not_before),
             None => Some(just_after(run.latest_start)),
-            Some(task) => Some(*self.unreachable.get(&task.id())? + lost_after),
+            Some(task) => Some(self.wakeup_at(*self.unreachable.get(&task.id())? + lost_after)),
         };
         let all = record.runs.iter().filter_map(of_run).chain(next_due).chain(window_end);
         all.filter(|when| *when > now && *when < Time::NEVER).min()

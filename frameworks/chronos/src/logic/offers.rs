@@ -156,7 +156,7 @@ impl State {
         if !offer.resources.try_subtract(&resources) {
             return None;
         }
-        self.volumes.assume(now.into(), &demand, &offer.agent);
+        self.volumes.assume(self.clocks.instant, &demand, &offer.agent);
         self.last_number += 1;
         // Chronos: the last part has the arguments. Here it makes the id unique.
         let (due, attempt) = (run.due.millis(), run.failures);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Instant};
 
 use super::effect::Effect;
 use super::records::StoredState;
@@ -42,7 +42,7 @@ impl State {
 
     /// Requests offers only for roles with waiting jobs: an agent is offered to one role at a time, so idle roles would
     /// delay the others. Returns when to retry.
-    pub(super) fn request_offers(&mut self, now: Timestamp, out: &mut Vec<Effect>) -> Option<Timestamp> {
+    pub(super) fn request_offers(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Instant> {
         let before = out.len();
         let again = self.offer_demand.update(now, !self.waiting.is_empty(), out);
         if matches!(out[before..], [Effect::Revive]) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::JobName;
-use model::{AgentId, CowMap, FrameworkId, TaskId, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Instant, Moment, TaskId};
 use scheduling::OfferDemand;
 use serde::{Deserialize, Serialize};
 
@@ -312,12 +312,13 @@ pub struct State {
     pub(super) dirty: BTreeSet<JobName>,
     /// Tasks that were reported as running in this session.
     pub(super) confirmed: BTreeSet<TaskId>,
-    pub(super) unreachable: BTreeMap<TaskId, Time>,
+    pub(super) unreachable: BTreeMap<TaskId, Instant>,
     /// Since when there has been no session with the master; `None` while there is one.
-    pub(super) disconnected: Option<Time>,
-    pub(super) next_sweep: Time,
-    pub(super) next_full_reconciliation: Time,
-    pub(super) last_step: Time,
+    pub(super) disconnected: Option<Instant>,
+    pub(super) next_sweep: Instant,
+    pub(super) next_full_reconciliation: Instant,
+    /// The time of the current step.
+    pub(super) clocks: Moment,
     /// The time before which no process was watching the schedules, and the reason.
     pub(super) unwatched: (Time, Reason),
     pub(super) last_number: u64,
@@ -325,11 +326,11 @@ pub struct State {
     pub(super) restore_point: Option<scheduling::RestorePoint>,
     pub(super) survivors: Survivors,
     /// Set by the first subscription.
-    pub(super) survivors_expected_until: Option<Time>,
+    pub(super) survivors_expected_until: Option<Instant>,
     pub(super) offer_demand: OfferDemand,
     pub(super) volumes: scheduling::KnownVolumes,
     /// When offers are requested next.
-    pub(super) revive_at: Option<Timestamp>,
+    pub(super) revive_at: Option<Instant>,
     /// The cluster is shutting down: no more launches.
     pub(super) cluster_ends: bool,
 }

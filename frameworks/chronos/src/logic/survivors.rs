@@ -113,8 +113,9 @@ impl State {
     }
 
     /// Until when a run waits, because an agent that isn't back yet may have it.
-    pub(super) fn delayed_until(&self, now: Time, run: RunId) -> Option<Time> {
-        self.survivors_expected_until.filter(|until| now < *until && matches!(run, RunId::Due { .. }))
+    pub(super) fn delayed_until(&self, run: RunId) -> Option<Time> {
+        let until = self.survivors_expected_until?;
+        (self.clocks < until && matches!(run, RunId::Due { .. })).then(|| self.wakeup_at(until))
     }
 }
 

@@ -83,7 +83,8 @@ impl State {
     }
 
     /// Statuses may have been lost before this session, so the sweep requests those of all tasks.
-    pub(super) fn on_subscribed(&mut self, now: Time, framework: FrameworkId, out: &mut Vec<Effect>) {
+    pub(super) fn on_subscribed(&mut self, framework: FrameworkId, out: &mut Vec<Effect>) {
+        let now = self.clocks.instant;
         if self.framework.as_ref() != Some(&framework) {
             out.push(Effect::Store(RecordChange::Framework(framework.clone())));
             self.framework = Some(framework);
@@ -96,11 +97,12 @@ impl State {
         }
         self.confirmed.clear();
         (self.next_sweep, self.next_full_reconciliation, self.disconnected) = (now, now, None);
-        self.offer_demand = OfferDemand::new(now.into());
+        self.offer_demand = OfferDemand::new(now);
     }
 
     /// Requests missing statuses, and those of tasks without a record.
-    pub(super) fn sweep(&mut self, now: Time, out: &mut Vec<Effect>) {
+    pub(super) fn sweep(&mut self, out: &mut Vec<Effect>) {
+        let now = self.clocks.instant;
         if now < self.next_sweep || self.disconnected.is_some() {
             return;
         }
@@ -154,7 +156,7 @@ impl State {
                     }
                     RunProgress::Unknown => {
                         self.confirmed.remove(&task);
-                        self.unreachable.entry(task.clone()).or_insert(now);
+                        self.unreachable.entry(task.clone()).or_insert(self.clocks.instant);
                     }
                     RunProgress::NeverStarted => self.task_ended(now, &name, &task, None, out),
                     RunProgress::Ended(outcome) => {

@@ -1,7 +1,9 @@
 //! Connects the logic to the service.
 
 use coordination::RecordChange as StoreChange;
-use model::Timestamp;
+use std::time::Duration;
+
+use model::{Instant, Moment, Timestamp};
 use scheduling::{LaunchInfo, SchedulerLogic, records};
 
 use crate::logic::{
@@ -21,16 +23,17 @@ impl SchedulerLogic for State {
 
     /// A run must not start after its window.
     const CALLS_IN_TIME: bool = true;
+    const TICK_INTERVAL: Option<Duration> = Some(Duration::from_secs(1));
 
-    fn apply(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    fn apply(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         State::apply(self, now, event, out);
     }
 
-    fn reconcile(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    fn reconcile(&mut self, now: Moment, out: &mut Vec<Effect>) {
         State::reconcile(self, now, out);
     }
 
-    fn next_wakeup(&self) -> Option<Timestamp> {
+    fn next_wakeup(&self) -> Option<Instant> {
         State::next_wakeup(self)
     }
 

@@ -6,9 +6,7 @@ mod flags;
 mod notifier;
 
 use background::JoinSet;
-use scheduling::{
-    LoopHandle, SchedulerClock, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts,
-};
+use scheduling::{LoopHandle, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts};
 use tokio::sync::mpsc;
 
 use crate::api::Api;
@@ -17,13 +15,10 @@ use crate::logic::{Notice, State, StoredState};
 pub use config::Config;
 pub use flags::{Flags, IGNORED};
 
-/// Schedules follow the host's clock.
-const CLOCK: SchedulerClock = SchedulerClock::Wall;
-
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
 pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
     let service = ChronosService { config: config.clone() };
-    let router = |context| Api::router(config.clone(), CLOCK, context);
+    let router = |context| Api::router(config.clone(), context);
     SchedulerProcess::start(&config.service, service, router).await
 }
 
@@ -55,7 +50,7 @@ impl Service for ChronosService {
             }
         });
         let logic = State::new(config.settings.clone());
-        let parts = TermParts { logic, stored, info, clock: CLOCK, publish };
+        let parts = TermParts { logic, stored, info, publish };
         let (event_loop, mut parts) = term.start(parts)?;
         parts.spawn(notifier::run(config.webhooks.clone(), to_send));
         Ok((event_loop, parts))

@@ -136,7 +136,12 @@ fn run_on_a_lost_agent_is_abandoned_and_never_duplicated() {
     let launch = chronos.launch();
     chronos.report(&launch.task, TaskState::Running);
     chronos.report(&launch.task, TaskState::Unreachable);
-    chronos.wait(299);
+    // Jumps of the wall clock don't count.
+    for jump in [1_800_000, -1_000_000] {
+        chronos.now += jump;
+        chronos.wait(100);
+    }
+    chronos.wait(99);
     assert!(chronos.offer().is_empty() && chronos.outcomes("a").is_empty());
     chronos.wait(1);
     assert_eq!((chronos.outcomes("a"), &chronos.told), (vec!["lost".to_owned()], &vec!["a lost".to_owned()]));

@@ -11,7 +11,7 @@ use chronos::logic::{
     Settings, State, StoredState, Time, View,
 };
 use model::resources::parse;
-use model::{AgentId, FrameworkId, OfferId, Role, TaskId, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, Instant, Moment, OfferId, Role, TaskId, TaskState, Timestamp};
 use scheduling::{Agent, Offer, RestorePoint, Status};
 use serde_json::{Value, json};
 
@@ -23,6 +23,8 @@ pub struct Scheduler {
     pub settings: Settings,
     /// Milliseconds since the epoch.
     pub now: i64,
+    /// Only [`Scheduler::wait`] advances the monotonic clock.
+    instant: Instant,
     disk: BTreeMap<String, Vec<u8>>,
     epoch: u64,
     last_id: u64,
@@ -41,6 +43,7 @@ impl Scheduler {
             state: State::new(settings.clone()),
             settings,
             now: START,
+            instant: Instant::from_micros(1 << 52),
             disk: BTreeMap::new(),
             epoch: 0,
             last_id: 0,
@@ -71,7 +74,8 @@ impl Scheduler {
 
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.state.step(Timestamp::from_micros(self.now * 1000), event, &mut effects);
+        let now = Moment { instant: self.instant, wall: Timestamp::from_micros(self.now * 1000) };
+        self.state.step(now, event, &mut effects);
         for effect in &effects {
             match effect {
                 Effect::Store(change) => match change.content() {
@@ -90,6 +94,7 @@ impl Scheduler {
         let mut effects = Vec::new();
         for _ in 0..seconds {
             self.now += 1000;
+            self.instant = self.instant + std::time::Duration::from_secs(1);
             effects.extend(self.step(Event::Tick));
         }
         effects

@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn claim_conflicts_are_only_warnings_without_teams() {
-        let now = model::Timestamp::from_micros(1_500_000_000_000_000);
+        let now = model::Moment::from_micros(1_500_000_000_000_000);
         let mut state = State::new(Settings::default(), 1);
         state.step(
             now,

@@ -1,7 +1,7 @@
 //! Dry runs: apply a change to a copy of the state and report its effect.
 
 use axum::response::Response;
-use model::Timestamp;
+use model::Moment;
 use model::overview::VolumeRow;
 use scheduling::DryRunResponse;
 use scheduling::json::ObjectNames;
@@ -28,7 +28,7 @@ pub(super) struct DryRun {
 
 impl DryRun {
     /// Makes a change to a copy of the state. Fails as the change itself would.
-    pub(super) fn new(view: &View, now: Timestamp, change: Change) -> Result<DryRun, Refusal> {
+    pub(super) fn new(view: &View, now: Moment, change: Change) -> Result<DryRun, Refusal> {
         // Re-creating a deleted app destroys the old volumes, too.
         let ending =
             change.apps.iter().filter(|(id, app)| app.target.is_none() || view.run_spec(id).is_none());
@@ -73,13 +73,7 @@ impl DryRun {
 
     /// Describes the change's effect on an app or a pod. `ignored` lists the values of its definition that have no
     /// effect.
-    pub(super) fn of_app(
-        &self,
-        before: &View,
-        now: Timestamp,
-        id: &PathId,
-        mut ignored: Vec<String>,
-    ) -> Value {
+    pub(super) fn of_app(&self, before: &View, now: Moment, id: &PathId, mut ignored: Vec<String>) -> Value {
         let old = before.run_spec(id).map(|(_, goal)| goal);
         let new = self.after.run_spec(id).map(|(_, goal)| goal);
         let warning =

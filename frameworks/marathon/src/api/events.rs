@@ -1,11 +1,11 @@
 //! The event stream: names, formats and filters of events, and `GET /v2/events`.
 
 use axum::response::Response;
-use model::Timestamp;
+use model::Moment;
 use scheduling::time;
 use security::access::{Action, Object};
 use serde_json::{Value, json};
-use serving::clock::Clock;
+use serving::clock;
 use serving::revocation::{Revocation, break_off};
 use serving::{EventHub, WeakEventHub};
 
@@ -39,9 +39,9 @@ fn paths_in(event: &Value) -> Vec<&str> {
 }
 
 /// Publishes an event that has no [`Notice`], about a path or the scheduler itself.
-fn publish_event(events: &EventHub, now: Timestamp, name: &str, about: Option<&PathId>, mut event: Value) {
+fn publish_event(events: &EventHub, now: Moment, name: &str, about: Option<&PathId>, mut event: Value) {
     event["eventType"] = name.into();
-    event["timestamp"] = time::format(now).into();
+    event["timestamp"] = time::format(now.wall).into();
     send(events, name, &event, about.map(PathId::as_str).as_slice());
 }
 
@@ -71,7 +71,6 @@ fn filter(parameters: &Parameters) -> impl Fn(&str) -> bool + Send + use<> {
 /// A subscribed client. When it is dropped, an event informs the other clients.
 struct Subscriber {
     events: WeakEventHub,
-    clock: Clock,
     address: String,
 }
 
@@ -80,7 +79,7 @@ impl Drop for Subscriber {
         // The event hub is dropped when this process loses leadership, and all streams end.
         if let Some(events) = self.events.upgrade() {
             let event = json!({"remoteAddress": self.address});
-            publish_event(&events, self.clock.now(), "event_stream_detached", None, event);
+            publish_event(&events, clock::now(), "event_stream_detached", None, event);
         }
     }
 }
@@ -92,7 +91,7 @@ impl Api {
         let address = request.client.peer().ip().to_string();
         let attached = json!({"remoteAddress": address});
         let is_wanted = filter(&request.parameters);
-        let subscriber = Subscriber { events: events.downgrade(), clock: self.clock, address };
+        let subscriber = Subscriber { events: events.downgrade(), address };
         let (permissions, subject) = (self.context.permissions.clone(), request.rights.subject().clone());
         let response = events.subscribe_to(&request.client, move |key| {
             // Dropped at the end of the stream.
@@ -119,7 +118,7 @@ impl ApiRequest {
     }
 
     pub(super) fn publish_group_failure(&self, group: &PathId, refusal: &Refusal) {
-        let (version, reason) = (time::format(self.now), &refusal.body["message"]);
+        let (version, reason) = (time::format(self.now.wall), &refusal.body["message"]);
         self.publish(
             "group_change_failed",
             group,

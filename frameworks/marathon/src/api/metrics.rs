@@ -1,7 +1,8 @@
 //! Metrics under the names of Marathon 1.7 and later, as JSON and for Prometheus.
 
-use model::Timestamp;
+use model::Moment;
 use scheduling::LeadershipState;
+use serving::clock;
 
 use super::server::Api;
 use crate::logic::{InstanceState, PathId, Phase, View};
@@ -10,8 +11,8 @@ use crate::service::LeaderHandle;
 impl Api {
     /// All gauges; those of the apps only on the leader.
     pub(super) fn gauges(&self) -> Vec<(&'static str, f64)> {
-        let now = self.clock.now();
-        let mut all = vec![("marathon.uptime.gauge.seconds", now.since(self.clock.started()).as_secs_f64())];
+        let now = clock::now();
+        let mut all = vec![("marathon.uptime.gauge.seconds", now.since(self.started).as_secs_f64())];
         if let LeadershipState::Leading(leader) = self.context.leadership.state() {
             all.extend(gauges(&leader, &leader.event_loop.view(), now));
         }
@@ -19,7 +20,7 @@ impl Api {
     }
 }
 
-fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str, f64); 14] {
+fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f64); 14] {
     let count = |number: usize| u32::try_from(number).map_or(f64::MAX, f64::from);
     let root = PathId::root();
     let waiting = view.apps.values().filter_map(|app| app.missing);

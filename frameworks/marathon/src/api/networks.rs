@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn scaled_apps_need_an_address_for_each_instance() {
-        let (now, mut effects) = (model::Timestamp::from_micros(1_500_000_000_000_000), Vec::new());
+        let (now, mut effects) = (model::Moment::from_micros(1_500_000_000_000_000), Vec::new());
         let mut state = State::new(Settings::default(), 1);
         state.step(
             now,

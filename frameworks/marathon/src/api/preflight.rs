@@ -12,6 +12,7 @@ use scheduling::reservation::label;
 use scheduling::stack_volumes;
 use security::access::{AccessRecord, Path};
 use serde_json::Value;
+use serving::clock;
 use wire::query::encode;
 
 use super::Refusal;
@@ -272,7 +273,7 @@ impl Api {
             }
             // Definitions also differ in values that the logic assigns, such as service ports. Only a dry run is exact.
             if let Some(why) = obstacle
-                && DryRun::new(view, self.clock.now(), Change { force: true, ..change.clone() })?
+                && DryRun::new(view, clock::now(), Change { force: true, ..change.clone() })?
                     .replaces(view, id)
             {
                 return Err(Refusal::rule(

@@ -12,13 +12,13 @@ use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION, X_FRAME_OPTIONS, X_XSS_PROTECTION,
 };
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
-use model::Timestamp;
+use model::Moment;
 use model::history::Author;
 use scheduling::{ApiContext, MasterClient, RequestTarget, metrics, subject_of, with_body, with_warnings};
 use security::access::{AccessRecord, Rights};
 use serde::Serialize;
 use serde_json::{Value, json};
-use serving::clock::Clock;
+use serving::clock;
 use serving::server::ConnectionHandle;
 
 use super::Refusal;
@@ -40,7 +40,7 @@ const MAX_TRIES: usize = 10;
 pub(crate) struct Api {
     pub(super) cluster: Cluster,
     pub(super) config: Config,
-    pub(super) clock: Clock,
+    pub(super) started: model::Instant,
     pub(super) context: ApiContext<LeaderHandle>,
 }
 
@@ -56,14 +56,14 @@ pub(super) struct ApiRequest {
     /// All grants, for their workload policies.
     pub grants: Arc<AccessRecord>,
     pub leader: LeaderHandle,
-    pub now: Timestamp,
+    pub now: Moment,
     pub master: MasterClient,
     /// About the images of apps. They become headers of the response.
     pub warnings: Arc<Mutex<BTreeSet<(PathId, String)>>>,
 }
 
 impl Api {
-    pub(crate) fn router(config: Config, clock: Clock, context: ApiContext<LeaderHandle>) -> Router {
+    pub(crate) fn router(config: Config, context: ApiContext<LeaderHandle>) -> Router {
         // Agents don't support the other features yet.
         let cluster = Cluster {
             role: config.service.role.clone(),
@@ -71,7 +71,7 @@ impl Api {
             ..Cluster::default()
         };
         let console = config.console.clone().unwrap_or_default();
-        let api = Api { cluster, config, clock, context };
+        let api = Api { cluster, config, started: clock::now().instant, context };
         console.merge(Router::new().fallback(handle).with_state(Arc::new(api)))
     }
 
@@ -118,7 +118,7 @@ impl Api {
         let rights = self.context.permissions.admit(subject, check).await?;
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
-        let (method, uri, headers, now) = (head.method, head.uri, head.headers, self.clock.now());
+        let (method, uri, headers, now) = (head.method, head.uri, head.headers, clock::now());
         let grants = self.context.permissions.current_grants();
         let request = ApiRequest {
             method,

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use axum::response::Response;
-use model::Timestamp;
+use model::Moment;
 use model::overview::STACK_LABEL;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ impl ApiRequest {
             let round = Instant::now();
             let seen = event_loop.view();
             let Status { body, changes_in } =
-                status(&self.view(), self.now + began.elapsed(), name, with_apps);
+                status(&self.view(), self.now.after(began.elapsed()), name, with_apps);
             let left = MAX_WAIT.saturating_sub(began.elapsed());
             if body["token"] != after || left.is_zero() {
                 return ok(&body);
@@ -47,7 +47,7 @@ impl ApiRequest {
     }
 }
 
-fn status(view: &View, now: Timestamp, name: &str, with_apps: bool) -> Status {
+fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
     let is_own = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
     let own = changing

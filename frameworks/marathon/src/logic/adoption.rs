@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use api::labels::RESERVATION_LABEL;
 use api::{InstanceId, Version};
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Moment};
 use scheduling::TaskFacts;
 use scheduling::reservation::label;
 
@@ -25,7 +25,7 @@ impl State {
     /// `None` if the app has no active goal, or one with other containers or persistent volumes.
     pub(super) fn adopt(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         survivor: &Survivor,
         out: &mut Vec<Effect>,
@@ -42,7 +42,7 @@ impl State {
         if running.is_empty() {
             return None;
         }
-        let since = Version::default().next(facts.since.map_or(now, |since| since.min(now)));
+        let since = Version::default().next(facts.since.map_or(now.wall, |since| since.min(now.wall)));
         let mut record = Instance {
             config,
             agent: facts.agent.clone(),
@@ -69,7 +69,7 @@ impl State {
             out.push(Effect::Store(RecordChange::Spec(id.app.clone(), config, Some(spec.clone()))));
         }
         self.hold_addresses(id, &record);
-        let mut instance = InstanceState::new(record, spec, 0, true);
+        let mut instance = InstanceState::new(now, record, spec, 0, true);
         instance.is_leaving = self.moves.is_leaving(&survivor.agent);
         instance.save(id, out);
         self.instances.insert(id.clone(), instance);
@@ -84,7 +84,7 @@ impl State {
     /// The reservation that a survivor runs on, which may be newer than the backup as well.
     fn reservation_among(
         &self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         goal: &Goal,
         facts: &TaskFacts,

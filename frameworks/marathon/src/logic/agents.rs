@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::PathId;
-use model::{AgentId, Timestamp};
+use model::{AgentId, Moment};
 
 use super::amounts::{AgentSize, Amounts};
 use super::constraints::Spread;
@@ -16,7 +16,7 @@ use super::unfit::Unfit;
 
 impl State {
     /// Remembers the size of agents. Apps that run on all agents are reconciled when there are new ones.
-    pub(super) fn learn_agents<'a>(&mut self, now: Timestamp, offers: impl Iterator<Item = &'a Offer>) {
+    pub(super) fn learn_agents<'a>(&mut self, now: Moment, offers: impl Iterator<Item = &'a Offer>) {
         let (mut first, mut larger) = (BTreeMap::new(), Vec::new());
         for offer in offers {
             let (id, size) = (&offer.agent.id, AgentSize::of(&offer.resources));
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// The number of agents for an app that has an instance on each. Lost and drained agents don't count.
-    pub(super) fn matching_agents(&self, now: Timestamp, app: &PathId, goal: &Goal) -> u32 {
+    pub(super) fn matching_agents(&self, now: Moment, app: &PathId, goal: &Goal) -> u32 {
         let fits = |known: &LastOffer| known.unfit(now, &self.settings, &goal.spec).is_none();
         let instances = instances_of(&self.instances, app).map(|(_, instance)| instance);
         let reachable = instances.filter(|one| !one.is_leaving && !one.is_unreachable());
@@ -79,8 +79,8 @@ pub(super) fn places<'a>(goal: &Goal, agents: impl Iterator<Item = &'a Arc<Agent
 
 impl LastOffer {
     /// Why an agent could never run an instance of an app, even if it were empty. Constraints are not checked here.
-    pub(super) fn unfit(&self, now: Timestamp, settings: &Settings, spec: &Spec) -> Option<Unfit> {
-        if self.offer.maintenance.is_some_and(|start| start <= now) {
+    pub(super) fn unfit(&self, now: Moment, settings: &Settings, spec: &Spec) -> Option<Unfit> {
+        if self.offer.maintenance.is_some_and(|start| start <= now.wall) {
             return Some(Unfit::Mismatch(Mismatch::Maintenance));
         }
         let roles = accepted_roles(settings, spec);

@@ -9,7 +9,7 @@ use api::{InstanceId, PathId, ReservationId};
 use model::replicas::for_replica;
 use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
-use model::{AgentId, CollectTree as _, CowMap, Timestamp};
+use model::{AgentId, CollectTree as _, CowMap, Moment};
 use scheduling::Agent;
 
 use super::reservations::{ReservationState, Stage, reservations_of};
@@ -75,7 +75,7 @@ impl State {
         own.as_ref().and_then(is_held).is_some() || copies.any(|copy| map.context.held.contains_key(&copy.id))
     }
 
-    pub(super) fn follow_arrivals(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    pub(super) fn follow_arrivals(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let context = self.volumes.known.map.context.clone();
         for arrival in &context.arrivals {
             if let Some(handover) = &arrival.handover
@@ -109,7 +109,7 @@ impl State {
 
     fn take_over(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         arrival: &Arrival,
         handover: &Handover,
         out: &mut Vec<Effect>,

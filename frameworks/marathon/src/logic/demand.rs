@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::PathId;
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Instant};
 
 use super::Effect;
 use super::spec::Spec;
@@ -17,19 +17,19 @@ const SUPPRESS_DELAY: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OfferDemand {
     pub requests: scheduling::OfferDemand,
-    pub session_began: Timestamp,
+    pub session_began: Instant,
     /// All roles get offers until this time.
-    suppress_from: Timestamp,
+    suppress_from: Instant,
     /// Whether offers are needed until then, to find leftover reservations.
     is_searching: bool,
     /// Offers have arrived since they were requested. From then on the master offers each new agent.
     answered: bool,
     /// All agents that existed at this time are known.
-    pub agents_known_at: Timestamp,
+    pub agents_known_at: Instant,
 }
 
 impl OfferDemand {
-    pub(super) fn reset(&mut self, now: Timestamp) {
+    pub(super) fn reset(&mut self, now: Instant) {
         let requests = scheduling::OfferDemand::new(now);
         let suppress_from = now + SUPPRESS_DELAY;
         *self = OfferDemand { requests, session_began: now, suppress_from, ..OfferDemand::default() };
@@ -70,7 +70,7 @@ impl State {
     }
 
     /// Requests the offers of all roles for a moment, since only offers show leftover reservations.
-    pub(super) fn search_reservations(&mut self, now: Timestamp) {
+    pub(super) fn search_reservations(&mut self, now: Instant) {
         if self.all_roles().any(|role| role != "*") {
             self.offer_demand.suppress_from = now + SUPPRESS_DELAY;
             self.offer_demand.is_searching = true;
@@ -94,7 +94,7 @@ impl State {
         self.all_roles().cloned().partition(|role| needed.contains(role))
     }
 
-    pub(super) fn update_offer_demand(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    pub(super) fn update_offer_demand(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let suppress_from = self.offer_demand.suppress_from;
         let is_searching = self.offer_demand.is_searching && now < suppress_from;
         // Apps that run on all agents need offers to learn of new agents.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::{DeploymentId, PathId, Version};
 use model::history::Author;
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Instant, Moment};
 
 use super::event::{AppChange, Change, Limits, Target};
 use super::records::RecordChange;
@@ -49,14 +49,14 @@ impl NewDeployment {
 impl State {
     pub(super) fn change(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         change: Change,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         self.check_unchanged(&change)?;
         let Change { apps, mut groups, whole_group, force, limits, author } = change;
         self.add_new_groups(&apps, &mut groups);
-        let version = self.last_version.next(now);
+        let version = self.last_version.next(now.wall);
         let (mut goals, mut assigned) = (Goals::new(), BTreeSet::new());
         let mut restarted = Vec::new();
         for (app, AppChange { target, .. }) in apps {
@@ -174,7 +174,7 @@ impl State {
     /// Sets the desired goals. Conflicting deployments end, and this one takes over their remaining apps.
     pub(super) fn start_deployment(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         new: NewDeployment,
         out: &mut Vec<Effect>,
     ) -> DeploymentId {
@@ -239,7 +239,7 @@ impl State {
             record.rollout =
                 Some(Rollout { deployment: id, version, previous, cancelled, replaced, limit, groups });
             self.store_app(app, out);
-            self.join_deployment(app, Timestamp::ZERO);
+            self.join_deployment(now, app, Instant::ZERO);
         }
         self.make_plan(id);
         self.begin_steps(now, id, out);
@@ -303,7 +303,7 @@ impl State {
     }
 
     /// Adds an app to the deployment that its record names. A deadline before `earliest` is moved to that time.
-    pub(super) fn join_deployment(&mut self, app: &PathId, earliest: Timestamp) {
+    pub(super) fn join_deployment(&mut self, now: Moment, app: &PathId, earliest: Instant) {
         self.dirty.insert(app.clone());
         let Some(rollout) = self.rollout(app).cloned() else { return };
         let id = rollout.deployment;
@@ -314,15 +314,22 @@ impl State {
         Arc::make_mut(&mut deployment.apps).insert(app.clone());
         deployment.unfinished.insert(app.clone(), ());
         let deadline = rollout.limit.and_then(|limit| limit.deadline);
-        self.timers.extend(deadline.map(|when| (when.time().max(earliest), Timer::Deadline(id))));
+        let deadline = deadline.map(|when| now.instant_of(when.time()).max(earliest));
+        if let Some(deadline) = deadline {
+            self.timers.insert((deadline, Timer::Deadline(id)));
+        }
+        if let Some(app) = self.apps.get_mut(app) {
+            app.rollout_began = super::tasks::instant_of(now, rollout.version);
+            app.rollout_deadline = deadline;
+        }
     }
 
     /// Restores all deployments from the records of their apps after an election.
-    pub(super) fn join_stored_deployments(&mut self, earliest: Timestamp) {
+    pub(super) fn join_stored_deployments(&mut self, now: Moment, earliest: Instant) {
         for id in self.apps.keys().cloned().collect::<Vec<_>>() {
             let desired = self.desired(&id).cloned();
             self.count_service_ports(None, desired.as_ref());
-            self.join_deployment(&id, earliest);
+            self.join_deployment(now, &id, earliest);
         }
         for id in self.deployments.keys().copied().collect::<Vec<_>>() {
             self.make_plan(id);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{InstanceId, Uuid, Version};
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::Effect;
@@ -44,7 +44,7 @@ impl State {
     /// Applies the restart policy to a terminal status that ends an instance. Returns whether the instance is finished.
     pub(super) fn record_exit(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
         state: TaskState,
@@ -68,11 +68,11 @@ impl State {
         }
         let count = app.record.active.as_ref().and_then(|goal| goal.count.number()).unwrap_or(app.agents);
         let exits = &mut app.record.exits;
-        if exits.attempts == 0
-            || options.restart_window.is_some_and(|window| now > exits.since.time() + window)
-        {
+        let began = app.exits_began.unwrap_or_else(|| super::tasks::instant_of(now, exits.since));
+        if exits.attempts == 0 || options.restart_window.is_some_and(|window| now > began + window) {
+            app.exits_began = Some(now.instant);
             exits.attempts = 0;
-            exits.since = Version::default().next(now);
+            exits.since = Version::default().next(now.wall);
         }
         let is_exhausted =
             options.restart.max_attempts.is_some_and(|most| exits.attempts >= most.saturating_mul(count));

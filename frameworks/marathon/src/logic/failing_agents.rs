@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{InstanceId, PathId, Version};
+use api::{InstanceId, PathId};
 use backoff::Backoff;
-use model::{AgentId, CowMap, Timestamp};
+use model::{AgentId, CowMap, Instant, Moment};
 
 use super::event::Agent;
 use super::state::{ConfigId, InstanceState, Phase, instances_of};
@@ -40,8 +40,8 @@ struct FailingAgent {
 #[derive(Clone, Debug, Default)]
 struct FailedLaunches {
     count: u32,
-    first: Timestamp,
-    last: Timestamp,
+    first: Instant,
+    last: Instant,
     message: String,
 }
 
@@ -51,18 +51,18 @@ impl FailedLaunches {
     }
 
     /// Whether no launch was successful since the first failure.
-    fn is_current(&self, last_success: Option<&Version>) -> bool {
-        last_success.is_none_or(|launched| launched.time() < self.first)
+    fn is_current(&self, last_success: Option<&Instant>) -> bool {
+        last_success.is_none_or(|launched| *launched < self.first)
     }
 }
 
 impl InstanceState {
     /// Whether its launch succeeded: it has run for a while.
-    fn has_run(&self, now: Timestamp) -> bool {
-        self.record.started.is_some_and(|started| now >= started.time() + MIN_RUN_TIME)
+    fn has_run(&self, now: Moment) -> bool {
+        self.started_at.is_some_and(|started| now >= started + MIN_RUN_TIME)
     }
 
-    fn runs_well(&self, now: Timestamp) -> bool {
+    fn runs_well(&self, now: Moment) -> bool {
         self.phase == Phase::Running && self.has_run(now)
     }
 }
@@ -71,7 +71,7 @@ impl FailingAgents {
     /// Records that an instance exited or never ran. It counts as a failed launch unless it ran for a while.
     pub(super) fn on_failure(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
         message: &str,
@@ -84,9 +84,9 @@ impl FailingAgents {
             || FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None },
             |known| FailingAgent::clone(known),
         );
-        let new = || FailedLaunches { first: now, ..FailedLaunches::default() };
+        let new = || FailedLaunches { first: now.instant, ..FailedLaunches::default() };
         let failed = known.launches.entry(key).or_insert_with(new);
-        (failed.count, failed.last, failed.message) = (failed.count + 1, now, message.to_owned());
+        (failed.count, failed.last, failed.message) = (failed.count + 1, now.instant, message.to_owned());
         self.0.insert(record.agent.id.clone(), known);
     }
 
@@ -100,7 +100,7 @@ impl FailingAgents {
         }
     }
 
-    pub(super) fn forget_old(&mut self, now: Timestamp) {
+    pub(super) fn forget_old(&mut self, now: Moment) {
         let is_old = |failed: &FailedLaunches| now > failed.last + FORGET_AFTER;
         let has_old = |known: &FailingAgent| known.launches.values().any(is_old);
         let agents: Vec<AgentId> =
@@ -123,11 +123,11 @@ impl FailingAgents {
     /// The agents that get no new instances at the moment.
     pub(super) fn avoided(
         &self,
-        now: Timestamp,
+        now: Moment,
         instances: &CowMap<InstanceId, InstanceState>,
     ) -> AvoidedAgents {
         // The last successful launch of each config on each agent.
-        let mut by_config: BTreeMap<&(PathId, ConfigId), BTreeMap<&AgentId, Version>> = BTreeMap::new();
+        let mut by_config: BTreeMap<&(PathId, ConfigId), BTreeMap<&AgentId, Instant>> = BTreeMap::new();
         let mut avoided = BTreeMap::new();
         for (id, known) in self.0.iter() {
             let (mut apps, mut message) = (BTreeSet::new(), "");
@@ -160,15 +160,15 @@ impl FailingAgents {
     /// works on: then the agents aren't the cause.
     fn last_successes<'a>(
         &self,
-        now: Timestamp,
+        now: Moment,
         config: &(PathId, ConfigId),
         instances: &'a CowMap<InstanceId, InstanceState>,
-    ) -> BTreeMap<&'a AgentId, Version> {
-        let mut successes: BTreeMap<&AgentId, Version> = BTreeMap::new();
+    ) -> BTreeMap<&'a AgentId, Instant> {
+        let mut successes: BTreeMap<&AgentId, Instant> = BTreeMap::new();
         for (_, instance) in instances_of(instances, &config.0) {
             if instance.record.config == config.1 && instance.runs_well(now) {
                 let last = successes.entry(&instance.record.agent.id).or_default();
-                *last = instance.record.launched.max(*last);
+                *last = instance.launched_at.max(*last);
             }
         }
         let (mut failing, mut working) = (0, successes.len());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::InstanceId;
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState, Timestamp};
 
 use super::Effect;
 use super::event::Status;
@@ -86,7 +86,7 @@ impl CheckState {
 impl State {
     pub(super) fn on_health_check(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         check: usize,
         result: Result<(), String>,
@@ -122,7 +122,7 @@ impl State {
     /// checks of the task that agents run.
     pub(super) fn on_agents_check(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         task: usize,
         status: &Status,
@@ -211,20 +211,20 @@ impl InstanceState {
         self.record.healthy == Some(true) || made.all(|(state, _)| state.first_success.is_some())
     }
 
-    fn take_result(&mut self, now: Timestamp, check: usize, result: Result<(), String>) {
+    fn take_result(&mut self, now: Moment, check: usize, result: Result<(), String>) {
         self.checks.resize_with(self.spec.health_checks.len(), CheckState::default);
         let (Some(state), Some(definition)) =
             (self.checks.get_mut(check), self.spec.health_checks.get(check))
         else {
             return;
         };
-        let start = self.record.started.unwrap_or(self.record.launched).time();
+        let start = self.started_at.unwrap_or(self.launched_at);
         let in_grace_period = now < start + Duration::from_secs(definition.grace_period_seconds);
         match result {
-            Ok(()) => state.pass(now),
+            Ok(()) => state.pass(now.wall),
             Err(why) => {
                 let retries = self.spec.options().health_retries.unwrap_or(DEFAULT_MAX_FAILURES);
-                state.fail(now, why, definition, retries, in_grace_period);
+                state.fail(now.wall, why, definition, retries, in_grace_period);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::{InstanceId, PathId, Version};
 use model::history::Author;
-use model::{CollectTree as _, TaskState, Timestamp};
+use model::{CollectTree as _, Instant, Moment, TaskState};
 
 use super::deploy::{Goals, NewDeployment};
 use super::health::Health;
@@ -22,7 +22,7 @@ impl State {
     /// Kills instances on a user's request. The kill budget doesn't apply. With `scaled_by` they aren't replaced.
     pub(super) fn kill_chosen(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         mut instances: Vec<InstanceId>,
         scaled_by: Option<Author>,
         force: bool,
@@ -31,7 +31,7 @@ impl State {
         instances.retain(|id| self.instances.get(id).is_some_and(|instance| !instance.record.is_stopping()));
         instances.sort();
         instances.dedup();
-        let version = self.last_version.next(now);
+        let version = self.last_version.next(now.wall);
         let mut deployment = None;
         let scale = scaled_by.is_some();
         if let Some(author) = scaled_by {
@@ -64,7 +64,7 @@ impl State {
 
     /// Stores that an instance is being stopped, and informs load balancers. Without the record the next leader might
     /// stop other instances.
-    pub(super) fn stop(&mut self, now: Timestamp, id: &InstanceId, out: &mut Vec<Effect>) {
+    pub(super) fn stop(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
         let default = self.settings.drain_delay;
         let needs_drain = self.needs_drain(id);
         let Some(instance) = self.instances.get_mut(id) else { return };
@@ -73,7 +73,8 @@ impl State {
             let agent = instance.record.agent.id.clone();
             out.push(Effect::ReportReadiness { task: id.task_id_of(None), agent, is_ready: false });
         }
-        instance.record.stopping = Some(Version::default().next(now + delay));
+        instance.record.stopping = Some(Version::default().next(now.wall + delay));
+        instance.kill_at = Some(now + delay);
         instance.save(id, out);
         let message = match delay.as_secs() {
             0 => "The task is being killed".to_owned(),
@@ -104,9 +105,9 @@ impl State {
 
     /// Sends a KILL to an instance whose drain time is over. Each later status sends another KILL, since the last one
     /// may have been lost.
-    pub(super) fn kill_if_due(&mut self, now: Timestamp, id: &InstanceId, out: &mut Vec<Effect>) {
+    pub(super) fn kill_if_due(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
         let Some(instance) = self.instances.get(id) else { return };
-        let is_due = instance.record.stopping.is_some_and(|when| when.time() <= now);
+        let is_due = instance.kill_at.is_some_and(|when| when <= now);
         if !is_due || instance.last_kill.is_some_and(|last| now < last + MIN_KILL_INTERVAL) {
             return;
         }
@@ -116,7 +117,7 @@ impl State {
             grace: instance.spec.kill_grace(container),
         }));
         if let Some(instance) = self.instances.get_mut(id) {
-            instance.last_kill = Some(now);
+            instance.last_kill = Some(now.instant);
         }
     }
 }
@@ -146,11 +147,12 @@ impl InstanceState {
 
     /// Resumes the drain that an earlier leader began, and returns the time of the KILL. That leader's clock may have
     /// been ahead, so the delay is capped.
-    pub(super) fn resume_drain(&mut self, now: Timestamp, default: Duration) -> Option<Timestamp> {
+    pub(super) fn resume_drain(&mut self, now: Moment, default: Duration) -> Option<Instant> {
         let planned = self.record.stopping?;
-        let when = planned.min(Version::default().next(now + self.drain_delay(default)));
+        let when = planned.min(Version::default().next(now.wall + self.drain_delay(default)));
         self.record.stopping = Some(when);
-        Some(when.time()).filter(|when| *when > now)
+        self.kill_at = Some(now.instant_of(when.time()));
+        self.kill_at.filter(|when| *when > now)
     }
 
     fn drain_delay(&self, default: Duration) -> Duration {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use api::{PathId, Version};
+use api::PathId;
 use backoff::Backoff;
-use model::{Milli, Timestamp};
+use model::{Instant, Milli, Moment};
 
 use super::spec::Spec;
 use super::state::State;
@@ -17,9 +17,9 @@ const RESET_AFTER: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LaunchDelay {
     pub delay: Duration,
-    last_failure: Timestamp,
+    last_failure: Instant,
     /// The app's next launch is at this time or later.
-    pub until: Timestamp,
+    pub until: Instant,
 }
 
 impl LaunchDelay {
@@ -27,19 +27,19 @@ impl LaunchDelay {
     /// count. Returns whether it was a new one.
     pub(super) fn on_failure(
         &mut self,
-        now: Timestamp,
-        launched: Version,
-        started: Version,
+        now: Moment,
+        launched: Instant,
+        started: Instant,
         spec: &Spec,
     ) -> bool {
-        if launched.millis() < self.last_failure.micros() / 1000 {
+        if launched < self.last_failure {
             return false;
         }
         let backoff = Backoff::new(seconds(spec.backoff_seconds), seconds(spec.max_launch_delay_seconds))
             .with_factor(u64::try_from(spec.backoff_factor.millis()).unwrap_or(1000));
-        let ran_long = now >= started.time() + RESET_AFTER;
+        let ran_long = now >= started + RESET_AFTER;
         self.delay = if ran_long { backoff.first() } else { backoff.after(self.delay) };
-        (self.last_failure, self.until) = (now, now + self.delay);
+        (self.last_failure, self.until) = (now.instant, now + self.delay);
         true
     }
 }

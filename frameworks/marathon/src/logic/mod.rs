@@ -61,7 +61,7 @@ pub mod view;
 use std::sync::Arc;
 
 use model::random::SeededRng;
-use model::{CowMap, Timestamp};
+use model::{CowMap, Instant, Moment};
 
 pub use addresses::HeldAddresses;
 pub use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
@@ -133,7 +133,7 @@ impl State {
             dirty: Default::default(),
             published_ports: Default::default(),
             session: 0,
-            last_full_reconciliation: Timestamp::ZERO,
+            last_full_reconciliation: Instant::ZERO,
             offer_demand: Default::default(),
             last_version: Version::default(),
             service_ports: Default::default(),
@@ -143,13 +143,13 @@ impl State {
     }
 
     /// Applies one event and reconciles the changed apps.
-    pub fn step(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    pub fn step(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         self.apply(now, event, out);
         self.reconcile_dirty(now, out);
     }
 
     /// The first half of a step. The service applies all events that have arrived before it reconciles.
-    pub fn apply(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    pub fn apply(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Elected(stored) => self.on_elected(now, *stored, out),
             Event::Subscribed(framework) => {
@@ -205,7 +205,7 @@ impl State {
     }
 
     /// The second half of a step: reconciles each dirty app and advances its deployment.
-    pub fn reconcile_dirty(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    pub fn reconcile_dirty(&mut self, now: Moment, out: &mut Vec<Effect>) {
         while let Some(app) = self.dirty.pop_first() {
             self.published_ports.update(
                 &app,
@@ -216,11 +216,11 @@ impl State {
             self.advance_deployment(now, &app, out);
             self.kill_needless_orphans(&app, out);
         }
-        self.update_offer_demand(now, out);
+        self.update_offer_demand(now.instant, out);
     }
 
     /// When the next [`Event::Tick`] is due.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
+    pub fn next_wakeup(&self) -> Option<Instant> {
         self.timers.first().map(|(when, _)| *when)
     }
 
@@ -245,7 +245,7 @@ impl State {
         }
     }
 
-    fn on_tick(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    fn on_tick(&mut self, now: Moment, out: &mut Vec<Effect>) {
         while self.timers.first().is_some_and(|(when, _)| *when <= now) {
             let Some((_, timer)) = self.timers.pop_first() else { return };
             match timer {
@@ -263,7 +263,7 @@ impl State {
 
     fn on_request(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         request: Request,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {

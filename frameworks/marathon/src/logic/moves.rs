@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::PathId;
-use model::{AgentId, CollectTree as _, OfferId, Timestamp};
+use model::{AgentId, CollectTree as _, Moment, OfferId, Timestamp};
 
 use super::constraints::Spread;
 use super::event::{InverseOffer, Offer};
@@ -48,19 +48,18 @@ pub(super) fn stops_first(spec: &Spec, count: u32) -> bool {
 }
 
 impl State {
-    pub(super) fn on_inverse_offers(&mut self, now: Timestamp, offers: Vec<InverseOffer>) {
+    pub(super) fn on_inverse_offers(&mut self, now: Moment, offers: Vec<InverseOffer>) {
         for mut offer in offers {
-            offer.start = self.leave_from(offer.start);
-            if offer.start > now {
-                self.timers.insert((offer.start, Timer::Leave));
-            }
+            let start = self.leave_from(offer.start);
+            // A drain that has begun goes on if the clock is set back.
+            offer.start = if start <= now.wall { Timestamp::ZERO } else { start };
             self.moves.offers.insert(offer.id.clone(), offer);
         }
         self.update_leaving(now);
     }
 
     /// Forgets one inverse offer, or all of them.
-    pub(super) fn end_inverse_offers(&mut self, now: Timestamp, id: Option<&OfferId>) {
+    pub(super) fn end_inverse_offers(&mut self, now: Moment, id: Option<&OfferId>) {
         self.moves.offers.retain(|known, _| id.is_some_and(|id| id != known));
         self.update_leaving(now);
     }
@@ -77,9 +76,15 @@ impl State {
         offer.maintenance = is_leaving.or(offer.maintenance.map(|start| self.leave_from(start)));
     }
 
-    /// Marks the instances on agents that must be vacated now.
-    pub(super) fn update_leaving(&mut self, now: Timestamp) {
-        let due = self.moves.offers.values().filter(|offer| offer.start <= now);
+    /// Marks the instances on agents that must be vacated now. Each sweep calls it, since the wall clock may be set.
+    pub(super) fn update_leaving(&mut self, now: Moment) {
+        let starts = self.moves.offers.values().map(|offer| now.instant_of(offer.start));
+        if let Some(next) = starts.filter(|start| *start > now).min()
+            && next <= now + scheduling::SWEEP_INTERVAL
+        {
+            self.timers.insert((next, Timer::Leave));
+        }
+        let due = self.moves.offers.values().filter(|offer| offer.start <= now.wall);
         let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect_tree();
         if agents == self.moves.agents {
             return;
@@ -108,7 +113,7 @@ impl State {
 
     /// Decides how to move the instances that `views` marks as moving. Instances that must stop first become outdated,
     /// and instances that stay for now are unmarked.
-    pub(super) fn plan_moves(&mut self, now: Timestamp, id: &PathId, app: &App, views: &mut [InstanceView]) {
+    pub(super) fn plan_moves(&mut self, now: Moment, id: &PathId, app: &App, views: &mut [InstanceView]) {
         let was_waiting = self.moves.awaiting_room.remove(id);
         self.moves.apps.remove(id);
         let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
@@ -149,7 +154,7 @@ impl State {
     }
 
     /// Whether a recent offer fits another instance of an app.
-    fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
+    fn has_room(&self, now: Moment, id: &PathId, app: &App, goal: &Goal) -> bool {
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
         let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
         let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);

@@ -10,7 +10,7 @@ use api::{InstanceId, PathId};
 use model::named_volumes::{NamedVolume, VolumePath};
 use model::replicas::for_replica;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
-use model::{AgentId, CollectTree as _, CowMap, Timestamp};
+use model::{AgentId, CollectTree as _, CowMap, Moment};
 use scheduling::container::Parameter;
 use scheduling::{Agent, ExternalVolume, KnownVolumes};
 
@@ -227,7 +227,7 @@ impl State {
         self.volumes.resolve(&self.settings, id, spec).mounts.into_keys().collect_tree()
     }
 
-    pub(super) fn on_volumes(&mut self, now: Timestamp, update: VolumeUpdate, out: &mut Vec<Effect>) {
+    pub(super) fn on_volumes(&mut self, now: Moment, update: VolumeUpdate, out: &mut Vec<Effect>) {
         for (removed, _) in update.paths.iter().filter(|(_, copies)| copies.is_empty()) {
             for (id, record) in
                 self.volumes.last_hosts.clone().iter().filter(|(_, one)| one.contains_key(removed))
@@ -259,7 +259,7 @@ impl State {
     /// Notes that an instance is launched on an agent. Returns the label for its tasks.
     pub(super) fn use_volumes(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         goal: &Goal,
         instance: &Instance,
@@ -268,7 +268,7 @@ impl State {
         let demand = self.volumes.demand(&self.settings, id, goal, instance.replica.unwrap_or(1));
         let label = demand.label()?;
         let known = &mut self.volumes.known;
-        known.assume(now, &demand, &instance.agent);
+        known.assume(now.instant, &demand, &instance.agent);
         let before = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
         let mut record = VolumeHosts::clone(&before);
         for path in demand.mounts.keys().filter(|path| demand.terms.copies.is_some() && demand.mounts[*path])

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::{InstanceId, PathId};
-use model::{AgentId, TaskId, Timestamp};
+use model::{AgentId, Instant, Moment, TaskId};
 
 use super::Effect;
 use super::event::Status;
@@ -21,13 +21,13 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub(super) struct Orphan {
     agent: Option<AgentId>,
-    found: Timestamp,
+    found: Instant,
 }
 
 pub(super) type Orphans = BTreeMap<PathId, BTreeMap<TaskId, Orphan>>;
 
 impl State {
-    pub(super) fn on_orphan(&mut self, now: Timestamp, status: &Status, runs: bool, out: &mut Vec<Effect>) {
+    pub(super) fn on_orphan(&mut self, now: Moment, status: &Status, runs: bool, out: &mut Vec<Effect>) {
         if self.track_survivor(status, runs, out) {
             return;
         }
@@ -53,8 +53,8 @@ impl State {
     }
 
     /// Returns when the orphan was first found.
-    fn add_orphan(&mut self, now: Timestamp, app: PathId, task: TaskId, agent: Option<AgentId>) -> Timestamp {
-        self.orphans.entry(app).or_default().entry(task).or_insert(Orphan { agent, found: now }).found
+    fn add_orphan(&mut self, now: Moment, app: PathId, task: TaskId, agent: Option<AgentId>) -> Instant {
+        self.orphans.entry(app).or_default().entry(task).or_insert(Orphan { agent, found: now.instant }).found
     }
 
     /// Whether the app still lacks instances of its own, and some must always serve.

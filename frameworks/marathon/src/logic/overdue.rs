@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use model::{TaskState, Timestamp};
+use model::{Instant, Moment, TaskState};
 
 use super::Effect;
 use super::instance_tasks::InstanceTask;
@@ -22,13 +22,13 @@ const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(600);
 
 impl State {
     /// Kills instances that should run by now.
-    pub(super) fn give_up_launches(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    pub(super) fn give_up_launches(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let is_late =
             |instance: &InstanceState| instance.is_starting(now) && now >= self.launch_deadline(instance);
         let late = self.instances.iter().filter(|(_, instance)| is_late(instance));
         let late: Vec<_> = late.map(|(id, instance)| (id.clone(), instance.clone())).collect();
         for (id, instance) in late {
-            let seconds = now.since(instance.record.launched.time()).as_secs();
+            let seconds = now.since(instance.launched_at).as_secs();
             let message = format!("The task was killed because it did not run {seconds} s after its launch");
             self.dirty.insert(id.app.clone());
             self.stop(now, &id, out);
@@ -43,9 +43,9 @@ impl State {
     }
 
     /// The deadline for an instance to start. The image pull doesn't count.
-    fn launch_deadline(&self, instance: &InstanceState) -> Timestamp {
+    fn launch_deadline(&self, instance: &InstanceState) -> Instant {
         let pull = if instance.spec.images().next().is_some() { MAX_PULL_TIME } else { Duration::ZERO };
-        let prepared = instance.prepared.unwrap_or(instance.record.launched.time() + pull);
+        let prepared = instance.prepared.unwrap_or(instance.launched_at + pull);
         let is_confirmed = instance.is_confirmed(self.session);
         let confirmed = self.offer_demand.session_began + MAX_STATUS_INTERVAL;
         let from = if is_confirmed { prepared } else { prepared.max(confirmed) };
@@ -61,7 +61,7 @@ impl InstanceState {
     }
 
     /// Whether the master still reports the task as staging or starting.
-    fn is_starting(&self, now: Timestamp) -> bool {
+    fn is_starting(&self, now: Moment) -> bool {
         let is_new = self.phase == Phase::Launching && !self.has_started() && !self.record.is_stopping();
         is_new && now.since(self.last_status) <= STATUS_TIMEOUT
     }

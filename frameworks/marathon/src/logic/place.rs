@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use model::replicas::replica_of;
 use model::resources::{Amount, Ranges};
-use model::{Milli, Resource, Resources, Timestamp};
+use model::{Milli, Moment, Resource, Resources};
 use scheduling::reservation::Operation;
 use scheduling::{MAX_ACCEPT_SIZE, MAX_LAUNCHES};
 pub use sdk::explanation::Mismatch;
@@ -74,7 +74,7 @@ pub(super) fn accepted_amounts(settings: &Settings, spec: &Spec, offer: &Offer) 
 
 /// Why an app's next instance can't use an offer; `None` if it can.
 pub(super) fn mismatch(
-    now: Timestamp,
+    now: Moment,
     settings: &Settings,
     spec: &Spec,
     spread: &Spread,
@@ -90,7 +90,7 @@ pub(super) fn mismatch(
     if let Some(constraint) = spread.mismatch(spec, &offer.agent) {
         return Some(Mismatch::Constraint(constraint));
     }
-    if offer.maintenance.is_some_and(|start| start <= now) {
+    if offer.maintenance.is_some_and(|start| start <= now.wall) {
         return Some(Mismatch::Maintenance);
     }
     let from = accepted.as_ref().unwrap_or(&offer.resources);
@@ -237,7 +237,7 @@ impl Patience {
 type Rank = (u32, u32, Reverse<Milli>, [u32; 2], u32, usize, Reverse<Milli>, usize);
 
 impl State {
-    pub(super) fn on_offers(&mut self, now: Timestamp, offers: Vec<Offer>, out: &mut Vec<Effect>) {
+    pub(super) fn on_offers(&mut self, now: Moment, offers: Vec<Offer>, out: &mut Vec<Effect>) {
         let candidate = |mut offer: Offer| {
             self.set_maintenance(&mut offer);
             let reserved = self.take_reserved(&mut offer);
@@ -245,7 +245,7 @@ impl State {
         };
         let mut candidates: Vec<Candidate> = offers.into_iter().map(candidate).collect();
         self.offer_demand.on_offers();
-        self.volumes.known.expire(now);
+        self.volumes.known.expire(now.instant);
         self.learn_agents(now, candidates.iter().map(|candidate| &candidate.offer));
         for candidate in &mut candidates {
             let known = self.last_offers.get(&candidate.offer.agent.id);
@@ -260,7 +260,7 @@ impl State {
     }
 
     /// Launches pending instances on the best of some matching offers, and declines unused offers.
-    fn match_offers(&mut self, now: Timestamp, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
+    fn match_offers(&mut self, now: Moment, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut pending = std::mem::take(&mut self.pending);
         let free = |last: &Arc<LastOffer>| (last.offer.resources.cpus(), last.offer.resources.mem());
         let has_other_roles = || candidates.iter().any(|one| one.offer.role != candidates[0].offer.role);
@@ -306,7 +306,7 @@ impl State {
     /// Launches instances of one app, or makes their reservations. Returns whether there were any.
     fn place(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         launch: &mut PendingLaunch,
         round: &mut Round,
@@ -401,7 +401,7 @@ impl State {
     /// Decides for which offers an app waits, instead of using those of a round.
     fn patience(
         &self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         launch: &PendingLaunch,
         round: &Round,
@@ -444,7 +444,7 @@ impl State {
     /// Creates an instance and stores its record. The caller adds it to the ACCEPT.
     pub(super) fn launch(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: InstanceId,
         goal: &Goal,
         offer: &Offer,
@@ -458,7 +458,7 @@ impl State {
             config: goal.config,
             agent: offer.agent.clone(),
             ports,
-            launched: Version::default().next(now),
+            launched: Version::default().next(now.wall),
             started: None,
             healthy: None,
             awaits_readiness: in_deployment && !spec.readiness_checks.is_empty()
@@ -474,7 +474,7 @@ impl State {
         let volume_label = self.use_volumes(now, app, goal, &record, out);
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
-        let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);
+        let mut instance = InstanceState::new(now, record.clone(), spec.clone(), self.session, false);
         instance.is_leaving = self.moves.is_leaving(&offer.agent.id);
         self.instances.insert(id.clone(), instance);
         self.hold_addresses(&id, &record);

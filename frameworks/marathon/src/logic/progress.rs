@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::labels::STARTED_LABEL;
 use api::{DeploymentId, PathId, Version};
-use model::Timestamp;
+use model::Moment;
 
 use super::notice::NoticeKind;
 use super::spec::Count;
@@ -93,7 +93,7 @@ impl Progress {
 impl State {
     /// After an app was reconciled: releases apps that no longer wait for it, and ends the deployment if all apps are
     /// finished.
-    pub(super) fn advance_deployment(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn advance_deployment(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         let Some(id) = self.deployment_of(app) else { return };
         if self.is_held_back(app) {
             self.release_unless_blocked(id, app, out);
@@ -122,7 +122,7 @@ impl State {
 
     /// Marks an app as finished, permanently. If all apps had to be healthy at the same moment, a deployment might
     /// never complete.
-    fn finish_app(&mut self, now: Timestamp, id: DeploymentId, app: &PathId, out: &mut Vec<Effect>) {
+    fn finish_app(&mut self, now: Moment, id: DeploymentId, app: &PathId, out: &mut Vec<Effect>) {
         let (Some(deployment), Some(progress)) = (self.deployments.get(&id), self.progress.get_mut(&id))
         else {
             return;
@@ -145,7 +145,7 @@ impl State {
     }
 
     /// Publishes the first step. Marathon: a new leader does so, too.
-    pub(super) fn begin_steps(&mut self, now: Timestamp, id: DeploymentId, out: &mut Vec<Effect>) {
+    pub(super) fn begin_steps(&mut self, now: Moment, id: DeploymentId, out: &mut Vec<Effect>) {
         let plan = self.deployments.get(&id).map(|deployment| deployment.plan.clone());
         if let Some(plan) = plan.filter(|plan| !plan.steps.is_empty()) {
             self.publish_step(now, &plan, 0, out);
@@ -154,7 +154,7 @@ impl State {
     }
 
     /// Publishes a step. Marathon: the health checks of new definitions begin with it.
-    fn publish_step(&self, now: Timestamp, plan: &Arc<DeploymentPlan>, step: usize, out: &mut Vec<Effect>) {
+    fn publish_step(&self, now: Moment, plan: &Arc<DeploymentPlan>, step: usize, out: &mut Vec<Effect>) {
         self.publish(now, NoticeKind::StepStarted(plan.clone(), step), out);
         // Marathon: there are events about the checks of apps only.
         let is_new = |action: &&Action| {
@@ -170,7 +170,7 @@ impl State {
     }
 
     /// Publishes that health checks ended. The app is finished, so no instance of its previous definition is left.
-    fn publish_removed_checks(&self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
+    fn publish_removed_checks(&self, now: Moment, id: &PathId, out: &mut Vec<Effect>) {
         let Some(record) = self.apps.get(id).map(|app| &app.record) else { return };
         let previous = record.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         let config = record.desired.as_ref().map(|goal| goal.config);
@@ -184,7 +184,7 @@ impl State {
 
     pub(super) fn publish_end(
         &self,
-        now: Timestamp,
+        now: Moment,
         deployment: &Deployment,
         result: Result<(), String>,
         out: &mut Vec<Effect>,
@@ -197,7 +197,7 @@ impl State {
     }
 
     /// Publishes finished steps and those that begin.
-    fn finish_steps(&mut self, now: Timestamp, id: DeploymentId, out: &mut Vec<Effect>) {
+    fn finish_steps(&mut self, now: Moment, id: DeploymentId, out: &mut Vec<Effect>) {
         let (Some(deployment), Some(progress)) = (self.deployments.get(&id), self.progress.get(&id)) else {
             return;
         };
@@ -292,7 +292,7 @@ impl State {
 
     pub(super) fn end_deployment(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: DeploymentId,
         result: Result<(), String>,
         out: &mut Vec<Effect>,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use api::{InstanceId, PathId, Version};
 use model::image_pull::{AgentPull, PullResponse, PullState, is_tag};
-use model::{AgentId, CowMap, TaskState, Timestamp};
+use model::{AgentId, CowMap, Instant, Moment, TaskState};
 
 use super::Effect;
 use super::event::Agent;
@@ -57,7 +57,7 @@ pub(super) struct ImagePull {
     /// Whether some agent has pulled the image for this app. Then its name and credentials are right.
     is_pullable: bool,
     /// When the current attempt began.
-    began: Timestamp,
+    began: Instant,
     /// Whether that attempt has failed on all agents. The next one follows the app's launch delay.
     pub has_failed: bool,
 }
@@ -68,7 +68,7 @@ pub(super) struct OnAgent {
     pub agent: Arc<Agent>,
     pub status: AgentPull,
     /// When the status was reported.
-    pub reported: Timestamp,
+    pub reported: Instant,
 }
 
 impl AppPulls {
@@ -80,9 +80,9 @@ impl AppPulls {
 }
 
 impl ImagePull {
-    fn new(now: Timestamp, image: WantedImage) -> ImagePull {
+    fn new(now: Moment, image: WantedImage) -> ImagePull {
         let agents = BTreeMap::new();
-        ImagePull { image, agents, holders: None, is_pullable: false, began: now, has_failed: false }
+        ImagePull { image, agents, holders: None, is_pullable: false, began: now.instant, has_failed: false }
     }
 
     /// Whether old instances on an agent have to stay.
@@ -95,7 +95,7 @@ impl ImagePull {
     }
 
     /// Applies the master's response. Returns whether a state has changed, not only the progress.
-    fn apply(&mut self, now: Timestamp, response: PullResponse) -> bool {
+    fn apply(&mut self, now: Moment, response: PullResponse) -> bool {
         let holders = Arc::make_mut(self.holders.get_or_insert_default());
         holders.extend(response.holders.into_iter().map(AgentId::new));
         let mut has_changed = false;
@@ -111,7 +111,7 @@ impl ImagePull {
                 holders.insert(on.agent.id.clone());
             }
             on.status = status;
-            on.reported = now;
+            on.reported = now.instant;
         }
         has_changed
     }
@@ -127,9 +127,9 @@ impl ImagePull {
         Some(failed)
     }
 
-    fn retry(&mut self, now: Timestamp) {
+    fn retry(&mut self, now: Moment) {
         self.has_failed = false;
-        self.began = now;
+        self.began = now.instant;
         for on in self.agents.values_mut().filter(|on| on.status.state == PullState::Failed) {
             on.status = AgentPull::default();
         }
@@ -140,7 +140,7 @@ impl State {
     /// Updates the pulls of an app that should have `count` instances, and marks the instances that wait for them.
     pub(super) fn plan_pulls(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         count: u32,
         ids: &[InstanceId],
@@ -190,7 +190,7 @@ impl State {
                     let new = || OnAgent {
                         agent: record.agent.clone(),
                         status: AgentPull::default(),
-                        reported: now,
+                        reported: now.instant,
                     };
                     pull.agents.remove(&record.agent.id).unwrap_or_else(new)
                 });
@@ -205,7 +205,7 @@ impl State {
     /// Handles the master's response to an order. Pulls that fail everywhere count as a failed launch.
     pub(super) fn on_pull_response(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         order: &PullOrder,
         response: PullResponse,
         out: &mut Vec<Effect>,
@@ -219,7 +219,7 @@ impl State {
         if pull.apply(now, response) {
             self.dirty.insert(id.clone());
         }
-        let began = Version::default().next(pull.began);
+        let began = pull.began;
         let Some(failed) = pull.take_failure() else { return };
         let Some(app) = self.apps.get_mut(id) else { return };
         self.dirty.insert(id.clone());
@@ -231,7 +231,8 @@ impl State {
             container: None,
             config: *config,
             agent: failed.agent,
-            started: began,
+            started: Version::default().next(now.wall_of(began)),
+            run_time: now.since(began),
             state: TaskState::Failed,
             message: failed.status.message,
             at: now,

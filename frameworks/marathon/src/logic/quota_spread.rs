@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::PathId;
-use model::Timestamp;
+use model::{Instant, Moment};
 
 use super::constraints::Spread;
 use super::event::Agent;
@@ -48,7 +48,7 @@ impl State {
     /// The search of an app whose role or a parent of it has a limit; `None` for other apps, and after the timeout.
     pub(super) fn agent_search(
         &self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         launch: &PendingLaunch,
     ) -> Option<AgentSearch> {
@@ -57,8 +57,8 @@ impl State {
         let mut roles = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
         roles.find(|role| self.quotas.contains_key(*role))?;
         let (_, since) = self.apps.get(id)?.missing?;
-        let launches = instances_of(&self.instances, id).map(|(_, one)| one.record.launched.time());
-        if now >= launches.fold(since, Timestamp::max) + SEARCH_TIMEOUT {
+        let launches = instances_of(&self.instances, id).map(|(_, one)| one.launched_at);
+        if now >= launches.fold(since.instant, Instant::max) + SEARCH_TIMEOUT {
             return None;
         }
         let fitting =

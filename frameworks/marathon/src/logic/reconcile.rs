@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::{InstanceId, PathId};
-use model::{CollectTree as _, TaskState, Timestamp};
+use model::{CollectTree as _, Instant, Moment, TaskState};
 
 use super::constraints::group_value;
 use super::health::Health;
@@ -24,7 +24,7 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(40);
 
 impl State {
     /// Kills instances, and sets the pending launches.
-    pub(super) fn reconcile_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn reconcile_app(&mut self, now: Moment, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
         self.stop_surplus_replicas(now, id, out);
         let Some(app) = self.apps.get(id).cloned() else { return };
@@ -103,11 +103,11 @@ impl State {
     /// The instances of an app as [`plan`] needs them, and when one of them next changes without an event.
     fn views_of(
         &self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         app: &AppState,
         spec: &Spec,
-    ) -> (Vec<InstanceId>, Vec<InstanceView>, Option<Timestamp>) {
+    ) -> (Vec<InstanceId>, Vec<InstanceView>, Option<Instant>) {
         let on_all_agents = app.record.active.as_ref().is_some_and(|goal| goal.count == Count::All);
         let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
@@ -150,7 +150,7 @@ impl State {
         (ids, views, wakeup)
     }
 
-    fn availability(&self, now: Timestamp, instance: &InstanceState, in_deployment: bool) -> Availability {
+    fn availability(&self, now: Moment, instance: &InstanceState, in_deployment: bool) -> Availability {
         let unobserved = instance.health_unobserved;
         match (instance.phase, instance.health()) {
             _ if !instance.is_confirmed(self.session) => Availability::Unknown,
@@ -172,7 +172,7 @@ impl State {
 
     /// Publishes why an unhealthy instance is killed. Returns its config if it was never healthy: that is a failed
     /// start.
-    fn note_unhealthy(&mut self, now: Timestamp, id: &InstanceId, out: &mut Vec<Effect>) -> Option<ConfigId> {
+    fn note_unhealthy(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) -> Option<ConfigId> {
         let instance = self.instances.get(id)?.clone();
         let cause = instance.failed_check();
         // Marathon: this is a failure of the app, but doesn't delay launches.
@@ -215,7 +215,7 @@ impl State {
         }
     }
 
-    fn remove_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
+    fn remove_app(&mut self, now: Moment, id: &PathId, out: &mut Vec<Effect>) {
         self.release_reservations(now, id, out);
         let Some(app) = self.apps.remove(id) else { return };
         out.push(Effect::Store(RecordChange::App(id.clone(), None)));
@@ -229,7 +229,7 @@ impl State {
 impl InstanceState {
     /// When an unreachable instance becomes inactive. `None` if it is reachable, or if the app forbids replacing it,
     /// since it may still run.
-    fn inactive_from(&self) -> Option<Timestamp> {
+    fn inactive_from(&self) -> Option<Instant> {
         match (self.phase, self.spec.unreachable_strategy) {
             (Phase::Unreachable(since), UnreachableStrategy::Replace { inactive_after_seconds, .. }) => {
                 let seconds = if self.record.is_stopping() { 0 } else { inactive_after_seconds };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use api::{InstanceId, PathId};
 use model::replicas::replica_of;
 use model::services::STACK_LABEL;
-use model::{CollectTree as _, CowMap, Timestamp};
+use model::{CollectTree as _, CowMap, Moment};
 use scheduling::Agent;
 
 use super::Effect;
@@ -66,7 +66,7 @@ impl State {
     }
 
     /// Scales down by stopping the highest numbers, as Docker does. Otherwise a later restart would change the data.
-    pub(super) fn stop_surplus_replicas(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn stop_surplus_replicas(&mut self, now: Moment, id: &PathId, out: &mut Vec<Effect>) {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
         let goal = goal.filter(|goal| goal.spec.has_replica_volumes());
         let Some(count) = goal.and_then(|goal| goal.count.number()) else { return };

@@ -19,7 +19,7 @@ use std::time::Duration;
 pub use api::ReservationId;
 use api::{InstanceId, PathId, Uuid, Version};
 use model::volumes::{Hold, MapContext};
-use model::{AgentId, CollectTree as _, CowMap, TaskId, TaskState, Timestamp};
+use model::{AgentId, CollectTree as _, CowMap, Instant, Moment, TaskId, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::awaited_backups;
@@ -82,7 +82,7 @@ pub struct Reservation {
 impl Reservation {
     /// The record of a reservation whose operations are about to be sent.
     pub(super) fn requested(
-        now: Timestamp,
+        now: Moment,
         id: &ReservationId,
         goal: &Goal,
         agent: Arc<Agent>,
@@ -97,7 +97,7 @@ impl Reservation {
                 .map(|(name, one)| (name.clone(), one.clone()))
                 .collect_tree(),
             ports: Vec::new(),
-            created: Version::default().next(now),
+            created: Version::default().next(now.wall),
             stage: Stage::Requested,
             instance: id.uuid,
             config: goal.config,
@@ -141,19 +141,30 @@ impl Instance {
 pub struct ReservationState {
     pub record: Reservation,
     /// Since when it is expected in offers: since its last operation, the end of its instance, or the session's start.
-    pub(super) since: Timestamp,
+    pub(super) since: Instant,
+    /// The time of `record.released` on the monotonic clock.
+    released_at: Option<Instant>,
     /// The record is from an earlier leader. It may be from a backup, so its stage may be outdated.
     pub(super) is_inherited: bool,
     /// The last offer of its volumes lacked other resources that the next instance needs.
     pub(super) lacks_room: bool,
     /// When an offer of its agent to its role last lacked its overdue volumes.
-    pub(super) missed: Option<Timestamp>,
+    pub(super) missed: Option<Instant>,
     pub(super) growth: Option<Growth>,
 }
 
 impl ReservationState {
-    pub(super) fn new(record: Reservation, now: Timestamp, is_inherited: bool) -> ReservationState {
-        ReservationState { record, since: now, is_inherited, lacks_room: false, missed: None, growth: None }
+    pub(super) fn new(record: Reservation, now: Moment, is_inherited: bool) -> ReservationState {
+        let released_at = record.released.map(|released| super::tasks::instant_of(now, released));
+        ReservationState {
+            record,
+            since: now.instant,
+            released_at,
+            is_inherited,
+            lacks_room: false,
+            missed: None,
+            growth: None,
+        }
     }
 }
 
@@ -221,7 +232,7 @@ impl State {
 
     pub(super) fn insert_reservation(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: ReservationId,
         record: Reservation,
         out: &mut Vec<Effect>,
@@ -231,22 +242,27 @@ impl State {
         self.reservations.insert(id, ReservationState::new(record, now, false));
     }
 
-    pub(super) fn expect_in_offers(&mut self, now: Timestamp, id: &ReservationId) {
+    pub(super) fn expect_in_offers(&mut self, now: Moment, id: &ReservationId) {
         if let Some(reservation) = self.reservations.get_mut(id) {
-            reservation.since = now;
+            reservation.since = now.instant;
         }
     }
 
     /// Marks a reservation to be destroyed with its data.
-    pub(super) fn release_reservation(&mut self, now: Timestamp, id: &ReservationId, out: &mut Vec<Effect>) {
+    pub(super) fn release_reservation(&mut self, now: Moment, id: &ReservationId, out: &mut Vec<Effect>) {
         self.creations.remove(id);
         if self.reservations.contains(id) && self.released.insert(id.clone()) {
-            self.update_reservation(id, out, |record| record.released = Some(Version::default().next(now)));
+            self.update_reservation(id, out, |record| {
+                record.released = Some(Version::default().next(now.wall))
+            });
+            if let Some(reservation) = self.reservations.get_mut(id) {
+                reservation.released_at = Some(now.instant);
+            }
             self.offer_demand.requests.increase();
         }
     }
 
-    pub(super) fn release_reservations(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn release_reservations(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         let all: Vec<_> = reservations_of(&self.reservations, app).map(|(id, _)| id.clone()).collect();
         all.iter().for_each(|id| self.release_reservation(now, id, out));
     }
@@ -266,7 +282,7 @@ impl State {
     /// Kills instances and destroys their volumes, on a user's request. They may have terminated already.
     pub(super) fn wipe(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         instances: Vec<InstanceId>,
         out: &mut Vec<Effect>,
     ) -> Accepted {
@@ -283,7 +299,7 @@ impl State {
 
     /// Gives up reservations that no offer has shown in time, and stops instances whose volumes are released or
     /// replaced.
-    pub(super) fn check_reservations(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn check_reservations(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         self.mark_replaced(app, out);
         let all = self.reservations.clone();
         for (id, reservation) in reservations_of(&all, app) {
@@ -330,8 +346,8 @@ impl State {
     }
 
     /// When a reservation without an instance must be in the offers of its agent.
-    pub(super) fn reservation_deadline(&self, id: &ReservationId) -> Timestamp {
-        let since = self.reservations.get(id).map_or(Timestamp::ZERO, |reservation| reservation.since);
+    pub(super) fn reservation_deadline(&self, id: &ReservationId) -> Instant {
+        let since = self.reservations.get(id).map_or(Instant::ZERO, |reservation| reservation.since);
         since.max(self.offer_demand.session_began) + self.settings.reservation_timeout
     }
 
@@ -407,7 +423,7 @@ impl State {
     }
 
     /// Frees the reservation of an instance that has terminated.
-    pub(super) fn on_resident_end(&mut self, now: Timestamp, id: &InstanceId, instance: &Instance) {
+    pub(super) fn on_resident_end(&mut self, now: Moment, id: &InstanceId, instance: &Instance) {
         let Some(reservation) = instance.reservation_id(id) else { return };
         self.expect_in_offers(now, &reservation);
         self.offer_demand.requests.increase();
@@ -420,10 +436,10 @@ impl State {
         awaited.filter_map(|id| Some((id.task_id(), self.reservations.get(id)?.record.agent.id.clone())))
     }
 
-    pub(super) fn forget_old_reservations(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    pub(super) fn forget_old_reservations(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let is_old = |id: &&ReservationId| {
-            let released = self.reservations.get(*id).and_then(|one| one.record.released);
-            released.is_none_or(|when| now > when.time() + FORGET_RELEASED_AFTER) && !self.is_in_use(id)
+            let released = self.reservations.get(*id).and_then(|reservation| reservation.released_at);
+            released.is_none_or(|when| now > when + FORGET_RELEASED_AFTER) && !self.is_in_use(id)
         };
         let old: Vec<ReservationId> = self.released.iter().filter(is_old).cloned().collect();
         old.iter().for_each(|id| self.forget_reservation(id, out));

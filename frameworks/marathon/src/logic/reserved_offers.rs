@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::PathId;
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::resources::Amount;
-use model::{CollectTree as _, Milli, Resource, Resources, Role, TaskState, Timestamp};
+use model::{CollectTree as _, Instant, Milli, Moment, Resource, Resources, Role, TaskState};
 use scheduling::reservation::{Operation, disk_source, label};
 use sdk::operations::{reserved, volume};
 
@@ -124,12 +124,7 @@ impl State {
     }
 
     /// Compares the records with the reservations that are present in offers or missing from them.
-    pub(super) fn observe_reservations(
-        &mut self,
-        now: Timestamp,
-        offers: &[Candidate],
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn observe_reservations(&mut self, now: Moment, offers: &[Candidate], out: &mut Vec<Effect>) {
         for Candidate { offer, reserved, .. } in offers {
             reserved.iter().for_each(|(id, offered)| self.on_offered(now, id, offered, offer, out));
         }
@@ -150,7 +145,7 @@ impl State {
             let Some(offered) = own.or_else(elsewhere) else { continue };
             let offered = offered.get(&id);
             if let Some(state) = self.reservations.get_mut(&id) {
-                state.missed = offered.is_none().then_some(now);
+                state.missed = offered.is_none().then_some(now.instant);
             }
             if record.released.is_some() {
                 if offered.is_none() {
@@ -182,7 +177,7 @@ impl State {
     /// Updates a reservation whose resources appear in an offer.
     fn on_offered(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &ReservationId,
         offered: &Resources,
         offer: &Offer,
@@ -233,7 +228,7 @@ impl State {
     }
 
     /// Launches instances on the reservations in an offer, and releases those that no instance will use.
-    pub(super) fn use_reservations(&mut self, now: Timestamp, offer: &mut Candidate, out: &mut Vec<Effect>) {
+    pub(super) fn use_reservations(&mut self, now: Moment, offer: &mut Candidate, out: &mut Vec<Effect>) {
         self.create_awaited_volumes(now, offer);
         for (id, offered) in std::mem::take(&mut offer.reserved) {
             let known = self.reservations.get(&id).cloned();
@@ -278,14 +273,14 @@ impl State {
     }
 
     /// Destroys and unreserves resources. The master may refuse that, so it isn't repeated at once.
-    fn send_release(&mut self, now: Timestamp, id: ReservationId, offered: Resources, offer: &mut Candidate) {
-        let is_recent = |(when, sent): &(Timestamp, Resources)| {
+    fn send_release(&mut self, now: Moment, id: ReservationId, offered: Resources, offer: &mut Candidate) {
+        let is_recent = |(when, sent): &(Instant, Resources)| {
             *sent == offered && now < *when + self.settings.reservation_timeout
         };
         if !self.last_releases.get(&id).is_some_and(is_recent) {
             offer.operations.extend(Operation::release(&offered));
             self.expect_in_offers(now, &id);
-            self.last_releases.insert(id, (now, offered));
+            self.last_releases.insert(id, (now.instant, offered));
         }
     }
 
@@ -293,7 +288,7 @@ impl State {
     /// first takes what it lacks from the rest of the offer, and gives up what it no longer needs.
     fn launch_on(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &ReservationId,
         record: &Reservation,
         mut offered: Resources,
@@ -345,7 +340,7 @@ impl State {
     /// Reserves the resources of an instance and creates its volumes; `None` if the offer lacks something.
     pub(super) fn reserve(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         app: &PathId,
         goal: &Goal,
         offer: &mut Candidate,

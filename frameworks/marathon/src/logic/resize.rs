@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use model::resources::Amount;
-use model::{CollectTree as _, Milli, Resource, Resources, Timestamp};
+use model::{CollectTree as _, Instant, Milli, Moment, Resource, Resources};
 use scheduling::reservation::Operation;
 
 use super::amounts::whole;
@@ -25,7 +25,7 @@ const SCALARS: [(&str, &str); 4] =
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Growth {
     /// Offers lack the disk. After this deadline the instance is launched without it.
-    AwaitsDisk(Timestamp),
+    AwaitsDisk(Instant),
     /// GROW_VOLUME was sent.
     Requested,
 }
@@ -133,7 +133,7 @@ impl State {
     /// they can't grow, the instance runs with them as they are, and its successor tries again.
     pub(super) fn grow_volumes(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &ReservationId,
         spec: &Spec,
         offered: &Resources,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{InstanceId, Version};
-use model::Timestamp;
+use model::{Instant, Moment};
 use serde::{Deserialize, Serialize};
 
 use super::Effect;
@@ -29,27 +29,27 @@ pub struct Restarts {
     pub(super) has_exited: bool,
     /// The number of them since the app was last stable, and the time of the first.
     series: u32,
-    series_began: Timestamp,
+    series_began: Instant,
     /// An instance that was launched during the series has failed, too. Instances that fail together are no loop.
     has_repeated: bool,
-    stable_at: Timestamp,
+    stable_at: Instant,
 }
 
 impl Restarts {
     /// Counts the failure of an instance that was `launched` then. Its replacement is launched at `next_launch`.
-    fn add(&mut self, now: Timestamp, launched: Version, next_launch: Timestamp) {
+    fn add(&mut self, now: Moment, launched: Instant, next_launch: Instant) {
         if now >= self.stable_at {
-            *self = Restarts { count: self.count, series_began: now, ..Restarts::default() };
-        } else if launched.millis() >= self.series_began.micros() / 1000 {
+            *self = Restarts { count: self.count, series_began: now.instant, ..Restarts::default() };
+        } else if launched >= self.series_began {
             self.has_repeated = true;
         }
         self.count = self.count.saturating_add(1);
         self.series = self.series.saturating_add(1);
-        self.stable_at = now.max(next_launch) + STABLE_AFTER;
+        self.stable_at = next_launch.max(now.instant) + STABLE_AFTER;
     }
 
     /// Whether an instance has failed in the last minutes.
-    pub fn is_recent(&self, now: Timestamp) -> bool {
+    pub fn is_recent(&self, now: Moment) -> bool {
         now < self.stable_at
     }
 }
@@ -76,7 +76,7 @@ pub struct EndedInstance {
 
 impl AppState {
     /// Whether instances have failed repeatedly in the last minutes, whether or not one runs now.
-    pub fn is_crash_looping(&self, now: Timestamp) -> bool {
+    pub fn is_crash_looping(&self, now: Moment) -> bool {
         let restarts = &self.restarts;
         restarts.is_recent(now)
             && restarts.has_repeated
@@ -100,7 +100,7 @@ impl State {
     /// Records the end of an instance, unless that was done when it failed. The launch delay must be up to date.
     pub(super) fn note_end(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
         end: &TaskEnd,
@@ -115,7 +115,7 @@ impl State {
             return;
         }
         if is_failure && app.record.is_up_to_date(record.config) {
-            app.restarts.add(now, record.launched, app.backoff.until);
+            app.restarts.add(now, instance.launched_at, app.backoff.until);
             app.restarts.has_exited = record.started.is_some();
         }
         let ended = EndedInstance {
@@ -125,7 +125,7 @@ impl State {
             state: end.state.name().to_owned(),
             message: end.message.clone(),
             is_failure,
-            at: Version::default().next(now),
+            at: Version::default().next(now.wall),
         };
         app.ended.truncate(MAX_ENDED - 1);
         app.ended.insert(0, Arc::new(ended));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{InstanceId, PathId, Version};
-use model::{Resources, Timestamp};
+use model::{Moment, Resources};
 
 use super::event::Agent;
 use super::place::Candidate;
@@ -81,7 +81,7 @@ impl State {
 
     pub(super) fn create_volumes(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         creation: Creation,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
@@ -99,7 +99,7 @@ impl State {
     }
 
     /// Sends the operations for the creations that wait for this offer.
-    pub(super) fn create_awaited_volumes(&mut self, now: Timestamp, offer: &mut Candidate) {
+    pub(super) fn create_awaited_volumes(&mut self, now: Moment, offer: &mut Candidate) {
         for (id, roots) in self.creations.clone() {
             let is_here = self.reservations.get(&id).is_some_and(|known| {
                 known.record.agent.id == offer.offer.agent.id && known.record.role == offer.offer.role
@@ -117,7 +117,7 @@ impl State {
 
     pub(super) fn adopt_volumes(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         adoption: Adoption,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {

@@ -1,7 +1,7 @@
 //! Cancels or rolls back deployments: on request, on timeout, or after too many failures.
 
 use api::{DeploymentId, PathId};
-use model::Timestamp;
+use model::Moment;
 use model::history::Author;
 
 use super::deploy::{Goals, Groups, NewDeployment};
@@ -15,7 +15,7 @@ impl State {
     /// Stops replacing instances. Missing instances are still launched.
     pub(super) fn cancel(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: DeploymentId,
         reason: &str,
         out: &mut Vec<Effect>,
@@ -36,14 +36,14 @@ impl State {
     /// remaining instances stay.
     pub(super) fn roll_back(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: DeploymentId,
         author: Author,
         reason: &str,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         let deployment = self.deployments.get(&id).cloned().ok_or(RequestError::NoSuchDeployment(id))?;
-        let version = self.last_version.next(now);
+        let version = self.last_version.next(now.wall);
         let (mut goals, mut groups) = (Goals::new(), Groups::new());
         for app in &*deployment.apps {
             let Some(rollout) = self.rollout(app) else { continue };
@@ -79,11 +79,12 @@ impl State {
     }
 
     /// Aborts a deployment if the deadline of one of its apps has passed.
-    pub(super) fn on_deadline(&mut self, now: Timestamp, id: DeploymentId, out: &mut Vec<Effect>) {
+    pub(super) fn on_deadline(&mut self, now: Moment, id: DeploymentId, out: &mut Vec<Effect>) {
         let Some(deployment) = self.deployments.get(&id) else { return };
-        let is_over = |limit: &RolloutLimit| limit.deadline.is_some_and(|deadline| deadline.time() <= now);
-        let late =
-            deployment.unfinished.keys().find_map(|app| Some((app, self.limit_of(app).filter(is_over)?)));
+        let late = deployment.unfinished.keys().find_map(|app| {
+            let deadline = self.apps.get(app)?.rollout_deadline?;
+            (deadline <= now).then_some((app, self.limit_of(app)?))
+        });
         if let Some((app, limit)) = late {
             let reason = format!("{app} was not finished in time");
             let app = app.clone();
@@ -92,7 +93,7 @@ impl State {
     }
 
     /// Counts a failed launch, and aborts the app's deployment if there were too many.
-    pub(super) fn count_failure(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn count_failure(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         let Some(id) = self.deployment_of(app) else { return };
         if self.is_compose_service(app) && self.goal_before_update(app).is_none() {
             return;
@@ -126,9 +127,9 @@ impl State {
     }
 
     /// Swarm: only the failed service returns. The others go on, since a database may have upgraded its files.
-    fn roll_back_service(&mut self, now: Timestamp, id: &PathId, reason: &str, out: &mut Vec<Effect>) {
+    fn roll_back_service(&mut self, now: Moment, id: &PathId, reason: &str, out: &mut Vec<Effect>) {
         let Some(earlier) = self.goal_before_update(id).cloned() else { return };
-        let version = self.last_version.next(now);
+        let version = self.last_version.next(now.wall);
         let goals = Goals::from([(id.clone(), Some(Goal { version, ..earlier }))]);
         let new = NewDeployment {
             reason: reason.to_owned(),
@@ -158,7 +159,7 @@ impl State {
 
     fn give_up(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         failed: &PathId,
         limit: RolloutLimit,
         reason: &str,

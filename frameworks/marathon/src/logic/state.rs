@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::random::SeededRng;
-use model::{AgentId, CowMap, FrameworkId, Milli, Resources, TaskState, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Instant, Milli, Moment, Resources, TaskState};
 use scheduling::RestorePoint;
 use serde::{Deserialize, Serialize};
 
@@ -212,9 +212,9 @@ pub struct RolloutLimit {
 
 impl RolloutLimit {
     /// `None` if there is no limit.
-    pub(super) fn new(limits: Limits, now: Timestamp) -> Option<RolloutLimit> {
+    pub(super) fn new(limits: Limits, now: Moment) -> Option<RolloutLimit> {
         let Limits { timeout, failures, roll_back } = limits;
-        let deadline = timeout.map(|timeout| Version::default().next(now + timeout));
+        let deadline = timeout.map(|timeout| Version::default().next(now.wall + timeout));
         let is_limited = deadline.is_some() || failures.is_some();
         is_limited.then_some(RolloutLimit { deadline, failures, roll_back })
     }
@@ -285,7 +285,7 @@ pub enum Phase {
     Launching,
     Running,
     /// Its agent has been lost since this time.
-    Unreachable(Timestamp),
+    Unreachable(Instant),
 }
 
 /// An instance in memory.
@@ -299,10 +299,14 @@ pub struct InstanceState {
     /// Networks in which the container has addresses of its own.
     pub networks: Vec<NetworkAddresses>,
     pub checks: Vec<CheckState>,
+    /// The times of its record on the monotonic clock, for timeouts.
+    pub(super) launched_at: Instant,
+    pub(super) started_at: Option<Instant>,
+    pub(super) kill_at: Option<Instant>,
     /// When the last status arrived, or when it was launched.
-    pub(super) last_status: Timestamp,
+    pub(super) last_status: Instant,
     /// When its image was pulled and its container created.
-    pub(super) prepared: Option<Timestamp>,
+    pub(super) prepared: Option<Instant>,
     /// The instance may have become healthy or ready under another leader or while this one was disconnected.
     pub(super) health_unobserved: bool,
     /// The last response to its readiness check, if the app preserves it.
@@ -311,7 +315,7 @@ pub struct InstanceState {
     pub(super) readiness_observed: bool,
     /// The last report to the master about whether it may get traffic.
     pub(super) reported_readiness: Option<bool>,
-    pub(super) last_kill: Option<Timestamp>,
+    pub(super) last_kill: Option<Instant>,
     /// Its agent is being drained, or is in maintenance.
     pub(super) is_leaving: bool,
     /// The record has a change that is written with a delay.
@@ -324,11 +328,16 @@ pub struct AppState {
     pub record: App,
     /// The definitions that a goal, a version or an instance refers to.
     pub specs: BTreeMap<ConfigId, SharedSpec>,
+    /// When its rollout began and has to be finished, on the monotonic clock.
+    pub(super) rollout_began: Instant,
+    pub(super) rollout_deadline: Option<Instant>,
+    /// When the attempts of `record.exits` began, if this leader has seen it.
+    pub(super) exits_began: Option<Instant>,
     /// The instances match the active goal.
     pub converged: bool,
     pub backoff: LaunchDelay,
     /// How many instances are still to be launched, and since when.
-    pub missing: Option<(u32, Timestamp)>,
+    pub missing: Option<(u32, Moment)>,
     /// The number of its agents, if it runs on all.
     pub agents: u32,
     pub last_failure: Option<Failure>,
@@ -350,9 +359,11 @@ pub struct Failure {
     pub agent: Arc<Agent>,
     /// When the instance started, or when it was launched if it never ran.
     pub started: Version,
+    /// The time from then to the failure.
+    pub(super) run_time: Duration,
     pub state: TaskState,
     pub message: String,
-    pub at: Timestamp,
+    pub at: Moment,
 }
 
 impl Failure {
@@ -379,7 +390,7 @@ pub struct Deployment {
 #[derive(Clone, Debug)]
 pub struct LastOffer {
     pub offer: Offer,
-    pub at: Timestamp,
+    pub at: Moment,
     pub(super) size: Arc<AgentSize>,
 }
 
@@ -451,14 +462,14 @@ pub struct State {
     /// Reservations with volumes but without a record that were logged.
     pub(super) logged_orphans: BTreeSet<ReservationId>,
     /// The resources that were released recently, and when.
-    pub(super) last_releases: BTreeMap<ReservationId, (Timestamp, Resources)>,
+    pub(super) last_releases: BTreeMap<ReservationId, (Instant, Resources)>,
     pub(super) moves: Moves,
     pub(super) pulls: Pulls,
     pub(super) quotas: Arc<Quotas>,
     /// The last offer of each agent, used to explain why instances wait.
     pub(super) last_offers: CowMap<AgentId, LastOffer>,
     pub(super) failing_agents: FailingAgents,
-    pub(super) timers: BTreeSet<(Timestamp, Timer)>,
+    pub(super) timers: BTreeSet<(Instant, Timer)>,
     pub(super) apps_on_all_agents: BTreeSet<PathId>,
     pub(super) held_addresses: HeldAddresses,
     /// Apps whose next instances wait until a chosen address is free.
@@ -473,7 +484,7 @@ pub struct State {
     /// Number of the session with the master.
     pub(super) session: u64,
     /// When the state of all tasks was last requested from the master.
-    pub(super) last_full_reconciliation: Timestamp,
+    pub(super) last_full_reconciliation: Instant,
     pub(super) offer_demand: OfferDemand,
     pub(super) last_version: Version,
     /// The number of desired goals that use each service port.
@@ -504,5 +515,5 @@ pub struct View {
     pub(super) survivors: Survivors,
     pub held_addresses: HeldAddresses,
     /// All agents that existed at this time are known. While no app waits, there are no offers from new agents.
-    pub agents_known_at: Timestamp,
+    pub agents_known_at: Instant,
 }

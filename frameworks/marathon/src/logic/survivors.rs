@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{InstanceId, PathId};
-use model::{AgentId, CollectTree as _, CowMap, TaskId, Timestamp};
+use model::{AgentId, CollectTree as _, CowMap, Instant, Moment, TaskId};
 use scheduling::{RestorePoint, TaskFacts};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ pub(super) struct Survivors {
     pub tasks: CowMap<PathId, BTreeMap<TaskId, Survivor>>,
     pub holds: CowMap<PathId, Hold>,
     /// Until then more of them are expected. Set by the first subscription.
-    expected_until: Option<Timestamp>,
+    expected_until: Option<Instant>,
 }
 
 impl Survivors {
@@ -104,7 +104,7 @@ impl State {
         versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
     }
 
-    pub(super) fn expect_survivors(&mut self, now: Timestamp) {
+    pub(super) fn expect_survivors(&mut self, now: Moment) {
         if let Some(point) = self.restore_point {
             self.survivors.expected_until.get_or_insert(now + point.launch_delay(self.epoch));
         }
@@ -208,7 +208,7 @@ impl State {
     }
 
     /// Adopts the survivors of an app, and ends its hold if that is due. Called before each reconciliation of the app.
-    pub(super) fn settle_survivors(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+    pub(super) fn settle_survivors(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         if self.survivors.holds.contains(app) {
             // An app that has run all along was not replaced.
             let runs = instances_of(&self.instances, app).any(|(_, one)| one.phase == Phase::Running);
@@ -251,7 +251,7 @@ impl State {
     }
 
     /// How many of an app's missing instances can be launched without doubling a survivor.
-    pub(super) fn limit_to_gaps(&mut self, now: Timestamp, app: &PathId, missing: u32) -> u32 {
+    pub(super) fn limit_to_gaps(&mut self, now: Moment, app: &PathId, missing: u32) -> u32 {
         if missing == 0 || self.survivors.holds.contains(app) {
             return 0;
         }

@@ -1,7 +1,7 @@
 //! Handles terminal task statuses: they terminate an instance or a part of it, and failures delay the next launches.
 
 use api::InstanceId;
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 
 use super::Effect;
 use super::event::Status;
@@ -22,7 +22,7 @@ impl State {
     /// agent then kills the others.
     pub(super) fn end_task(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         task: usize,
         status: &Status,
@@ -94,7 +94,7 @@ impl State {
     /// delayed.
     pub(super) fn note_failure(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
         end: TaskEnd,
@@ -109,20 +109,22 @@ impl State {
         let Some(app) = self.apps.get_mut(&id.app) else { return };
         let record = &instance.record;
         let config = record.config;
-        let started = record.started.unwrap_or(record.launched);
+        let started = instance.started_at.unwrap_or(instance.launched_at);
         app.last_failure = Some(Failure {
             instance: Some(id.clone()),
             container: instance.container_of(task).map(str::to_owned),
             config,
             agent: record.agent.clone(),
-            started,
+            started: record.started.unwrap_or(record.launched),
+            run_time: now.since(started),
             state,
             message: end.message.clone(),
             at: now,
         });
         let is_current = app.record.is_up_to_date(config);
-        let is_new =
-            counts && is_current && app.backoff.on_failure(now, record.launched, started, &instance.spec);
+        let is_new = counts
+            && is_current
+            && app.backoff.on_failure(now, instance.launched_at, started, &instance.spec);
         self.note_end(now, id, instance, &end, counts || end.is_unhealthy);
         if is_new {
             self.count_failure(now, &id.app, out);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{InstanceId, Version};
-use model::{AgentId, CowMap, FrameworkId, TaskId, TaskState, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Instant, Moment, TaskId, TaskState};
 use scheduling::{FULL_RECONCILIATION_INTERVAL, SWEEP_INTERVAL};
 
 use super::event::Status;
@@ -55,7 +55,7 @@ impl Condition {
 }
 
 impl State {
-    pub(super) fn on_elected(&mut self, now: Timestamp, stored: StoredState, out: &mut Vec<Effect>) {
+    pub(super) fn on_elected(&mut self, now: Moment, stored: StoredState, out: &mut Vec<Effect>) {
         self.roles = stored.roles();
         self.roles.remove(&self.settings.role);
         self.restore_point = stored.restore_point;
@@ -79,7 +79,7 @@ impl State {
         }
         for (id, record) in instances {
             let spec = specs.get(&(id.app.clone(), record.config)).cloned().unwrap_or_default();
-            let mut instance = InstanceState::new(record, spec, 0, true);
+            let mut instance = InstanceState::new(now, record, spec, 0, true);
             let drained = instance.resume_drain(now, self.settings.drain_delay);
             self.timers.extend(drained.map(|when| (when, Timer::Kill(id.clone()))));
             self.hold_addresses(&id, &instance.record);
@@ -89,7 +89,7 @@ impl State {
             self.released.extend(record.released.map(|_| id.clone()));
             self.reservations.insert(id, ReservationState::new(record, now, true));
         }
-        self.join_stored_deployments(now + DEADLINE_GRACE_PERIOD);
+        self.join_stored_deployments(now, now + DEADLINE_GRACE_PERIOD);
         for id in self.deployments.keys().copied().collect::<Vec<_>>() {
             self.begin_steps(now, id, out);
         }
@@ -97,14 +97,14 @@ impl State {
     }
 
     /// Statuses may have been lost before this session, so request those of all known instances and of unknown tasks.
-    pub(super) fn on_subscribed(&mut self, now: Timestamp, framework: FrameworkId, out: &mut Vec<Effect>) {
+    pub(super) fn on_subscribed(&mut self, now: Moment, framework: FrameworkId, out: &mut Vec<Effect>) {
         if self.framework.as_ref() != Some(&framework) {
             out.push(Effect::Store(RecordChange::Framework(framework.clone())));
             self.framework = Some(framework);
         }
         self.session += 1;
         self.expect_survivors(now);
-        self.offer_demand.reset(now);
+        self.offer_demand.reset(now.instant);
         self.end_inverse_offers(now, None);
         if !self.roles.is_empty() {
             // The last change of the roles may have been lost.
@@ -126,6 +126,7 @@ impl State {
             }
         }
         self.search_survivors(out);
+        self.update_leaving(now);
         let known: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
         out.extend(Effect::reconcile(&known));
         self.reconcile_all(now, out);
@@ -159,16 +160,17 @@ impl State {
 
     /// Requests the state of all tasks that the master knows, to find tasks without a record. This must be repeated,
     /// because agents reregister with a new master one by one.
-    fn reconcile_all(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
-        self.last_full_reconciliation = now;
+    fn reconcile_all(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        self.last_full_reconciliation = now.instant;
         out.push(Effect::Reconcile(Vec::new()));
     }
 
     /// Requests missing statuses again, which makes up for any lost message. Also gives up instances that never run,
     /// and writes delayed changes of records.
-    pub(super) fn sweep(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    pub(super) fn sweep(&mut self, now: Moment, out: &mut Vec<Effect>) {
         self.give_up_launches(now, out);
         self.search_survivors(out);
+        self.update_leaving(now);
         // A master that was elected after an agent was lost doesn't know whose tasks ran there when it removes the
         // agent.
         self.failing_agents.forget_old(now);
@@ -186,7 +188,7 @@ impl State {
             self.reconcile_all(now, out);
             self.forget_old_offers(now);
             self.forget_old_reservations(now, out);
-            self.search_reservations(now);
+            self.search_reservations(now.instant);
         }
         let unsaved = self.instances.iter().filter(|(_, instance)| instance.unsaved);
         for id in unsaved.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
@@ -197,14 +199,14 @@ impl State {
         self.timers.insert((now + SWEEP_INTERVAL, Timer::Sweep));
     }
 
-    fn forget_old_offers(&mut self, now: Timestamp) {
+    fn forget_old_offers(&mut self, now: Moment) {
         let old = self.last_offers.iter().filter(|(_, last)| now.since(last.at) > MAX_OFFER_AGE);
         for agent in old.map(|(agent, _)| agent.clone()).collect::<Vec<_>>() {
             self.last_offers.remove(&agent);
         }
     }
 
-    pub(super) fn on_status(&mut self, now: Timestamp, status: Status, out: &mut Vec<Effect>) {
+    pub(super) fn on_status(&mut self, now: Moment, status: Status, out: &mut Vec<Effect>) {
         if !self.reservations.is_empty() && self.on_resident_status(&status, out) {
             return;
         }
@@ -232,7 +234,7 @@ impl State {
 
     fn update_task(
         &mut self,
-        now: Timestamp,
+        now: Moment,
         id: &InstanceId,
         task: usize,
         status: &Status,
@@ -260,7 +262,7 @@ impl State {
             Condition::Launching | Condition::Gone { .. } => known.confirmed_session,
         };
         instance.tasks[task] = InstanceTask { state, confirmed_session };
-        instance.last_status = now;
+        instance.last_status = now.instant;
         // The master sends a status of its own when it is new or the agent has returned. It may lack the report then.
         if status.acknowledge.is_empty() {
             instance.reported_readiness = None;
@@ -277,7 +279,7 @@ impl State {
             Condition::Launching => {
                 // Mesos: the tasks of a group are starting while their images are pulled.
                 if status.state == TaskState::Starting && !instance.spec.is_pod() {
-                    instance.prepared.get_or_insert(now);
+                    instance.prepared.get_or_insert(now.instant);
                 }
                 // If the instance stayed unreachable, it would never be killed as surplus nor given up.
                 if instance.is_unreachable() {
@@ -286,19 +288,23 @@ impl State {
             }
             Condition::Running => {
                 instance.phase = Phase::Running;
-                // An earlier leader whose clock was ahead may have stored a start in the future.
-                let start = Version::default().next(now);
-                let is_first = instance.record.started.is_none_or(|started| started > start);
-                if is_first && !instance.has_lost_task() {
+                let start = Version::default().next(now.wall);
+                if instance.record.started.is_none() && !instance.has_lost_task() {
                     // Stored before the status is acknowledged: no agent or master repeats the time.
                     instance.record.started = Some(start);
+                    instance.started_at = Some(now.instant);
                     instance.save(id, out);
                     self.failing_agents.on_start(id, &instance.record.agent.id);
+                } else if instance.record.started > Some(start) {
+                    // The clock was ahead at the start.
+                    let started = instance.started_at.map_or(now.wall, |started| now.wall_of(started));
+                    instance.record.started = Some(Version::default().next(started));
+                    instance.save(id, out);
                 }
             }
             Condition::Unreachable => {
                 if !instance.is_unreachable() {
-                    instance.phase = Phase::Unreachable(now);
+                    instance.phase = Phase::Unreachable(now.instant);
                 }
             }
             Condition::Gone { .. } => {}
@@ -311,9 +317,15 @@ impl State {
         }
     }
 
-    pub(super) fn publish(&self, now: Timestamp, kind: NoticeKind, out: &mut Vec<Effect>) {
-        out.push(Effect::Publish(Notice { at: now, kind }));
+    pub(super) fn publish(&self, now: Moment, kind: NoticeKind, out: &mut Vec<Effect>) {
+        out.push(Effect::Publish(Notice { at: now.wall, kind }));
     }
+}
+
+/// When something happened that a record has dated to the millisecond.
+pub(super) fn instant_of(now: Moment, date: Version) -> Instant {
+    let today = Version::default().next(now.wall);
+    now.instant - today.time().since(date.time())
 }
 
 pub(super) fn last_version(app: &App) -> Version {
@@ -330,10 +342,20 @@ pub(super) fn tasks_and_agent<'a>(
 }
 
 impl InstanceState {
-    pub(super) fn new(record: Instance, spec: SharedSpec, session: u64, unobserved: bool) -> InstanceState {
+    pub(super) fn new(
+        now: Moment,
+        record: Instance,
+        spec: SharedSpec,
+        session: u64,
+        unobserved: bool,
+    ) -> InstanceState {
         let spec = if record.adopted { super::adoption::without_readiness_checks(&spec) } else { spec };
+        let launched_at = instant_of(now, record.launched);
         InstanceState {
-            last_status: record.launched.time(),
+            launched_at,
+            started_at: record.started.map(|started| instant_of(now, started)),
+            kill_at: None,
+            last_status: launched_at,
             tasks: InstanceTask::all(&record, &spec, session),
             record,
             spec,

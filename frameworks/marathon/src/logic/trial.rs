@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::{InstanceId, PathId};
-use model::{CowMap, Timestamp};
+use model::{CowMap, Instant};
 
 use super::spec::Count;
 use super::state::{AppState, ConfigId, Goal, InstanceState, Phase, Settings, State, instances_of};
@@ -54,7 +54,7 @@ impl<'a> Trial<'a> {
 
     /// When a running instance begins to count as serving. First starts and scaling replace nothing, so they have no
     /// trial.
-    pub(super) fn end(&mut self, instance: &InstanceState) -> Option<Timestamp> {
+    pub(super) fn end(&mut self, instance: &InstanceState) -> Option<Instant> {
         let config = instance.record.config;
         if self.proven.is_some_and(|proven| proven.config == config) {
             return None;
@@ -65,10 +65,11 @@ impl<'a> Trial<'a> {
         }
         let default = self.default_delay;
         let delay = *self.delays.entry(config).or_insert_with(|| ready_delay(instance, default));
-        let started = instance.record.started?.time();
+        let started = instance.started_at?;
         // After a failure, all young instances of the same config are on trial again.
         let failure = self.app.last_failure.as_ref().filter(|failure| failure.config == config);
-        let from = failure.map_or(started, |failure| failure.at.max(started).min(started + MAX_EXTENSION));
+        let from =
+            failure.map_or(started, |failure| failure.at.instant.max(started).min(started + MAX_EXTENSION));
         (!delay.is_zero()).then(|| from + delay)
     }
 }

@@ -1,7 +1,7 @@
 //! Connects the logic to the service.
 
 use coordination::RecordChange as StoreChange;
-use model::Timestamp;
+use model::{Instant, Moment};
 use scheduling::{LaunchInfo, SchedulerLogic, records};
 
 use crate::logic::{
@@ -20,15 +20,15 @@ impl SchedulerLogic for State {
     type Notice = Notice;
     type View = View;
 
-    fn apply(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
+    fn apply(&mut self, now: Moment, event: Event, out: &mut Vec<Effect>) {
         State::apply(self, now, event, out);
     }
 
-    fn reconcile(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+    fn reconcile(&mut self, now: Moment, out: &mut Vec<Effect>) {
         self.reconcile_dirty(now, out);
     }
 
-    fn next_wakeup(&self) -> Option<Timestamp> {
+    fn next_wakeup(&self) -> Option<Instant> {
         State::next_wakeup(self)
     }
 
@@ -51,9 +51,8 @@ impl From<RecordChange> for StoreChange {
 mod tests {
     use background::JoinSet;
     use coordination::{FencedStore, Lease, MemoryStore};
-    use model::{FrameworkId, TaskId};
-    use scheduling::{EventLoop, Input, MAX_WAITING_BATCHES, Outbox, Outgoing, SchedulerClock, TermEnd};
-    use serving::clock::Clock;
+    use model::{FrameworkId, TaskId, Timestamp};
+    use scheduling::{EventLoop, Input, MAX_WAITING_BATCHES, Outbox, Outgoing, TermEnd};
     use tokio::sync::mpsc::error::TrySendError;
     use tokio::sync::{mpsc, oneshot};
     use wire::v1::scheduler::call;
@@ -64,8 +63,7 @@ mod tests {
     /// An event loop that runs until the set is dropped.
     fn start(outbox: mpsc::Sender<Vec<Outgoing<State>>>) -> (mpsc::Sender<Input<State>>, JoinSet<TermEnd>) {
         let state = State::new(Settings::default(), 1);
-        let clock = SchedulerClock::Steady(Clock::start());
-        let (event_loop, _) = EventLoop::new(state, Vec::new(), clock, outbox);
+        let (event_loop, _) = EventLoop::new(state, Vec::new(), outbox);
         let (inputs, arriving) = mpsc::channel(1);
         let mut running = JoinSet::new();
         running.spawn(event_loop.run(arriving));

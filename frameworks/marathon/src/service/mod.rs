@@ -19,12 +19,9 @@ use std::time::Duration;
 
 use background::JoinSet;
 use futures_util::future::BoxFuture;
-use model::Timestamp;
-use scheduling::{
-    LoopHandle, SchedulerClock, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts,
-};
+use scheduling::{LoopHandle, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts};
 use serving::EventHub;
-use serving::clock::Clock;
+use serving::clock;
 use wire::v1::framework_info::{Capability, capability};
 
 use crate::api::{Api, publish};
@@ -40,9 +37,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
 pub fn start(config: Config) -> BoxFuture<'static, Result<SchedulerProcess, SchedulerError>> {
     Box::pin(async move {
-        let clock = Clock::start();
-        let service = MarathonService { config: config.clone(), clock };
-        let router = |context| Api::router(config.clone(), clock, context);
+        let service = MarathonService { config: config.clone() };
+        let router = |context| Api::router(config.clone(), context);
         SchedulerProcess::start(&config.service, service, router).await
     })
 }
@@ -54,13 +50,12 @@ pub(crate) struct LeaderHandle {
     pub(crate) events: EventHub,
     pub(crate) claims: Arc<claims::ClaimClient>,
     /// When this process became leader.
-    pub(crate) since: Timestamp,
+    pub(crate) since: model::Instant,
 }
 
 /// The parts of the service that only Marathon has.
 struct MarathonService {
     config: Config,
-    clock: Clock,
 }
 
 impl Service for MarathonService {
@@ -93,10 +88,10 @@ impl Service for MarathonService {
         let master = term.master();
         let grants = term.grants();
         let logic = State::new(config.settings.clone(), term.seed()?);
-        let (events, clock) = (EventHub::new(HEARTBEAT_INTERVAL), SchedulerClock::Steady(self.clock));
+        let events = EventHub::new(HEARTBEAT_INTERVAL);
         let hub = events.clone();
         let publish = Box::new(move |notice| publish(&hub, &notice));
-        let (event_loop, mut parts) = term.start(TermParts { logic, stored, info, clock, publish })?;
+        let (event_loop, mut parts) = term.start(TermParts { logic, stored, info, publish })?;
         parts.spawn(checker::run(event_loop.views(), event_loop.inputs(), config.max_health_checks));
         let claims = Arc::new(claims::ClaimClient {
             event_loop: event_loop.clone(),
@@ -107,9 +102,9 @@ impl Service for MarathonService {
         });
         parts.spawn(claims.clone().run());
         parts.spawn(digests::run(event_loop.clone(), master.clone()));
-        parts.spawn(pulls::run(event_loop.clone(), master.clone(), self.clock));
+        parts.spawn(pulls::run(event_loop.clone(), master.clone()));
         parts.spawn(quotas::run(event_loop.clone(), master));
-        Ok((LeaderHandle { event_loop, events, claims, since: self.clock.now() }, parts))
+        Ok((LeaderHandle { event_loop, events, claims, since: clock::now().instant }, parts))
     }
 
     fn event_loop(handle: &LeaderHandle) -> &LoopHandle<State> {

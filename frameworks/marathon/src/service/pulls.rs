@@ -8,7 +8,7 @@ use model::image_pull::{AgentPull, PullRequest, PullResponse, PullState, ROUTE};
 use scheduling::{LoopHandle, MasterClient, TermEnd};
 use sdk::http::HttpRequest;
 use serde_json::json;
-use serving::clock::Clock;
+use serving::clock;
 use tokio::time::{Instant, timeout};
 
 use crate::logic::{CheckEvent, Event, PullOrder, State};
@@ -24,13 +24,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PARALLEL_REQUESTS: usize = 4;
 
 /// Polls until the term ends.
-pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient, clock: Clock) -> TermEnd {
+pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> TermEnd {
     let mut views = event_loop.views();
     let (mut least, mut last_begun) = (FIRST_PAUSE, 0);
     loop {
         let began = Instant::now();
         let view = event_loop.view();
-        let orders = view.pull_orders(clock.now());
+        let orders = view.pull_orders(clock::now());
         let begun = view.pulls_begun();
         let has_pulls = view.has_pulls();
         drop(view);

@@ -4,6 +4,7 @@
 
 mod agents;
 mod changes;
+mod clock_jumps;
 mod definitions;
 mod drain;
 mod explanation;

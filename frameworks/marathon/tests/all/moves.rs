@@ -25,7 +25,7 @@ fn running(mut app: Value) -> (Scheduler, Vec<InstanceId>) {
 }
 
 fn drain(scheduler: &mut Scheduler, after: u64) -> Vec<Effect> {
-    let start = scheduler.now + Duration::from_secs(after);
+    let start = scheduler.now.wall + Duration::from_secs(after);
     scheduler.step(Event::InverseOffers(vec![InverseOffer {
         id: OfferId::new("I"),
         agent: AgentId::new("a0"),

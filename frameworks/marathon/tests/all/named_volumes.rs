@@ -9,7 +9,7 @@ use marathon::messages::task_info;
 use model::named_volumes::named_source;
 use model::volumes::operations::Arrival;
 use model::volumes::{Hold, MapContext, Presence, VolumeRecord, VolumeUpdate};
-use model::{AgentId, TaskState, Timestamp};
+use model::{AgentId, Moment, TaskState};
 use serde_json::{Value, json};
 
 use crate::rules::named;
@@ -29,7 +29,7 @@ fn stored_app_keeps_its_named_volume_in_json_and_launch() {
     let container = task_info(&scheduler.run_all().remove(0)).container.unwrap();
     assert_eq!(named_source(&container.volumes[0]).unwrap().name, "data");
     let view = scheduler.restore().view();
-    let shown = view.app_json(Timestamp::ZERO, &PathId::new("/shop/db"), Embed::default()).unwrap();
+    let shown = view.app_json(Moment::ZERO, &PathId::new("/shop/db"), Embed::default()).unwrap();
     assert_eq!(shown["container"]["volumes"][0]["external"], external);
     read_app(&shown, &PathId::root(), &cluster()).unwrap();
 }
@@ -217,7 +217,7 @@ fn a_host_pin_follows_a_moved_volume_without_a_new_version() {
     let constraints = |host: &str| json!([["hostname", "IS", host], ["hostname", "LIKE", "a.*"]]);
     scheduler.put("/shop/db", json!({"constraints": constraints("a0.example.org")}));
     let shown = |scheduler: &Scheduler| {
-        let app = scheduler.view().app_json(Timestamp::ZERO, &PathId::new("/shop/db"), Embed::default());
+        let app = scheduler.view().app_json(Moment::ZERO, &PathId::new("/shop/db"), Embed::default());
         ["constraints", "version"].map(|key| app.as_ref().unwrap()[key].clone())
     };
     let [_, version] = shown(&scheduler);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use marathon::api::json::Embed;
 use marathon::logic::{InstanceId, PathId};
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, kills};
@@ -12,7 +12,7 @@ use crate::scheduler::{Scheduler, kills};
 const PLENTY: &str = "cpus:8;mem:8000;ports:[1000-2000]";
 
 /// An app with one instance that has just been launched.
-fn launched(more: Value) -> (Scheduler, InstanceId, Timestamp) {
+fn launched(more: Value) -> (Scheduler, InstanceId, Moment) {
     let mut scheduler = Scheduler::new();
     let mut app = json!({"cmd": "run 1"});
     app.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -28,7 +28,7 @@ fn killed_after(
     scheduler: &mut Scheduler,
     id: &InstanceId,
     state: Option<TaskState>,
-    since: Timestamp,
+    since: Moment,
 ) -> Option<u64> {
     for _ in 0..2 * 24 * 60 {
         let mut killed = kills(&scheduler.wait(28));

@@ -11,12 +11,12 @@ use marathon::logic::{
 };
 use model::image_pull::{AgentPull, PullResponse, PullState};
 use model::resources::parse;
-use model::{AgentId, FrameworkId, OfferId, Role, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, Moment, OfferId, Role, TaskState};
 use serde_json::Value;
 
 pub struct Scheduler {
     pub state: State,
-    pub now: Timestamp,
+    pub now: Moment,
     pub stored: StoredState,
     /// Whether the test answers the orders to pull images. Otherwise the agents are too old for them.
     pub answers_pulls: bool,
@@ -34,11 +34,11 @@ fn settings() -> Settings {
 
 impl Scheduler {
     /// A new leader that has subscribed to the master.
-    pub fn start(stored: StoredState, now: Timestamp, settings: Settings) -> Scheduler {
+    pub fn start(stored: StoredState, now: Moment, settings: Settings) -> Scheduler {
         Scheduler::start_with(stored, now, settings, false)
     }
 
-    fn start_with(stored: StoredState, now: Timestamp, settings: Settings, answers_pulls: bool) -> Scheduler {
+    fn start_with(stored: StoredState, now: Moment, settings: Settings, answers_pulls: bool) -> Scheduler {
         let state = State::new(settings, stored.epoch);
         let mut scheduler = Scheduler { state, now, stored: stored.clone(), answers_pulls, last_offer: 0 };
         scheduler.step(Event::Elected(Box::new(stored)));
@@ -52,7 +52,7 @@ impl Scheduler {
 
     pub fn with(settings: Settings) -> Scheduler {
         let stored = StoredState { epoch: 1, ..StoredState::default() };
-        Scheduler::start(stored, Timestamp::from_micros(1_500_000_000_000_000), settings)
+        Scheduler::start(stored, Moment::from_micros(1_500_000_000_000_000), settings)
     }
 
     /// Another process becomes leader, `pause` after this one ended.
@@ -62,7 +62,7 @@ impl Scheduler {
         let stored = StoredState::read(self.stored.epoch + 1, records).unwrap();
         let stored = StoredState { restore_point: self.stored.restore_point, ..stored };
         let settings = (*self.view().settings).clone();
-        Scheduler::start_with(stored, self.now + pause, settings, self.answers_pulls)
+        Scheduler::start_with(stored, self.now.after(pause), settings, self.answers_pulls)
     }
 
     /// A new leader begins with a backup that has no instances.
@@ -74,7 +74,7 @@ impl Scheduler {
     /// Applies an event one second later. Records are written at once.
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut out = Vec::new();
-        self.now = self.now + Duration::from_secs(1);
+        self.now = self.now.after(Duration::from_secs(1));
         self.state.step(self.now, event, &mut out);
         for order in self.view().pull_orders(self.now).into_iter().filter(|_| !self.answers_pulls) {
             self.state.step(self.now, pull_response(order, &[], |_| PullState::Unsupported), &mut out);
@@ -88,7 +88,7 @@ impl Scheduler {
     }
 
     pub fn wait(&mut self, seconds: u64) -> Vec<Effect> {
-        self.now = self.now + Duration::from_secs(seconds);
+        self.now = self.now.after(Duration::from_secs(seconds));
         self.step(Event::Tick)
     }
 

@@ -4,7 +4,7 @@ use marathon::api::json::Embed;
 use marathon::api::schema::{read_app, read_pod};
 use marathon::logic::PathId;
 use marathon::messages::task_info;
-use model::Timestamp;
+use model::Moment;
 use model::secrets::{FileMode, SecretTarget, SecretUse, secrets_of_task};
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ fn stored_app_keeps_its_secret_references_in_json_and_launch() {
     assert_eq!(sources.collect::<Vec<_>>(), ["shop/a", "/c", "/shop/web/b"]);
     assert_eq!(task.container.unwrap().volumes.len(), 1);
     let view = scheduler.restore().view();
-    let shown = view.app_json(Timestamp::ZERO, &PathId::new("/shop/web"), Embed::default()).unwrap();
+    let shown = view.app_json(Moment::ZERO, &PathId::new("/shop/web"), Embed::default()).unwrap();
     for path in ["/secrets", "/env", "/container/docker/pullConfig", "/container/volumes/0/secret"] {
         assert_eq!(shown.pointer(path), app().pointer(path), "{path}");
     }

@@ -17,7 +17,7 @@ use crate::resident::{self, Fixture};
 use crate::scheduler::{Scheduler, cluster, kills, launches};
 
 fn back_up(old: &Scheduler) -> StoredState {
-    let point = RestorePoint { epoch: 100, backup_millis: old.now.micros() / 1000 };
+    let point = RestorePoint { epoch: 100, backup_millis: old.now.wall.micros() / 1000 };
     StoredState { epoch: 101, restore_point: Some(point), ..old.stored.clone() }
 }
 
@@ -113,7 +113,7 @@ fn adopted_instance_leaves_a_drained_agent() {
     scheduler.step(Event::InverseOffers(vec![InverseOffer {
         id: OfferId::new("I"),
         agent,
-        start: scheduler.now,
+        start: scheduler.now.wall,
     }]));
     assert_eq!(scheduler.run_all().len(), 1);
     assert!(scheduler.stored.instances[&newer[0].id].is_stopping());

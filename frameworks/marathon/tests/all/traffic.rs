@@ -58,7 +58,7 @@ fn instances_are_spread_even_if_quota_allows_one_offer_at_a_time() {
     for agent in [0, 0, 1, 0, 1, 2, 2, 1, 3] {
         let offer = scheduler.one_offer(agent, "cpus:2;mem:1024;ports:[31000-32000]");
         let mut effects = Vec::new();
-        scheduler.now = scheduler.now + Duration::from_millis(50);
+        scheduler.now = scheduler.now.after(Duration::from_millis(50));
         let offers = Event::Offers(vec![Offer { role: "shop".to_owned(), ..offer }]);
         scheduler.state.step(scheduler.now, offers, &mut effects);
         hosts.extend(launches(&effects).iter().map(|_| agent));

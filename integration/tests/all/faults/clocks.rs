@@ -1,14 +1,14 @@
 //! The wall clock jumps while masters and agents run: timers follow the monotonic clock and expire neither sooner nor
-//! later.
+//! later, and dates follow the wall clock.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use integration::process::check_output;
 use integration::task::{shell, task};
 use integration::{Cluster, Options, OrFail, WallClock, eventually, needs};
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{assert_no_panic, assert_works, run_to_end};
 
@@ -33,6 +33,12 @@ fn last_log_year(log: &str) -> u32 {
     last.get(..4).and_then(|year| year.parse().ok()).unwrap_or_else(|| panic!("a line with its time: {last}"))
 }
 
+/// The whole years by which the date of a status is ahead of the real time.
+fn years_ahead(status: &Value) -> f64 {
+    let seconds = status["timestamp"].as_f64().unwrap() - UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    (seconds / (365.0 * 86_400.0)).round()
+}
+
 #[test]
 #[ignore = "needs root"]
 fn timers_expire_neither_early_nor_late() {
@@ -46,6 +52,7 @@ fn timers_expire_neither_early_nor_late() {
     scheduler.start(|offer| task("survives", offer, shell("exec sleep 1000")));
     scheduler.wait_for("survives", "TASK_RUNNING");
     let mut years = Vec::new();
+    let mut dates = Vec::new();
     for (number, by) in ["+10y", "-10y", "+1d", "-1d", "+0"].into_iter().enumerate() {
         clock.jump(by);
         assert_works(&mut scheduler, &format!("task-{number}"));
@@ -55,6 +62,7 @@ fn timers_expire_neither_early_nor_late() {
         let launched = Instant::now();
         scheduler.start(|offer| task(&format!("repeated-{number}"), offer, shell("exit 0")));
         let first = scheduler.wait_for(&format!("repeated-{number}"), "TASK_STARTING");
+        dates.push(years_ahead(&first));
         scheduler.acknowledging = true;
         let quiet = Instant::now();
         while quiet.elapsed() < Duration::from_secs(1) {
@@ -67,6 +75,7 @@ fn timers_expire_neither_early_nor_late() {
     }
     // The processes saw the jumps, in both directions.
     assert!(years[0] > years[4] + 8 && years[1] + 8 < years[4], "{years:?}");
+    assert_eq!(dates, [10.0, -10.0, 0.0, 0.0, 0.0], "the agent dates its updates");
     let lost_states = ["TASK_UNREACHABLE", "TASK_LOST"];
     assert!(scheduler.states("survives").iter().all(|state| !lost_states.contains(&state.as_str())));
     assert_eq!(cluster.agent_id(), agent);
@@ -74,7 +83,7 @@ fn timers_expire_neither_early_nor_late() {
     // An agent that is really gone is noticed, even if the clock jumps back by ten years.
     clock.jump("-10y");
     cluster.agent_process().signal(Signal::STOP);
-    scheduler.wait_for("survives", "TASK_UNREACHABLE");
+    assert_eq!(years_ahead(&scheduler.wait_for("survives", "TASK_UNREACHABLE")), -10.0, "the master's date");
     clock.jump("+1d");
     cluster.agent_process().signal(Signal::CONT);
     scheduler.wait_for("survives", "TASK_RUNNING");

@@ -183,8 +183,28 @@ pub struct DuePurge {
     pub before_ms: u64,
     /// When it takes effect, in seconds since the epoch.
     pub due: u64,
+    /// The seconds that it had left when it was last stored. They decide, since `due` follows the wall clock. Earlier
+    /// versions stored none.
+    #[serde(default)]
+    pub left_secs: Option<u64>,
     /// Who has requested it.
     pub author: String,
+}
+
+impl DuePurge {
+    /// Whether its delay is over.
+    pub fn is_due(&self) -> bool {
+        self.left_secs == Some(0)
+    }
+}
+
+/// The flags with which `restic forget` keeps `last` backups and one of each of `daily` days, besides all that are dated
+/// after `now`. Those would take the places of the newest ones. Times are seconds since the epoch.
+pub fn retention_flags(last: usize, daily: usize, times: impl Iterator<Item = u64>, now: u64) -> [String; 2] {
+    let future: Vec<u64> = times.filter(|time| *time > now).collect();
+    let days: BTreeSet<u64> = future.iter().map(|time| time / 86_400).collect();
+    // restic counts the days of the host's time zone, in which each of ours overlaps two.
+    [format!("--keep-last={}", last + future.len()), format!("--keep-daily={}", daily + 2 * days.len())]
 }
 
 /// The results of a recurring run. Times are seconds since the epoch.
@@ -223,15 +243,21 @@ impl History {
         self.error = error;
     }
 
-    /// When the next run is due. Failures are retried with exponential backoff.
-    pub fn due(&self, every: u64) -> u64 {
+    /// When the next run is due. Failures are retried with exponential backoff. A last run in the future was dated by a
+    /// wrong clock, so the next one is due at once.
+    pub fn due(&self, now: u64, every: u64) -> u64 {
+        if self.ended > now {
+            return 0;
+        }
         let backoff = self.failures.checked_sub(1).map(|earlier| FIRST_RETRY << earlier.min(7));
         self.ended.saturating_add(backoff.unwrap_or(every).min(every))
     }
 
     /// Whether a whole run was missed under a schedule that exists since `scheduled`.
     pub fn is_overdue(&self, now: u64, every: u64, scheduled: u64) -> bool {
-        let last = self.succeeded.unwrap_or(self.since).max(scheduled);
+        // A time far in the future would hide every missed run until then.
+        let times = [self.succeeded.unwrap_or(self.since), scheduled];
+        let last = times.into_iter().filter(|time| *time <= now.saturating_add(GRACE)).max().unwrap_or(0);
         now.saturating_sub(last) > every.saturating_add(every.max(GRACE))
     }
 }
@@ -284,14 +310,22 @@ mod tests {
     fn failures_back_off_and_become_overdue() {
         let mut history = History::default();
         history.record(1000, None);
-        assert_eq!(history.due(3600), 4600);
+        assert_eq!([999, 1000].map(|now| history.due(now, 3600)), [0, 4600]);
         let waits = [(); 9].map(|()| {
             history.record(5000, Some("down".to_owned()));
-            history.due(3600) - 5000
+            history.due(5000, 3600) - 5000
         });
         assert_eq!(waits, [30, 60, 120, 240, 480, 960, 1920, 3600, 3600]);
         assert_eq!([8200, 8201].map(|now| history.is_overdue(now, 3600, 0)), [false, true]);
         assert!(!history.is_overdue(8201, 3600, 8000));
+        assert!(history.is_overdue(8201, 3600, 1 << 30));
+    }
+
+    #[test]
+    fn backups_from_the_future_take_no_places_of_the_retention() {
+        let flags = |times: &[u64]| retention_flags(3, 7, times.iter().copied(), 100).join(" ");
+        assert_eq!(flags(&[1, 100]), "--keep-last=3 --keep-daily=7");
+        assert_eq!(flags(&[1, 200, 300]), "--keep-last=5 --keep-daily=9");
     }
 
     #[test]

@@ -123,7 +123,7 @@ mod tests {
             now.labelled(key, (MetricKind::Counter, calls), family, &[("framework_id", id)]);
         }
         let mut timer = Timer::new(std::time::Duration::from_secs(60));
-        timer.add(model::Timestamp::ZERO, std::time::Duration::from_millis(1500));
+        timer.add(model::Instant::ZERO, std::time::Duration::from_millis(1500));
         now.timer("registrar/state_store_ms", &timer);
         let text = now.prometheus(&[("master/*_total", "All of it."), ("master/*", "Some.")]);
         for expected in [

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Instant;
 
 /// Maximum number of measurements that are kept. Mesos: a time series of 1000.
 const MAX_MEASUREMENTS: usize = 1000;
@@ -12,7 +12,7 @@ const MAX_MEASUREMENTS: usize = 1000;
 #[derive(Clone, Debug)]
 pub struct Timer {
     window: Duration,
-    measured: VecDeque<(Timestamp, f64)>,
+    measured: VecDeque<(Instant, f64)>,
 }
 
 const PERCENTILES: [(&str, f64); 6] =
@@ -25,9 +25,9 @@ impl Timer {
     }
 
     /// Adds a measurement.
-    pub fn add(&mut self, now: Timestamp, took: Duration) {
+    pub fn add(&mut self, now: Instant, took: Duration) {
         self.measured.push_back((now, took.as_secs_f64() * 1000.0));
-        let old = |first: &(Timestamp, f64)| now.since(first.0) > self.window;
+        let old = |first: &(Instant, f64)| now.since(first.0) > self.window;
         while self.measured.len() > MAX_MEASUREMENTS || self.measured.front().is_some_and(old) {
             self.measured.pop_front();
         }
@@ -65,7 +65,7 @@ mod tests {
         let mut now = Snapshot::default();
         now.timer("x_ms", &timer);
         assert_eq!(now.json(), b"{}");
-        let at = |seconds: i64| Timestamp::from_micros(seconds * 1_000_000);
+        let at = |seconds: i64| Instant::from_micros(seconds * 1_000_000);
         for n in 1..=5u64 {
             timer.add(at(0), Duration::from_millis(n * 10));
         }

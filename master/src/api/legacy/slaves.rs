@@ -55,9 +55,9 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.text("id", facts.id.as_str());
     description(o, &facts.info);
     o.text("pid", &messages::agent_pid(facts));
-    o.number("registered_time", agent.registered.as_secs_f64());
+    o.number("registered_time", agent.registered.wall.as_secs_f64());
     if let Some(at) = agent.reregistered {
-        o.number("reregistered_time", at.as_secs_f64());
+        o.number("reregistered_time", at.wall.as_secs_f64());
     }
     o.resources("resources", &whole.total);
     o.resources("used_resources", &messages::used(whole));
@@ -91,6 +91,6 @@ pub fn recovered(o: &mut Object<'_>, view: &ClientView<'_>, id: Option<&str>) {
     o.objects("recovered_slaves", wanted, |o, (id, info)| {
         o.text("id", id.as_str());
         description(o, info);
-        o.text("problem", &AgentProblem::disconnected(view.elected).text);
+        o.text("problem", &AgentProblem::disconnected(view.elected.wall).text);
     });
 }

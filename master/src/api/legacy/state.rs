@@ -10,8 +10,8 @@ use crate::view::ClientView;
 
 pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     o.version();
-    o.number("start_time", about.started.as_secs_f64());
-    o.number("elected_time", view.elected.as_secs_f64());
+    o.number("start_time", about.started.wall.as_secs_f64());
+    o.number("elected_time", view.elected.wall.as_secs_f64());
     o.text("id", about.id.as_str());
     o.text("pid", &about.pid());
     o.text("hostname", &about.hostname);

@@ -50,7 +50,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         problem: agent.problem(),
         maintenance: None,
     });
-    let elected = view.elected;
+    let elected = view.elected.wall;
     let recovered = view.recovered.iter().map(move |(id, info)| Row {
         id: id.as_str(),
         hostname: &info.hostname,
@@ -169,7 +169,7 @@ fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
         machine.map(|machine| Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000));
     let problem = row.problem.as_ref();
     let disconnected = match row.agent {
-        Some(agent) => agent.disconnected.filter(|_| agent.link.is_none()),
+        Some(agent) => agent.disconnected.filter(|_| agent.link.is_none()).map(|since| since.wall),
         None => problem.map(|problem| problem.since),
     };
     let attributes = row.attributes.iter();
@@ -188,8 +188,8 @@ fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
         attributes: attributes.map(|a| Named { name: a.name.clone(), value: Some(value(a)) }).collect(),
         registration: row.agent.map(|agent| Registration {
             version: agent.facts.version.clone(),
-            registered: agent.registered.as_secs_f64(),
-            reregistered: agent.reregistered.map(Timestamp::as_secs_f64),
+            registered: agent.registered.wall.as_secs_f64(),
+            reregistered: agent.reregistered.map(|at| at.wall.as_secs_f64()),
             offered: Amounts::sum(agent.offers.values()).as_f64(),
             ports: Amount::Ranges(agent.total.ports()).to_string(),
         }),

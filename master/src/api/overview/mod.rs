@@ -17,6 +17,7 @@ use model::resources::Amount;
 use model::{Milli, Resource, Resources};
 use security::Caller;
 use serde_json::json;
+use serving::clock;
 use wire::v1;
 
 pub use roles::explain;
@@ -44,10 +45,10 @@ pub enum OverviewPage {
 pub async fn page(api: &Api, page: OverviewPage, uri: &Uri, caller: Caller) -> HttpResult {
     api.need_leader(uri)?;
     let query = super::query_of(uri);
-    let now = api.handle.clock().now();
+    let now = clock::now();
     api.encode(&api.small_encoders, caller, move |about, view| {
         let answer = match page {
-            OverviewPage::Cluster => Some(json!(cluster::overview(about, view, now))),
+            OverviewPage::Cluster => Some(json!(cluster::overview(about, view, now.wall))),
             OverviewPage::Agents => Some(json!(agents::list(view, &query))),
             OverviewPage::Frameworks => Some(json!(frameworks::list(view))),
             OverviewPage::Reservations => Some(json!(reservations::list(view, &query))),

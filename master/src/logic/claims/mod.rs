@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Instant};
 use routing::claims::{self, Claim, Standing, TaskClaims};
 use routing::dns_labels::ALIASES_LABEL;
 use security::access::{AccessRecord, Action, Object, PATH_LABEL, Path};
@@ -46,7 +46,7 @@ pub struct ClaimState {
     /// The grants from which the table has its teams.
     grants: Arc<AccessRecord>,
     /// Until then reported tasks keep their names despite conflicts, since they may be older than the table.
-    adopts_until: Option<Timestamp>,
+    adopts_until: Option<Instant>,
     /// Rows that nothing has used since the last pruning.
     idle: BTreeSet<ClaimRow>,
 }

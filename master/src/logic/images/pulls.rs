@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::image_pull::{AgentPull, MAX_PULLS, PullState};
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 use security::access::Path;
 use wire::{link, v1};
 
@@ -69,14 +69,14 @@ pub(in crate::logic) struct Pulls {
     ids: BTreeMap<Path, BTreeMap<PullKey, u64>>,
     rows: BTreeMap<u64, BTreeMap<LinkId, Row>>,
     last_id: u64,
-    next_sweep: Timestamp,
+    next_sweep: Instant,
 }
 
 /// A pull on one agent.
 #[derive(Debug)]
 struct Row {
     /// When a client last asked.
-    asked: Timestamp,
+    asked: Instant,
     status: link::ImageStatus,
 }
 
@@ -103,7 +103,7 @@ impl Pulls {
     }
 
     /// Forgets abandoned pulls.
-    fn sweep(&mut self, now: Timestamp) {
+    fn sweep(&mut self, now: Instant) {
         if now < self.next_sweep {
             return;
         }
@@ -126,7 +126,7 @@ impl Pulls {
     }
 
     /// Fills in the state of a pull that was started earlier. Returns false if there is none.
-    fn read(&mut self, now: Timestamp, id: u64, link: LinkId, pull: &mut AgentPull) -> bool {
+    fn read(&mut self, now: Instant, id: u64, link: LinkId, pull: &mut AgentPull) -> bool {
         let Some(rows) = self.rows.get_mut(&id) else { return false };
         let Some(row) = rows.get_mut(&link) else { return false };
         row.asked = now;
@@ -153,7 +153,7 @@ impl State {
     /// whether the agent on a link can pull ahead.
     pub fn pull_image(
         &mut self,
-        now: Timestamp,
+        now: Instant,
         key: &PullKey,
         agents: &[AgentId],
         is_supported: &dyn Fn(LinkId) -> bool,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::image_pull::{MAX_PULLS, PullState};
-use model::{AgentId, Timestamp};
+use model::{AgentId, Moment};
 use security::access::Path;
 use wire::link::ImageStatus;
 
@@ -16,13 +16,13 @@ const OLDER: LinkId = LinkId(3);
 /// A master with three agents on the links 1 to 3.
 struct Cluster {
     state: State,
-    now: Timestamp,
+    now: Moment,
     agents: Vec<AgentId>,
 }
 
 impl Cluster {
     fn new() -> Cluster {
-        let now = Timestamp::ZERO;
+        let now = Moment::ZERO;
         let mut cluster = Cluster { state: State::new(fixture::settings(), 1, now), now, agents: Vec::new() };
         cluster.step(Event::Elected(Box::default()));
         for number in 1..=3 {
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     fn pull(&mut self, key: &PullKey) -> Result<PullOutcome, PullError> {
-        self.state.pull_image(self.now, key, &self.agents, &|link| link != OLDER)
+        self.state.pull_image(self.now.instant, key, &self.agents, &|link| link != OLDER)
     }
 
     fn report(&mut self, link: u64, status: ImageStatus) {
@@ -83,7 +83,7 @@ fn a_pull_starts_once_and_its_result_is_reported_once() {
 #[test]
 fn silent_disconnected_and_unknown_agents_are_unreachable() {
     let mut cluster = Cluster::new();
-    cluster.step(Event::LinkSilence { link: LinkId(1), since: Some(cluster.now) });
+    cluster.step(Event::LinkSilence { link: LinkId(1), since: Some(cluster.now.wall) });
     cluster.step(Event::LinkLost { link: LinkId(2) });
     cluster.agents[2] = AgentId::from("typo");
     let outcome = cluster.pull(&key("/shop")).unwrap();
@@ -108,6 +108,6 @@ fn pulls_are_limited_per_team_until_abandoned_ones_expire() {
     }
     assert_eq!(cluster.pull(&key("/shop")).unwrap_err(), PullError::TooMany(Path::of("/shop")));
     cluster.pull(&key("/blog")).unwrap();
-    cluster.now = cluster.now + Duration::from_secs(31);
+    cluster.now = cluster.now.after(Duration::from_secs(31));
     cluster.pull(&key("/shop")).unwrap();
 }

@@ -95,7 +95,7 @@ pub(super) fn plan_drain(
     let has_killed = state.is_draining(&agent);
     let phase = if moves_first && !has_killed { DrainPhase::Moving } else { DrainPhase::Draining };
     tracing::info!(agent_id = %agent, mark_gone = config.mark_gone(), "drain of agent requested by {caller}");
-    Ok(change(agent, Some(Drain { phase, config, since: state.now })))
+    Ok(change(agent, Some(Drain { phase, config, since: state.now.wall })))
 }
 
 /// Validates DEACTIVATE_AGENT. A drain goes on.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{AgentId, CollectTree as _, FrameworkId, OfferId, Timestamp};
+use model::{AgentId, CollectTree as _, FrameworkId, Instant, OfferId, Timestamp};
 use wire::v1;
 use wire::v1::allocator::inverse_offer_status::Status;
 
@@ -28,7 +28,7 @@ pub struct InverseOffer {
     pub framework: FrameworkId,
     pub agent: Arc<AgentFacts>,
     pub unavailability: v1::Unavailability,
-    pub sent: Timestamp,
+    pub sent: Instant,
 }
 
 /// The inverse offers of one agent to one framework.
@@ -39,7 +39,7 @@ pub struct InverseOfferState {
     /// The subscription that got the last one. Mesos: inverse offers and their filters expire with it.
     generation: u64,
     /// Expiry of the filter of the last answer.
-    refused_until: Timestamp,
+    refused_until: Instant,
     /// The last answer, with its time.
     pub answer: Option<(Status, Timestamp)>,
 }
@@ -58,7 +58,11 @@ impl InverseOfferState {
 /// The time for which frameworks are asked to leave an agent. Mesos: not while it is disconnected or deactivated.
 fn requested_absence(state: &State, agent: &AgentId) -> Option<v1::Unavailability> {
     if let Some(drain) = drain_of(state, agent).filter(|drain| drain.phase == DrainPhase::Moving) {
-        return Some(v1::Unavailability { start: time_info(drain.since), duration: None });
+        // The clock may have been set back since the request.
+        return Some(v1::Unavailability {
+            start: time_info(drain.since.min(state.now.wall)),
+            duration: None,
+        });
     }
     state.unavailability_of(&state.agents.get(agent).filter(|row| row.is_active())?.facts)
 }
@@ -78,7 +82,7 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
             remove_outstanding(state, &key);
             let id = state.next_offer_id();
             let agent = row.facts.clone();
-            let sent = state.now;
+            let sent = state.now.instant;
             let offer = InverseOffer { id, framework: framework.clone(), agent, unavailability, sent };
             state.maintenance.queue.inverse_offers.insert(offer.id.clone(), key.1.clone());
             let table = &mut state.maintenance.inverse_offers;
@@ -174,7 +178,7 @@ pub(in crate::logic) fn answer_inverse_offers(
         }
         remove_outstanding(state, &key);
         if let Some(row) = state.maintenance.inverse_offers.get_mut(&key) {
-            row.answer = Some((status, now));
+            row.answer = Some((status, now.wall));
             row.refused_until = now + offers::refusal(refuse_seconds).unwrap_or_default();
         }
     }
@@ -188,7 +192,7 @@ pub(in crate::logic) fn revive_inverse_offers(state: &mut State, framework: &Fra
     let refused = own.filter(|(_, row)| row.refused_until > state.now).map(|(key, _)| key.clone());
     for key in refused.collect::<Vec<_>>() {
         if let Some(row) = table.get_mut(&key) {
-            row.refused_until = state.now;
+            row.refused_until = state.now.instant;
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::time::Duration;
 
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 use wire::link;
 
 use crate::logic::state::State;
@@ -27,7 +27,7 @@ pub(in crate::logic) struct ClusterHosts {
     /// Agents that get a snapshot in the next round.
     waiting: BTreeSet<AgentId>,
     is_outdated: bool,
-    next_round: Timestamp,
+    next_round: Instant,
     has_timer: bool,
 }
 

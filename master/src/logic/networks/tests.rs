@@ -1,7 +1,7 @@
 //! Tests of overlay networks with a whole master, its registry, and agents that state their needs.
 
-use model::Timestamp;
 use model::overview::OverlayNetwork;
+use model::{Moment, Timestamp};
 use security::Caller;
 use wire::link::{NetworkNeed, NetworkNeeds};
 
@@ -12,7 +12,7 @@ use crate::logic::{AgentReport, Event, OperatorAction, RegistryState, WriteId};
 /// A master with its registry. The agent with number N has link N at first, and the hostname aN.
 struct Cluster {
     state: State,
-    now: Timestamp,
+    now: Moment,
     registry: RegistryState,
     /// Whether writes to the registry wait.
     is_held: bool,
@@ -40,7 +40,7 @@ fn new_network(name: &str, subnet: &str) -> OverlayNetwork {
 impl Cluster {
     /// A cluster with this many agents and a network.
     fn new(agents: u64, subnet: &str) -> Cluster {
-        let now = Timestamp::ZERO;
+        let now = Moment::ZERO;
         let mut cluster = Cluster {
             state: State::new(fixture::settings(), 1, now),
             now,
@@ -229,7 +229,7 @@ fn denied_addresses_are_assigned_once_free() {
     // What helps if the other agent is lost.
     cluster.step(Event::LinkLost { link: LinkId(1) });
     while !cluster.state.agents.unreachable().contains(&agent_id(1)) {
-        cluster.now = cluster.now + Duration::from_secs(1);
+        cluster.now = cluster.now.after(Duration::from_secs(1));
         for number in [2, 3] {
             cluster.step(Event::Pong { link: LinkId(number), problem: None });
         }
@@ -308,9 +308,9 @@ fn updates_to_many_agents_are_batched() {
     let others = |cluster: &Cluster, link| cluster.assigned(link).matches("peer").count() as u64;
     assert!((1..=count).any(|link| others(&cluster, link) < count - 1));
     while let Some(due) =
-        cluster.state.next_wakeup().filter(|due| due.since(Timestamp::ZERO) < Duration::from_secs(1))
+        cluster.state.next_wakeup().filter(|due| due.since(Moment::ZERO) < Duration::from_secs(1))
     {
-        cluster.now = cluster.now.max(due);
+        cluster.now = cluster.now.after(due.since(cluster.now));
         let sent = cluster.sent;
         cluster.step(Event::Tick);
         assert!(cluster.sent <= sent + MAX_AGENTS);
@@ -456,7 +456,7 @@ fn removal_recalls_addresses_and_waits_for_them() {
     cluster.step(needs(1, vec![need("vnet1", 1, &[])]));
     cluster.step(removal(2));
     assert!(cluster.answers.is_empty() && cluster.assignments[&LinkId(1)].networks[0].is_recalled);
-    cluster.now = Timestamp::ZERO + RECALL_TIMEOUT;
+    cluster.now = Moment::ZERO.after(RECALL_TIMEOUT);
     cluster.step(Event::Tick);
     assert!(matches!(cluster.answers.pop(), Some(Err(CallError::Conflict(_)))));
     cluster.step(removal(3));

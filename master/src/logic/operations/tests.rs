@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Role, Timestamp};
+use model::{Moment, Role};
 use security::Caller;
 use serde_json::{Value, json};
 use wire::link::from_master::Body;
@@ -14,7 +14,7 @@ use crate::logic::{
 
 struct Master {
     state: State,
-    now: Timestamp,
+    now: Moment,
     answers: Vec<Result<(), CallError>>,
     sent: Vec<v1::Operation>,
 }
@@ -23,8 +23,8 @@ impl Master {
     /// A master with one agent that has these capabilities.
     fn new(capabilities: &[&str]) -> Master {
         let settings = crate::logic::Settings { max_agent_ping_timeouts: 100, ..fixture::settings() };
-        let state = State::new(settings, 1, Timestamp::ZERO);
-        let mut master = Master { state, now: Timestamp::ZERO, answers: Vec::new(), sent: Vec::new() };
+        let state = State::new(settings, 1, Moment::ZERO);
+        let mut master = Master { state, now: Moment::ZERO, answers: Vec::new(), sent: Vec::new() };
         master.step(Event::Elected(Box::default()));
         let registration = Box::new(AgentRegistration {
             total: model::resources::parse("cpus:4;disk:100;disk(web):10", &Role::star()).unwrap(),
@@ -245,7 +245,7 @@ fn operator_call_waits_for_the_agent_with_a_timeout() {
     master.end(v1::OperationState::OperationFailed);
     assert_eq!(master.answers.pop().unwrap().unwrap_err().status(), 409);
     master.request("RESERVE", &body);
-    master.now = master.now + Duration::from_secs(2);
+    master.now = master.now.after(Duration::from_secs(2));
     master.step(Event::Tick);
     assert_eq!(master.answers, [Ok(())]);
     assert!(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{FrameworkId, Role, Timestamp};
+use model::{FrameworkId, Moment, Role, Timestamp};
 use security::{Caller, SecretsKeys};
 use serde_json::{Value, json};
 use wire::v1;
@@ -19,7 +19,7 @@ use crate::logic::{
 /// A closed cluster with one agent. /shop has a policy and a quota, /bank only a quota.
 struct Master {
     state: State,
-    now: Timestamp,
+    now: Moment,
     /// Messages of refused calls, subscriptions and tasks.
     refusals: Vec<String>,
     counter: u64,
@@ -56,8 +56,8 @@ impl Master {
             ..RegistryState::default()
         };
         let state =
-            State::new(Settings { max_agent_ping_timeouts: 1000, ..fixture::settings() }, 1, Timestamp::ZERO);
-        let mut master = Master { state, now: Timestamp::ZERO, refusals: Vec::new(), counter: 0 };
+            State::new(Settings { max_agent_ping_timeouts: 1000, ..fixture::settings() }, 1, Moment::ZERO);
+        let mut master = Master { state, now: Moment::ZERO, refusals: Vec::new(), counter: 0 };
         master.step(Event::Elected(Box::new(contents)));
         let registration = Box::new(AgentRegistration {
             total: model::resources::parse("cpus:8;mem:4096;disk:1000;ports:[100-499]", &Role::star())
@@ -99,7 +99,7 @@ impl Master {
 
     fn wait(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.now = self.now + Duration::from_secs(1);
+            self.now = self.now.after(Duration::from_secs(1));
             self.step(Event::Tick);
         }
         self.state.check_invariants().unwrap();
@@ -460,7 +460,7 @@ fn tasks_outlive_the_credentials_of_their_scheduler_by_a_day() {
     master.step(Event::StreamRevoked { stream });
     master.wait(100);
     assert!(master.state.frameworks.get(&id).unwrap().stream.is_none());
-    master.now = master.now + Duration::from_secs(24 * 3600);
+    master.now = master.now.after(Duration::from_secs(24 * 3600));
     master.wait(1);
     assert!(!master.state.frameworks.contains(&id));
 }

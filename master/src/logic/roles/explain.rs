@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use model::overview::{NamedAmounts, OfferExplanation, OfferObstacle, amount_text, amounts_text};
-use model::{AgentId, CollectTree as _, FrameworkId, Milli, Role, Timestamp};
+use model::{AgentId, CollectTree as _, FrameworkId, Instant, Milli, Role};
 
 use crate::allocator::{Obstacle, Quantities, counted};
 use crate::logic::state::State;
@@ -58,7 +58,7 @@ pub struct ExplainedPart {
 
 impl State {
     /// Explains the next agents.
-    pub fn explain_offers(&self, request: &ExplainRequest, now: Timestamp) -> ExplainedPart {
+    pub fn explain_offers(&self, request: &ExplainRequest, now: Instant) -> ExplainedPart {
         let (mut roles, mut frameworks): (Vec<&Role>, Vec<&Framework>) = match &request.subject {
             ExplainSubject::Role(role) => {
                 let frameworks = self.frameworks.values().filter(|framework| framework.roles.contains(role));
@@ -149,7 +149,7 @@ impl State {
         agent: &Agent,
         role: &Role,
         frameworks: &[&Framework],
-        now: Timestamp,
+        now: Instant,
     ) -> OfferObstacle {
         let id = &agent.facts.id;
         let row = |framework: Option<&Framework>, (word, message): (&str, String)| OfferObstacle {
@@ -224,7 +224,7 @@ fn describe(
     request: &ExplainRequest,
     obstacle: &Obstacle,
     framework: &str,
-    now: Timestamp,
+    now: Instant,
 ) -> (&'static str, String) {
     let lacks = |capability: &str| format!("{framework} lacks the capability {capability}");
     match obstacle {

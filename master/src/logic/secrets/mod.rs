@@ -207,7 +207,8 @@ pub(super) fn adopt(state: &mut State, team: &Path) {
         if secret.orphan_problem(path, &state.policy.grants).is_some()
             && !state.writes.iter().any(is_changing)
         {
-            let secret = Some(Arc::new(StoredSecret { changed: state.now, ..StoredSecret::clone(secret) }));
+            let secret =
+                Some(Arc::new(StoredSecret { changed: state.now.wall, ..StoredSecret::clone(secret) }));
             let change = SecretChange { path: path.clone(), secret };
             state.persist(
                 RegistryOperation::ChangeSecret(change.clone()),

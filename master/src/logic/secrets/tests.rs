@@ -1,7 +1,7 @@
 //! Tests changes of secrets with the master's state, and what launches get.
 
-use model::TaskState;
 use model::secrets::{SecretTarget, SecretUse, redact_task_info};
+use model::{Moment, TaskState, Timestamp};
 use security::access::Path;
 use wire::v1;
 
@@ -38,11 +38,11 @@ fn task(sources: &[&str]) -> v1::TaskInfo {
 
 #[test]
 fn secret_change_takes_effect_once_stored() {
-    let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
+    let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
     state.secrets = secrets(&[]);
     let step = |state: &mut State, event| {
         let mut effects = Vec::new();
-        state.step(Timestamp::ZERO, event, &mut effects);
+        state.step(Moment::ZERO, event, &mut effects);
         effects
     };
     step(&mut state, Event::Elected(Box::default()));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 use wire::link;
 
 use super::ids::LinkId;
@@ -36,8 +36,8 @@ pub(super) struct Services {
     subscribers: BTreeMap<AgentId, LinkId>,
     /// Subscribers whose snapshot only added.
     incomplete: BTreeSet<AgentId>,
-    next_round: Timestamp,
-    timer: Option<Timestamp>,
+    next_round: Instant,
+    timer: Option<Instant>,
 }
 
 impl Services {
@@ -151,7 +151,7 @@ fn send(state: &mut State, agents: &BTreeSet<AgentId>, message: &link::Services)
     }
 }
 
-fn wake_up(state: &mut State, due: Timestamp) {
+fn wake_up(state: &mut State, due: Instant) {
     if state.networks.services.timer.is_none_or(|timer| due < timer) {
         state.networks.services.timer = Some(due);
         state.timers.set(due, Timer::Services);

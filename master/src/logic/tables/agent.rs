@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{AgentId, FrameworkId, OfferId, Resources, Timestamp};
+use model::{AgentId, FrameworkId, Moment, OfferId, Resources, Timestamp};
 use wire::v1;
 
 use super::HeldImages;
@@ -47,11 +47,11 @@ pub struct Agent {
     /// Set while an operator has deactivated the agent.
     pub deactivation: Option<Arc<Deactivation>>,
     /// Time of the first registration with this leader.
-    pub registered: Timestamp,
+    pub registered: Moment,
     /// Time of the last re-registration.
-    pub reregistered: Option<Timestamp>,
+    pub reregistered: Option<Moment>,
     /// Time when the link was lost.
-    pub disconnected: Option<Timestamp>,
+    pub disconnected: Option<Moment>,
     /// Time of the last message while the agent is connected but doesn't respond.
     pub silent_since: Option<Timestamp>,
     /// Whether the agent is silent or has been disconnected for some seconds. Its tasks are then only a fallback.
@@ -78,7 +78,7 @@ impl Agent {
     /// The agent's current problem, if any.
     pub fn problem(&self) -> Option<AgentProblem> {
         if self.link.is_none() {
-            return self.disconnected.map(AgentProblem::disconnected);
+            return self.disconnected.map(|since| AgentProblem::disconnected(since.wall));
         }
         self.silent_since.map(AgentProblem::silent).or_else(|| self.reported_problem.clone())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use model::{AgentId, CowMap, OfferId, Resources, Timestamp};
+use model::{AgentId, CowMap, Moment, OfferId, Resources, Timestamp};
 use wire::v1;
 
 use super::{Agent, AgentFacts, LostAgent};
@@ -163,7 +163,7 @@ impl Agents {
         Some(previous)
     }
 
-    pub fn disconnect(&mut self, id: &AgentId, now: Timestamp) {
+    pub fn disconnect(&mut self, id: &AgentId, now: Moment) {
         let Some(row) = self.registered.get_mut(id) else { return };
         row.silent_since = None;
         row.disconnected = Some(now);

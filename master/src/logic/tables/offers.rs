@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Role, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Instant, OfferId, Resources, Role};
 
 use super::indexed::{IndexedMap, Row};
 use super::{Agent, Agents};
@@ -34,8 +34,8 @@ impl Row for Offer {
 /// The time for which a team's framework may hold an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OfferLease {
-    pub start: Timestamp,
-    pub deadline: Timestamp,
+    pub start: Instant,
+    pub deadline: Instant,
 }
 
 /// Outstanding offers. Their index by agent is [`Agent::offers`], so that snapshots of agents include it.

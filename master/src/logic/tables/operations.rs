@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentId, CowMap, FrameworkId, Resources, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Instant, Resources};
 use wire::v1;
 use wire::v1::OperationState;
 
@@ -26,7 +26,7 @@ pub struct Operation {
     /// The operator's call that waits for the agent.
     pub(in crate::logic) call: Option<CallId>,
     /// Time of the next timer, and the interval before it.
-    pub(in crate::logic) timer: Option<(Timestamp, Duration)>,
+    pub(in crate::logic) timer: Option<(Instant, Duration)>,
 }
 
 impl Operation {

@@ -117,7 +117,7 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
     if !quota.is_empty() {
         state.policy.require(author, Action::UpdateQuota, &Object::role(name))?;
     }
-    draft.update_team_records(state.now);
+    draft.update_team_records(state.now.wall);
     let grants = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
     if !request.force {
         require_check(&before.grants, request)?;

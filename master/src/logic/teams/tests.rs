@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::Moment;
 use model::volumes::transfers::{Member, VolumeRef};
 use security::{Caller, SecretsKeys};
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use crate::logic::{
 
 struct Cluster {
     state: State,
-    now: Timestamp,
+    now: Moment,
     registry: RegistryState,
 }
 
@@ -52,7 +52,7 @@ fn create_shop() -> OperatorAction {
 
 impl Cluster {
     fn elect(registry: RegistryState) -> Cluster {
-        let now = Timestamp::ZERO;
+        let now = Moment::ZERO;
         let mut cluster = Cluster { state: State::new(fixture::settings(), 1, now), now, registry };
         cluster.state.secrets.keys = Arc::new(Ok(Arc::new(SecretsKeys::parse(&"a".repeat(32)).unwrap())));
         cluster.run(vec![Event::Elected(cluster.registry.clone().into())]);
@@ -71,7 +71,7 @@ impl Cluster {
         let mut answers = Vec::new();
         while let Some(event) = queue.pop_front() {
             let mut effects = Vec::new();
-            self.now = self.now + Duration::from_millis(1);
+            self.now = self.now.after(Duration::from_millis(1));
             self.state.step(self.now, event, &mut effects);
             self.state.check_invariants().unwrap();
             for effect in effects {
@@ -108,7 +108,8 @@ impl Cluster {
     fn set_login(&mut self, path: &str, key: &str) {
         let value = json!({"auths": {key: {}}}).to_string();
         let sealed = self.state.secrets.keys.as_deref().unwrap().seal(path, value.as_bytes()).unwrap();
-        let secret = Some(Arc::new(StoredSecret { sealed, changed: self.now, changed_by: String::new() }));
+        let secret =
+            Some(Arc::new(StoredSecret { sealed, changed: self.now.wall, changed_by: String::new() }));
         self.operate("ops", OperatorAction::Secret(SecretChange { path: path.parse().unwrap(), secret }))
             .unwrap();
     }

@@ -53,13 +53,13 @@ fn is_new(state: &State, agent: &AgentFacts) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use model::Timestamp;
+    use model::Moment;
     use wire::link::NetworkNeeds;
 
     use super::*;
     use crate::logic::{AgentRegistration, Effect, Event, LinkId, Network, RegistryState, fixture};
 
-    fn step(state: &mut State, now: Timestamp, event: Event) {
+    fn step(state: &mut State, now: Moment, event: Event) {
         let mut out = Vec::new();
         state.step(now, event, &mut out);
         for effect in out {
@@ -81,8 +81,8 @@ mod tests {
         };
         let networks = [("vnet1".to_owned(), Arc::new(network))].into();
         let contents = RegistryState { networks, ..RegistryState::default() };
-        let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
-        step(&mut state, Timestamp::ZERO, Event::Elected(Box::new(contents)));
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
+        step(&mut state, Moment::ZERO, Event::Elected(Box::new(contents)));
         let registration = AgentRegistration {
             version: "1.0.0".to_owned(),
             info: v1::AgentInfo { hostname: "a1".to_owned(), ..Default::default() },
@@ -98,7 +98,7 @@ mod tests {
             problem: None,
         };
         let registers = Event::AgentRegisters { link: LinkId(1), registration: Box::new(registration) };
-        step(&mut state, Timestamp::ZERO, registers);
+        step(&mut state, Moment::ZERO, registers);
         state
     }
 
@@ -112,7 +112,7 @@ mod tests {
     fn networks_must_exist_on_the_agent() {
         let mut state = cluster();
         let needs = NetworkNeeds { cni_networks: vec!["calico".to_owned()], ..Default::default() };
-        step(&mut state, Timestamp::ZERO, Event::NetworkNeeds { link: LinkId(1), needs: needs.into() });
+        step(&mut state, Moment::ZERO, Event::NetworkNeeds { link: LinkId(1), needs: needs.into() });
         for network in ["vnet1", "calico", "mesos-bridge"] {
             assert_eq!(checked(&state, network), Ok(()), "{network}");
         }
@@ -125,7 +125,7 @@ mod tests {
         let mut state = cluster();
         // Its needs may be on their way.
         assert_eq!((checked(&state, "vnet1"), checked(&state, "calico")), (Ok(()), Ok(())));
-        step(&mut state, Timestamp::ZERO + NEEDS_TIMEOUT, Event::Pong { link: LinkId(1), problem: None });
+        step(&mut state, Moment::ZERO.after(NEEDS_TIMEOUT), Event::Pong { link: LinkId(1), problem: None });
         let why = checked(&state, "vnet1").unwrap_err();
         assert_eq!(why, "Agent a1 is older than its master and doesn't support overlay networks: upgrade it");
         assert_eq!(checked(&state, "mesos-bridge"), Ok(()));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::networks::Subnet;
 use model::virtual_addresses::VirtualName;
-use model::{CollectTree as _, FrameworkId};
+use model::{CollectTree as _, FrameworkId, Instant};
 
 use super::table::{Instance, StoredVip, VipChange, VipOwner, address_in, instances_of, ports_of};
 use crate::logic::pending_writes::PendingWrite;
@@ -200,7 +200,7 @@ pub(in crate::logic) fn prune(state: &mut State) {
     }
     let now = state.now;
     let settings = state.settings.clone();
-    let is_old = |since| now.since(since) >= settings.registry_gc_interval;
+    let is_old = |since: Instant| now.since(since) >= settings.registry_gc_interval;
     let ports = state.vips.ports.iter().filter(|(_, row)| row.unused_since.is_some_and(is_old));
     for port in ports.map(|(port, _)| port.clone()).collect::<Vec<_>>() {
         state.vips.ports.remove(&port);
@@ -213,14 +213,14 @@ pub(in crate::logic) fn prune(state: &mut State) {
         match kept.unused_since {
             Some(time) => since.push((time, name)),
             None => {
-                let kept = StoredVip { unused_since: Some(now), ..kept.clone() };
+                let kept = StoredVip { unused_since: Some(now.wall), ..kept.clone() };
                 changes.push(VipChange { name: name.clone(), kept: Some(kept) });
             }
         }
     }
     let old = outdated(
         since.into_iter(),
-        now,
+        |since| state.age_of(since),
         Retention { age: settings.registry_max_agent_age, count: MAX_UNUSED },
     );
     changes.extend(old.into_iter().map(|name| VipChange { name, kept: None }));

@@ -8,7 +8,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use model::virtual_addresses::VirtualPort;
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 use wire::link;
 use wire::link::from_master::Body;
 
@@ -38,9 +38,9 @@ pub(super) struct Messages {
     changes: link::VirtualAddresses,
     everything: link::VirtualAddresses,
     /// Earliest time of the next round.
-    next_round: Timestamp,
+    next_round: Instant,
     /// Earliest time of the next message.
-    due: Timestamp,
+    due: Instant,
 }
 
 impl Messages {
@@ -115,7 +115,7 @@ fn begin_round(state: &mut State) {
     let linked = state.agents.iter().filter(|(_, row)| has_changes && row.link.is_some());
     let mut recipients: BTreeMap<AgentId, bool> = linked.map(|(agent, _)| (agent.clone(), false)).collect();
     recipients.extend(registered.into_iter().map(|agent| (agent, true)));
-    let next_round = if recipients.is_empty() { state.now } else { state.now + ROUND_INTERVAL };
+    let next_round = if recipients.is_empty() { state.now.instant } else { state.now + ROUND_INTERVAL };
     state.vips.messages = Messages { recipients, changes, everything, next_round, ..Messages::default() };
 }
 

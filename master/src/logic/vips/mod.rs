@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::virtual_addresses::{VirtualPort, may_have_labels};
-use model::{AgentId, CollectTree as _, CowMap, FrameworkId, Timestamp};
+use model::{AgentId, CollectTree as _, CowMap, FrameworkId, Instant};
 
 use super::networks::isolation::Source;
 use super::state::State;
@@ -50,7 +50,7 @@ pub struct VipState {
     changed: BTreeSet<TaskKey>,
     decisions: Decisions,
     messages: Messages,
-    timer: Option<Timestamp>,
+    timer: Option<Instant>,
 }
 
 impl State {
@@ -149,7 +149,7 @@ pub(super) fn on_timer(state: &mut State) {
 }
 
 /// Sets a timer, unless there is an earlier one.
-fn wake_up(state: &mut State, due: Timestamp) {
+fn wake_up(state: &mut State, due: Instant) {
     if state.vips.timer.is_none_or(|timer| due < timer) {
         state.vips.timer = Some(due);
         state.timers.set(due, Timer::Vips);
@@ -185,7 +185,7 @@ fn update_instance(state: &mut State, port: &VirtualPort, key: &TaskKey, instanc
         Some(instance) => drop(row.instances.insert(key.clone(), instance)),
         None => drop(row.instances.remove(key)),
     }
-    row.unused_since = row.instances.is_empty().then_some(state.now);
+    row.unused_since = row.instances.is_empty().then_some(state.now.instant);
     state.vips.decisions.reconsider(&port.name);
     state.vips.messages.add_change(port);
     state.networks.isolation.touch(|| Source::Vip(port.clone()));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::endpoints::{EndpointStatus, serving_status};
 use model::networks::Subnet;
 use model::virtual_addresses::{VirtualName, VirtualPort};
-use model::{CowMap, FrameworkId, Role, Timestamp};
+use model::{CowMap, FrameworkId, Instant, Role, Timestamp};
 
 use crate::logic::tables::TaskKey;
 
@@ -93,7 +93,7 @@ pub(crate) fn address_in<'a>(
 pub struct PortInstances {
     pub(super) instances: CowMap<TaskKey, Instance>,
     /// Time since which the port has no instances.
-    pub(super) unused_since: Option<Timestamp>,
+    pub(super) unused_since: Option<Instant>,
 }
 
 impl PortInstances {

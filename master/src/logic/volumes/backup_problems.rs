@@ -124,7 +124,7 @@ fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Op
         && !history.is_replaced
         && !history.was_idle
         && !history.is_given_up
-        && state.now.since(*removed) < LOSS_NOTICE
+        && state.age_of(*removed) < LOSS_NOTICE
         && sources.iter().any(|one| one.users.contains(&app))
         && sources.iter().all(|one| one.member.volume != *volume);
     is_lost.then(|| {
@@ -147,7 +147,7 @@ fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
     let subject = Subject::new("volume", volume);
     let remedy = format!("remove the cause, and run `tepui volume backup {volume}`");
     let problem = if schedule
-        .is_some_and(|it| history.is_overdue(unix_secs(state.now), it.every_secs, source.scheduled))
+        .is_some_and(|it| history.is_overdue(unix_secs(state.now.wall), it.every_secs, source.scheduled))
     {
         let why = history.error.as_deref().unwrap_or("its agent is down or busy with other backups");
         Problem::critical("volume_backup_overdue", subject, format!("its backup is overdue: {why}"), remedy)

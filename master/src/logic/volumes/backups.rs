@@ -62,8 +62,6 @@ pub enum BackupChange {
     PurgeDone(DuePurge),
     /// A user gives a persistent volume up, although it has backups.
     GiveUp(VolumeRef),
-    /// Drops the records that were kept for a time.
-    Expire,
     Begin {
         plan: Plan,
         author: String,
@@ -242,7 +240,7 @@ fn settle_seal(state: &mut State, settled: &VolumeRef) {
 }
 
 pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
-    let since = unix_secs(state.now);
+    let since = unix_secs(state.now.wall);
     let repository = volume.repository();
     put(state, BackupEntry::DueSeal { volume, since });
     let due: Vec<_> = state.volumes.due_seals().filter(|(_, one)| one.repository() == repository).collect();
@@ -254,7 +252,7 @@ pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
 
 fn update_statuses(state: &mut State, members: Vec<Member>, update: impl Fn(&Member, &mut History)) {
     for member in members {
-        let new = || History { since: unix_secs(state.now), ..History::default() };
+        let new = || History { since: unix_secs(state.now.wall), ..History::default() };
         let mut history = state.volumes.history(&member).cloned().unwrap_or_else(new);
         update(&member, &mut history);
         put(state, BackupEntry::Status(BackupStatus { volume: member.volume, copy: member.copy, history }));
@@ -264,7 +262,7 @@ fn update_statuses(state: &mut State, members: Vec<Member>, update: impl Fn(&Mem
 /// Records a backup that a scan has found, unless a later one is known. Its schedule's timing stays.
 fn add_found(state: &mut State, found: BackupStatus) {
     let History { succeeded, was_idle, .. } = found.history;
-    let now = unix_secs(state.now);
+    let now = unix_secs(state.now.wall);
     let known = match state.volumes.entry(&status_key(&found.volume, &found.copy)) {
         Some(BackupEntry::Status(status)) => status.history.clone(),
         _ => History { since: now, ..History::default() },
@@ -317,7 +315,7 @@ pub(super) fn pass_on(state: &mut State, volume: &VolumeRef, successor: &VolumeR
     mark_replaced(state, volume);
     let succeeded = state.volumes.statuses_of(volume).filter_map(|status| status.history.succeeded).max();
     if succeeded.is_some() {
-        let since = unix_secs(state.now);
+        let since = unix_secs(state.now.wall);
         let history = History { since, succeeded, predecessor: Some(volume.clone()), ..History::default() };
         let status = BackupStatus { volume: successor.clone(), copy: agent.to_owned(), history };
         put(state, BackupEntry::Status(status));
@@ -343,7 +341,7 @@ fn set_target(state: &mut State, target: Option<StoredTarget>) {
     if state.volumes.target().map(|old| &old.url) != target.as_ref().map(|new| &new.url) {
         for status in Vec::from_iter(state.volumes.statuses().cloned()) {
             stop_awaiting(state, &status.volume.name);
-            let history = History { since: unix_secs(state.now), ..History::default() };
+            let history = History { since: unix_secs(state.now.wall), ..History::default() };
             put(state, BackupEntry::Status(BackupStatus { history, ..status }));
         }
         remove(state, |entry| {
@@ -412,7 +410,7 @@ pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, chang
 }
 
 fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result<(), String> {
-    let now = unix_secs(state.now);
+    let now = unix_secs(state.now.wall);
     match change {
         BackupChange::Target(target) => set_target(state, target),
         BackupChange::Schedule(path, coverage) => protection::set_coverage(state, &path, coverage, author)?,
@@ -432,7 +430,7 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
                     history.is_given_up = false;
                 }
                 // Both a client and the master report the end of a manual backup.
-                if error.is_none() || history.error != error || now > history.ended + 1 {
+                if error.is_none() || history.error != error || now.abs_diff(history.ended) > 1 {
                     history.record(now, error.clone());
                 }
             });
@@ -480,7 +478,6 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
         BackupChange::PurgeDone(done) => {
             remove(state, |entry| matches!(entry, BackupEntry::Purge(purge) if *purge == done));
         }
-        BackupChange::Expire => protection::expire(state),
         BackupChange::Begin { plan, author } => operations::begin(state, plan, &author)?,
         BackupChange::Cancel { operation, author } => operations::cancel(state, &operation, &author)?,
         BackupChange::StepEnded(order, result) => operations::on_result(state, &order, result),

@@ -58,6 +58,9 @@ pub enum BackupEntry {
         schedule: Schedule,
         since: u64,
         due: u64,
+        /// As in [`DuePurge`].
+        #[serde(default)]
+        left_secs: Option<u64>,
         author: String,
     },
     Purge(DuePurge),
@@ -174,6 +177,7 @@ impl VolumeTable {
 }
 
 pub(super) fn put(state: &mut State, entry: BackupEntry) {
+    state.volume_work.delays.restart(&entry.key());
     state.volume_work.has_new_entries = true;
     state.volume_work.unwritten.backups.insert(entry.key(), Some(entry.clone()));
     state.volumes.backups.insert(entry.key(), entry);

@@ -5,6 +5,8 @@
 
 mod backup_problems;
 pub(super) mod backups;
+pub(super) mod delays;
+mod due_work;
 mod entries;
 mod launch;
 mod operations;
@@ -26,7 +28,7 @@ use std::time::Duration;
 use model::volumes::operations::Part;
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{DISK_FAILED, Demand, Origin, Presence, TERMS_LABEL, VolumeMap, named_in, read_label};
-use model::{AgentId, Role, Timestamp};
+use model::{AgentId, Instant, Role};
 use security::access::AccessRecord;
 use wire::link::from_master::Body;
 
@@ -73,7 +75,7 @@ pub(super) struct VolumeWork {
     /// The highest number of a record that comes from a backup.
     last_restored: u64,
     /// Until then agents may return that the registry doesn't know.
-    returning_until: Option<Timestamp>,
+    returning_until: Option<Instant>,
     unpublished: BTreeSet<String>,
     /// The streams that get updates, each with its paths; `None` for all.
     watchers: BTreeMap<StreamId, Option<BTreeSet<String>>>,
@@ -93,6 +95,7 @@ pub(super) struct VolumeWork {
     has_new_entries: bool,
     /// The operations that have not ended, by id.
     operations: BTreeMap<String, operations::Watch>,
+    delays: delays::Delays,
     /// The addresses whose traffic the agents drop.
     fenced: BTreeSet<Ipv4Addr>,
 }
@@ -289,6 +292,9 @@ pub(super) fn on_timer(state: &mut State) {
 pub(super) fn finish_step(state: &mut State) {
     if !state.has_stepped_down() {
         operations::finish_step(state);
+        if state.volume_work.has_new_entries {
+            delays::review(state);
+        }
         if state.volume_work.unwritten != VolumeChanges::default() {
             write(state, None);
         }

@@ -13,7 +13,6 @@ use security::access::Path;
 use super::VolumeTable;
 use super::backups::unix_secs;
 use super::entries::{BackupEntry, former_key, put, remove, schedule_key};
-use super::operations::RESULT_TIME;
 use crate::logic::RoleConfig;
 use crate::logic::state::State;
 use crate::logic::team_disk::limit_of;
@@ -53,11 +52,6 @@ impl VolumeTable {
         })
     }
 
-    /// Whether any record is due for [`expire`].
-    pub fn has_expired(&self, now: u64) -> bool {
-        self.entries_of("former").chain(self.entries_of("operation")).any(|entry| is_expired(entry, now))
-    }
-
     /// The share of a volume's repository.
     pub fn share(&self, roles: &CowMap<Role, RoleConfig>, volume: &VolumeRef) -> Share {
         let team = volume.role.split('/').next().unwrap_or_default();
@@ -94,22 +88,10 @@ impl VolumeTable {
     }
 }
 
-fn is_expired(entry: &BackupEntry, now: u64) -> bool {
-    match entry {
-        BackupEntry::FormerSchedule { due, .. } => *due <= now,
-        BackupEntry::Operation(operation) => operation.is_over() && operation.since + RESULT_TIME <= now,
-        _ => false,
-    }
-}
-
-/// Removes the records that were kept for a time.
-pub(super) fn expire(state: &mut State) {
-    let now = unix_secs(state.now);
-    remove(state, |entry| is_expired(entry, now));
-}
-
-fn due(state: &State) -> u64 {
-    unix_secs(state.now + state.settings.backup_purge_delay)
+/// When a change that is delayed from now on takes effect, and the seconds until then.
+fn delay(state: &State) -> (u64, Option<u64>) {
+    let delay = state.settings.backup_purge_delay;
+    (unix_secs(state.now.wall + delay), Some(delay.as_secs()))
 }
 
 pub(in crate::logic) fn on_team_created(state: &mut State, team: &str) {
@@ -155,7 +137,10 @@ pub(super) fn set_coverage(
     match coverage {
         Coverage::Schedule(schedule) => {
             schedule.check(author.is_member).map_err(|why| why.to_string())?;
-            put(state, BackupEntry::Schedule { path: text.clone(), schedule, since: unix_secs(state.now) });
+            put(
+                state,
+                BackupEntry::Schedule { path: text.clone(), schedule, since: unix_secs(state.now.wall) },
+            );
         }
         Coverage::Unneeded => put(state, BackupEntry::Unneeded { path: text.clone() }),
         Coverage::Inherited => remove(state, |entry| entry.key() == key),
@@ -166,7 +151,8 @@ pub(super) fn set_coverage(
     let Some((schedule, since)) = before.filter(|_| !author.is_admin) else { return Ok(()) };
     if after.is_none_or(|(after, _)| after.is_weaker_than(&schedule)) {
         let author = author.name.to_owned();
-        put(state, BackupEntry::FormerSchedule { path: text, schedule, since, due: due(state), author });
+        let (due, left_secs) = delay(state);
+        put(state, BackupEntry::FormerSchedule { path: text, schedule, since, due, left_secs, author });
     }
     Ok(())
 }
@@ -179,11 +165,10 @@ pub(super) fn delay_purge(
     author: &str,
 ) -> Result<(), String> {
     check_room(state, &Path::of_role(&volume.role, None), "purge")?;
-    let before_ms = state.now.micros().unsigned_abs() / 1000;
-    put(
-        state,
-        BackupEntry::Purge(DuePurge { volume, id, before_ms, due: due(state), author: author.to_owned() }),
-    );
+    let before_ms = state.now.wall.micros().unsigned_abs() / 1000;
+    let (due, left_secs) = delay(state);
+    let author = author.to_owned();
+    put(state, BackupEntry::Purge(DuePurge { volume, id, before_ms, due, left_secs, author }));
     Ok(())
 }
 

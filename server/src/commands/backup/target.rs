@@ -14,7 +14,7 @@ use cluster::{Backup, Handle};
 use commands::backup::archive::{self, Archive};
 use commands::backup::passphrase::{Passphrase, Purpose};
 use model::problems::{Problem, Subject};
-use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
+use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target, retention_flags};
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
 
@@ -43,9 +43,18 @@ struct Timing {
     used_until: u64,
     retry_at: u64,
     expired: u64,
+    last_check: u64,
 }
 
 impl Timing {
+    /// Starts over if the clock was set back, since all times may now be in the future.
+    fn observe(&mut self, now: u64) {
+        if now < self.last_check {
+            *self = Timing::default();
+        }
+        self.last_check = now;
+    }
+
     fn is_due(&self, now: u64, interval: u64, last_volume_backup: u64) -> bool {
         let is_outdated = |(time, volumes): (u64, u64)| {
             now >= time.saturating_add(interval)
@@ -80,6 +89,7 @@ pub async fn keep_saving(
             last.clone_from(&place);
         }
         let now = authority::now();
+        timing.observe(now);
         let Some((target, passphrase)) = place else { continue };
         if !timing.is_due(now, cadence.interval.as_secs(), volumes) {
             continue;
@@ -131,10 +141,15 @@ async fn save(
             run(REPOSITORY, &backup)?;
         }
         if let Some(keep) = keep {
-            let [last, daily] = ["last", "daily"].map(|kind| format!("--keep-{kind}={keep}"));
-            if let Err(error) =
-                run(REPOSITORY, &["forget", &host, "--group-by=host", &last, &daily, "--prune"])
-            {
+            let forget = || {
+                let listed = run(REPOSITORY, &["snapshots", "--json", "--no-lock", &host])?;
+                let saved: Vec<Saved> = serde_json::from_str(&listed)?;
+                let times = saved.iter().filter_map(|saved| saved.time.parse::<jiff::Timestamp>().ok());
+                let times = times.map(|time| time.as_second().unsigned_abs());
+                let [last, daily] = retention_flags(keep, keep, times, authority::now());
+                anyhow::Ok(run(REPOSITORY, &["forget", &host, "--group-by=host", &last, &daily, "--prune"])?)
+            };
+            if let Err(error) = forget() {
                 tracing::warn!("keeping expired backups of the cluster for now: {error}");
             }
         }
@@ -223,6 +238,17 @@ mod tests {
         assert_eq!(count(0..2 * DAY, false), 2);
         assert_eq!(count(2 * DAY..2 * DAY + 60, true), BURST + 1);
         assert_eq!(count(2 * DAY + 60..3 * DAY + 60, true), DAY / SPACING);
+    }
+
+    #[test]
+    fn a_last_backup_in_the_future_counts_as_due() {
+        let mut timing = Timing::default();
+        timing.on_saved(90 * DAY, 0);
+        let due = [90 * DAY, 90 * DAY + 1, DAY].map(|now| {
+            timing.observe(now);
+            timing.is_due(now, DAY, 0)
+        });
+        assert_eq!(due, [false, false, true]);
     }
 
     #[test]

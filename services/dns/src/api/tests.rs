@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use discovery::{Framework, Task, TaskAddresses};
-use model::Timestamp;
+use model::Moment;
 use model::resources::Ranges;
 
 use super::*;
@@ -39,7 +39,7 @@ fn directory() -> Directory {
         ..Snapshot::default()
     });
     let event = Event::Subscribed { leader: "10.0.0.9:5050".parse().unwrap(), state };
-    names.step(Timestamp::from_micros(7_000_000), event);
+    names.step(Moment::from_micros(7_000_000), event);
     names.directory().clone()
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use background::JoinError;
-use model::Timestamp;
-use serving::clock::Clock;
+use model::{Instant, Moment};
+use serving::clock;
 use tokio::sync::{mpsc, watch};
 
 use super::host_names::HostNames;
@@ -26,7 +26,6 @@ pub(super) struct EventLoop {
 impl EventLoop {
     /// Runs until all senders of events are dropped.
     pub(super) async fn run(mut self) {
-        let clock = Clock::start();
         let mut hosts = HostNames::default();
         let mut batch = Vec::new();
         let mut refresh = tokio::time::interval(self.refresh);
@@ -38,15 +37,15 @@ impl EventLoop {
                         return;
                     }
                 }
-                Some((host, addresses)) = hosts.next() => self.state.set_host(clock.now(), host, addresses),
-                () = wait(clock, self.state.next_wakeup()) => batch.push(Event::Timer),
+                Some((host, addresses)) = hosts.next() => self.state.set_host(clock::now(), host, addresses),
+                () = wait(self.state.next_wakeup()) => batch.push(Event::Timer),
                 _ = refresh.tick() => {
                     hosts.forget();
                     is_about_hosts = true;
                 }
             }
             is_about_hosts |= batch.iter().any(may_name_host);
-            if !batch.is_empty() && self.apply(clock.now(), std::mem::take(&mut batch)).await.is_err() {
+            if !batch.is_empty() && self.apply(clock::now(), std::mem::take(&mut batch)).await.is_err() {
                 return;
             }
             if is_about_hosts {
@@ -56,7 +55,7 @@ impl EventLoop {
         }
     }
 
-    async fn apply(&mut self, now: Timestamp, events: Vec<Event>) -> Result<(), JoinError> {
+    async fn apply(&mut self, now: Moment, events: Vec<Event>) -> Result<(), JoinError> {
         let is_long = |event: &Event| matches!(event, Event::Subscribed { .. } | Event::VirtualAddresses(_));
         if !events.iter().any(is_long) {
             self.state.apply(now, events);
@@ -78,9 +77,9 @@ fn may_name_host(event: &Event) -> bool {
     matches!(event, Event::Subscribed { .. } | Event::FrameworkAdded(..))
 }
 
-async fn wait(clock: Clock, when: Option<Timestamp>) {
+async fn wait(when: Option<Instant>) {
     match when {
-        Some(when) => tokio::time::sleep(clock.until(when)).await,
+        Some(when) => tokio::time::sleep(clock::until(when)).await,
         None => std::future::pending().await,
     }
 }

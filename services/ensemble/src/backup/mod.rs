@@ -202,10 +202,7 @@ pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, count: usi
 async fn save_daily(data_dir: &Path, directory: &Path, count: usize) -> Result<BackupSummary, BackupError> {
     let failed = |source| BackupError::Write { file: directory.to_owned(), source };
     fs::create_dir_all(directory).map_err(failed)?;
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // tar treats a name with a colon as a remote file.
-    let now = (Timestamp::ZERO + now).to_string().replace(':', "");
-    let saved = save(data_dir, &directory.join(format!("{PREFIX}{now}{SUFFIX}"))).await?;
+    let saved = save(data_dir, &directory.join(current_name())).await?;
     let all = daily_backups(directory);
     for old in all.iter().take(all.len().saturating_sub(count)) {
         fs::remove_file(old).map_err(failed)?;
@@ -213,11 +210,21 @@ async fn save_daily(data_dir: &Path, directory: &Path, count: usize) -> Result<B
     Ok(saved)
 }
 
-/// The daily backups in a directory, the oldest first.
+/// The name of a daily backup that is made now.
+fn current_name() -> String {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    // tar treats a name with a colon as a remote file.
+    let now = (Timestamp::ZERO + now).to_string().replace(':', "");
+    format!("{PREFIX}{now}{SUFFIX}")
+}
+
+/// The daily backups in a directory, the oldest first. Those that a wrong clock has dated in the future don't count:
+/// as the newest ones they would make a backup due at each check, and push out all others.
 fn daily_backups(directory: &Path) -> Vec<PathBuf> {
+    let current = current_name();
     let is_backup = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        name.starts_with(PREFIX) && name.ends_with(SUFFIX)
+        name.starts_with(PREFIX) && name.ends_with(SUFFIX) && name <= current.as_str()
     };
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut found: Vec<PathBuf> = entries.filter(is_backup).collect();

@@ -3,7 +3,6 @@
 use background::JoinHandle;
 use discovery::logic::{Event, Snapshot, State};
 use discovery::{Agent, Discovery, DiscoveryPort, Task, TaskAddresses};
-use model::Timestamp;
 use model::resources::Ranges;
 use security::ClientTls;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -82,7 +81,7 @@ impl Cluster {
         let snapshot = Snapshot { agents: vec![agent], ..Snapshot::default() };
         let mut state = State::default();
         let leader = "127.0.0.1:5050".parse().unwrap();
-        state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+        state.step(model::Instant::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
         let (directory, receiver) = watch::channel(state.directory().clone());
         let mut settings = IngressSettings {
             ip: [127, 0, 0, 1].into(),
@@ -132,7 +131,7 @@ impl Cluster {
     }
 
     async fn step(&mut self, event: Event, instances: usize) {
-        self.state.step(Timestamp::ZERO, event);
+        self.state.step(model::Instant::ZERO, event);
         self.directory.send_replace(self.state.directory().clone());
         let has_all = |table: &Arc<RoutingTable>| {
             let route = table.find(true, "shop.example", "/");

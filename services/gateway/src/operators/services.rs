@@ -203,7 +203,6 @@ pub(super) async fn publish(
 mod tests {
     use discovery::logic::{Event, Snapshot, State};
     use discovery::{Agent, TaskAddresses};
-    use model::Timestamp;
     use model::resources::Ranges;
 
     use super::*;
@@ -243,7 +242,7 @@ mod tests {
         };
         let mut state = State::default();
         let leader = "10.0.0.9:5050".parse().unwrap();
-        state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+        state.step(model::Instant::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
         Services::new(state.directory(), &Services::default())
     }
 

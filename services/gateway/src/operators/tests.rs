@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use discovery::logic::{Event, Snapshot, State};
 use discovery::{Agent, DirectoryWatch, Framework, Masters, Task, TaskAddresses};
 use http::header::AUTHORIZATION;
-use model::Timestamp;
 use model::flags::FlagValues;
 use model::resources::Ranges;
 use sdk::http::HttpClient;
@@ -72,7 +71,7 @@ fn directory(leader: SocketAddr, app: SocketAddr) -> Directory {
         ..Snapshot::default()
     };
     let mut state = State::default();
-    state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+    state.step(model::Instant::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
     state.directory().clone()
 }
 

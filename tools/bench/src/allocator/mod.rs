@@ -13,7 +13,7 @@ use master::allocator::{
     AgentState, Allocator, AllocatorSettings, Grant, OfferRequirements, Quantities, Quota,
 };
 use model::random::SeededRng;
-use model::{AgentId, FrameworkId, Milli, Resources, Role, Timestamp};
+use model::{AgentId, FrameworkId, Milli, Resources, Role};
 use wire::v1::AgentInfo;
 
 use crate::figures::{Figures, millis, percentile};
@@ -77,7 +77,7 @@ fn measure(layout: &Layout) -> Result<[Duration; 3]> {
     let first = cluster.round()?;
     cluster.give_back(cluster.offers.len() / 100, None);
     let changed = cluster.round()?;
-    cluster.give_back(cluster.offers.len(), Some(Timestamp::ZERO + Duration::from_secs(3600)));
+    cluster.give_back(cluster.offers.len(), Some(model::Instant::ZERO + Duration::from_secs(3600)));
     Ok([first, changed, cluster.round()?])
 }
 
@@ -90,7 +90,8 @@ struct Cluster {
 
 impl Cluster {
     fn new(layout: &Layout) -> Result<Cluster> {
-        let allocator = Allocator::new(Timestamp::ZERO, Duration::from_secs(1), AllocatorSettings::default());
+        let allocator =
+            Allocator::new(model::Instant::ZERO, Duration::from_secs(1), AllocatorSettings::default());
         let total = model::resources::parse(TOTAL, &Role::star())?;
         let mut cluster = Cluster { allocator, random: SeededRng::new(1), total, offers: Vec::new() };
         for number in 0..AGENTS {
@@ -125,7 +126,7 @@ impl Cluster {
 
     fn round(&mut self) -> Result<Duration> {
         let began = Instant::now();
-        let offers = self.allocator.round(Timestamp::ZERO, &mut self.random);
+        let offers = self.allocator.round(model::Instant::ZERO, &mut self.random);
         let took = began.elapsed();
         ensure!(!offers.is_empty(), "a round made no offer");
         self.offers.extend(offers);
@@ -133,7 +134,7 @@ impl Cluster {
     }
 
     /// Returns some offers, with filters until `until` if that is given.
-    fn give_back(&mut self, count: usize, until: Option<Timestamp>) {
+    fn give_back(&mut self, count: usize, until: Option<model::Instant>) {
         self.random.shuffle(&mut self.offers);
         for offer in self.offers.split_off(self.offers.len() - count) {
             self.allocator.release(&offer.framework, &offer.resources);

@@ -5,7 +5,7 @@ use marathon::api::change::{Update, create_app, create_pod, update_app, update_g
 use marathon::api::json::Embed;
 use marathon::api::schema::{Cluster, read_body};
 use marathon::logic::{Change, Effect, Event, PathId, Request, Settings, State, View};
-use model::Timestamp;
+use model::Moment;
 
 use super::choice;
 
@@ -29,7 +29,7 @@ pub(crate) fn definition(data: &[u8]) {
     }
     let view = state.view();
     for (id, _, goal) in view.apps_below(&PathId::root()) {
-        let answer = view.app_json(Timestamp::ZERO, id, Embed::SINGLE).expect("the app is there");
+        let answer = view.app_json(Moment::ZERO, id, Embed::SINGLE).expect("the app is there");
         let same = update_app(&view, &cluster, id, &answer, Update { partial: true, create: false });
         let target = same.expect("an answer can be sent back").apps.remove(id).and_then(|app| app.target);
         let target = target.expect("the app stays");
@@ -55,6 +55,6 @@ fn change(view: &View, cluster: &Cluster, kind: usize, body: &[u8]) -> Result<Ch
 /// The scheduler's logic may still refuse the change.
 fn apply(state: &mut State, change: Change) {
     let mut effects = Vec::new();
-    state.step(Timestamp::ZERO, Event::Request(1, Request::Change(change)), &mut effects);
+    state.step(Moment::ZERO, Event::Request(1, Request::Change(change)), &mut effects);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Respond(1, _))), "each request is answered");
 }

@@ -15,7 +15,11 @@ const NOW: Time = Time::from_millis(1_782_900_000_000);
 pub(crate) fn job(data: &[u8]) {
     let (mut state, mut effects) = (State::new(Settings::default()), Vec::new());
     let stored = StoredState { epoch: 1, ..StoredState::default() };
-    state.step(NOW.into(), Event::Elected(Box::new(stored)), &mut effects);
+    state.step(
+        model::Moment::from_micros(NOW.millis() * 1000),
+        Event::Elected(Box::new(stored)),
+        &mut effects,
+    );
     let name = match read_body(data).and_then(|body| put(&mut state, &body, &mut effects)) {
         Ok(name) => name,
         Err(refusal) => {
@@ -32,7 +36,7 @@ pub(crate) fn job(data: &[u8]) {
 fn put(state: &mut State, body: &Value, effects: &mut Vec<Effect>) -> Result<JobName, Refusal> {
     let (name, definition) = read_job(body, &Defaults::default(), NOW)?;
     let request = Request::Put(name.clone(), Box::new(definition));
-    state.step(NOW.into(), Event::Request(1, request), effects);
+    state.step(model::Moment::from_micros(NOW.millis() * 1000), Event::Request(1, request), effects);
     let answer = effects.iter().rev().find_map(|effect| match effect {
         Effect::Respond(_, answer) => Some(answer.clone()),
         _ => None,

@@ -4,7 +4,7 @@ use dns::logic::{
     Agent, Authority, Directory, Event, IpSource, LabelRule, Outcome, Responder, Rules, Snapshot, State,
 };
 use hickory_proto::rr::Name;
-use model::Timestamp;
+use model::Moment;
 use model::random::SeededRng;
 use model::virtual_addresses::{DOMAIN, VirtualName, of_task};
 use wire::v1;
@@ -68,7 +68,7 @@ fn directory() -> Directory {
     };
     let known = Box::new(Snapshot { agents: (0..=99).map(agent).collect(), ..Snapshot::default() });
     let leader = ([10, 0, 2, 1], 5050).into();
-    state.step(Timestamp::ZERO, Event::Subscribed { leader, state: known });
+    state.step(Moment::ZERO, Event::Subscribed { leader, state: known });
     state.directory().clone()
 }
 

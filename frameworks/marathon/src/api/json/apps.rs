@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use model::Timestamp;
+use model::Moment;
 use model::image_pull::ResolvedImages;
 use scheduling::time;
 use serde::Serialize;
@@ -145,13 +145,13 @@ struct VersionInfo {
 }
 
 impl View {
-    pub fn app_json(&self, now: Timestamp, id: &PathId, embed: Embed) -> Option<Value> {
+    pub fn app_json(&self, now: Moment, id: &PathId, embed: Embed) -> Option<Value> {
         self.app(id)?;
         self.as_app_json(now, id, embed)
     }
 
     /// An app, or a pod in the form of an app, which has the field `pod`.
-    pub fn as_app_json(&self, now: Timestamp, id: &PathId, embed: Embed) -> Option<Value> {
+    pub fn as_app_json(&self, now: Moment, id: &PathId, embed: Embed) -> Option<Value> {
         let (app, goal) = self.run_spec(id)?;
         let status = Some(self.app_status(now, id, app, goal, embed));
         let definition = AppJson::new(id, app, &goal.spec, goal.version, goal.count);
@@ -160,12 +160,7 @@ impl View {
 
     /// A list of apps as JSON text, each as in [`View::app_json`]. The JSON of each definition is cached, because lists
     /// are long and requested often.
-    pub fn app_list(
-        &self,
-        now: Timestamp,
-        apps: &[(&PathId, &Arc<AppState>, &Goal)],
-        embed: Embed,
-    ) -> Vec<u8> {
+    pub fn app_list(&self, now: Moment, apps: &[(&PathId, &Arc<AppState>, &Goal)], embed: Embed) -> Vec<u8> {
         let mut text = Vec::with_capacity(apps.len() * APP_SIZE);
         text.extend_from_slice(br#"{"apps":["#);
         for (index, &(id, app, goal)) in apps.iter().enumerate() {
@@ -180,14 +175,7 @@ impl View {
         text
     }
 
-    fn app_status(
-        &self,
-        now: Timestamp,
-        id: &PathId,
-        app: &AppState,
-        goal: &Goal,
-        embed: Embed,
-    ) -> AppStatus {
+    fn app_status(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal, embed: Embed) -> AppStatus {
         let failure = app.last_failure.as_ref().filter(|_| embed.last_task_failure);
         let deployments = app.record.rollout.iter().map(|rollout| json!({"id": rollout.deployment}));
         AppStatus {
@@ -263,7 +251,7 @@ fn last_task_failure(id: &PathId, failure: &Failure) -> Value {
         "message": failure.message,
         "state": failure.state.name(),
         "taskId": failure.task_id(),
-        "timestamp": time::format(failure.at),
+        "timestamp": time::format(failure.at.wall),
         "version": failure.config,
         "slaveId": failure.agent.id,
     })

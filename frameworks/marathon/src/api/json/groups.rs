@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::Timestamp;
+use model::Moment;
 use serde_json::{Value, json};
 
 use super::Embed;
@@ -17,12 +17,12 @@ pub struct GroupEmbed {
 }
 
 impl View {
-    pub fn group_json(&self, now: Timestamp, id: &PathId, embed: GroupEmbed) -> Option<Value> {
+    pub fn group_json(&self, now: Moment, id: &PathId, embed: GroupEmbed) -> Option<Value> {
         let version = self.run_specs_below(id).map(|(_, _, goal)| goal.version).max().unwrap_or_default();
         self.has_group(id).then(|| self.group_tree(now, id, embed, version))
     }
 
-    fn group_tree(&self, now: Timestamp, id: &PathId, embed: GroupEmbed, version: Version) -> Value {
+    fn group_tree(&self, now: Moment, id: &PathId, embed: GroupEmbed, version: Version) -> Value {
         let direct = self.apps_below(id).filter(|(app, ..)| app.parent().as_ref() == Some(id));
         let apps = embed.apps.map(|embed| direct.filter_map(move |(app, ..)| self.app_json(now, app, embed)));
         let pods = self.pods_below(id).filter(|(pod, ..)| embed.pods && pod.parent().as_ref() == Some(id));

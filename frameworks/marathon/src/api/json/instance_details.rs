@@ -1,13 +1,13 @@
 //! The parts of `/overview/apps?id=…` about single instances: those that have terminated, and the ports on which the
 //! running ones should listen.
 
-use model::Timestamp;
+use model::Moment;
 use model::overview::{EndedInstance, ExpectedPorts};
 
 use crate::logic::{self, InstanceState, PathId, STABLE_AFTER, View};
 
 impl View {
-    pub(super) fn ended_rows(&self, now: Timestamp, id: &PathId) -> Vec<EndedInstance> {
+    pub(super) fn ended_rows(&self, now: Moment, id: &PathId) -> Vec<EndedInstance> {
         let Some(app) = self.apps.get(id) else { return Vec::new() };
         let rollout = app.record.rollout.as_ref();
         let row = |one: &logic::EndedInstance| EndedInstance {
@@ -18,7 +18,7 @@ impl View {
             state: one.state.clone(),
             message: one.message.clone(),
             is_failure: one.is_failure,
-            is_recent: now.since(one.at.time()) < STABLE_AFTER
+            is_recent: now.wall.since(one.at.time()) < STABLE_AFTER
                 || rollout.is_some_and(|rollout| one.at >= rollout.version),
             at: one.at.time().as_secs_f64(),
         };

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use model::Timestamp;
+use model::Moment;
 use model::overview::{
     Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery, STACK_LABEL, StackCounts,
 };
@@ -48,7 +48,7 @@ fn count_by_stack(apps: &[&AppRow]) -> BTreeMap<String, StackCounts> {
 
 impl View {
     /// `GET /overview/apps`. With an id, only this app or pod with all details.
-    pub fn overview(&self, now: Timestamp, query: &ListQuery, id: Option<&PathId>) -> Apps {
+    pub fn overview(&self, now: Moment, query: &ListQuery, id: Option<&PathId>) -> Apps {
         let apps = self.run_specs_below(&PathId::root()).filter(|(app, ..)| id.is_none_or(|id| id == *app));
         let rows: Vec<AppRow> = apps.map(|(id, app, goal)| self.row(now, id, app, goal)).collect();
         let count = |state: &str| rows.iter().filter(|app| has_state(app, state)).count();
@@ -94,7 +94,7 @@ impl View {
         }
     }
 
-    fn row(&self, now: Timestamp, id: &PathId, app: &AppState, goal: &Goal) -> AppRow {
+    fn row(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> AppRow {
         let (counts, spec) = (self.task_counts(now, id), &goal.spec);
         let instances = goal.count.number().unwrap_or(app.agents);
         let (waiting, since) = app.missing.unwrap_or((0, now));
@@ -118,7 +118,7 @@ impl View {
             running: counts.tasks_running as usize,
             unhealthy: counts.tasks_unhealthy as usize,
             waiting: waiting as usize + lost,
-            since: since.as_secs_f64(),
+            since: since.wall.as_secs_f64(),
             delay: delay.as_secs(),
             cpus: spec.cpus.as_f64(),
             mem: spec.mem.as_f64(),
@@ -130,7 +130,7 @@ impl View {
 
     /// For consoles of earlier versions: why the next instance of an app can't be launched, by agent, or by reason if
     /// there are many agents.
-    fn why(&self, now: Timestamp, id: &PathId) -> Value {
+    fn why(&self, now: Moment, id: &PathId) -> Value {
         let explained = self.check_offers(now, id);
         let unfit = explained.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
         let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();

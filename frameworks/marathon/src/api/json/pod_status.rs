@@ -1,6 +1,6 @@
 //! The JSON of the state of pods, their instances and containers.
 
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 use scheduling::time;
 use serde_json::{Value, json};
 
@@ -15,18 +15,18 @@ const STABLE: &str = "STABLE";
 const DEGRADED: &str = "DEGRADED";
 
 impl View {
-    pub fn pod_status(&self, now: Timestamp, id: &PathId) -> Option<Value> {
+    pub fn pod_status(&self, now: Moment, id: &PathId) -> Option<Value> {
         let (app, goal) = self.pod(id)?;
         Some(self.pod_status_of(now, id, app, goal))
     }
 
-    pub(super) fn pod_status_of(&self, now: Timestamp, id: &PathId, app: &AppState, goal: &Goal) -> Value {
+    pub(super) fn pod_status_of(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> Value {
         let shown = self.instances_of(id).filter(|(_, instance)| instance.is_shown(now));
         let ended = self.idle_reservations(id).map(|(id, reservation)| ended_instance(id, reservation));
         let instances: Vec<Value> = shown.map(|(id, one)| self.pod_instance(id, one)).chain(ended).collect();
         let wanted = goal.count.number().unwrap_or(app.agents) as usize;
         let stable = instances.iter().filter(|instance| instance["status"] == STABLE).count();
-        let now = time::format(now);
+        let now = time::format(now.wall);
         // The timestamps have a fixed width, so they sort as strings.
         let newest = instances.iter().filter_map(|instance| instance["statusSince"].as_str()).max();
         let since = newest.unwrap_or(&now).to_owned();
@@ -208,7 +208,7 @@ fn termination(failure: &Failure) -> Value {
     json!({
         "instanceID": failure.instance.as_ref().map(|instance| instance.name()).unwrap_or_default(),
         "startedAt": failure.started,
-        "terminatedAt": time::format(failure.at),
+        "terminatedAt": time::format(failure.at.wall),
         "message": failure.message,
         "containers": [container],
     })

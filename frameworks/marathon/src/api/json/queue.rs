@@ -1,7 +1,7 @@
 //! The JSON of the launch queue, `/v2/queue`.
 
 use model::resources::Amount;
-use model::{Milli, Timestamp};
+use model::{Milli, Moment};
 use scheduling::{milli, time};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ const REASONS: [&str; 10] = [
 #[derive(Debug)]
 pub struct Queue<'a> {
     view: &'a View,
-    now: Timestamp,
+    now: Moment,
     id_part: &'a str,
     with_offers: bool,
 }
@@ -55,7 +55,7 @@ impl Queue<'_> {
 impl View {
     /// Apps and pods with pending launches whose ids contain `id_part`, which is in lower case. `with_offers` adds the
     /// reason for each agent.
-    pub fn queue<'a>(&'a self, now: Timestamp, id_part: &'a str, with_offers: bool) -> Queue<'a> {
+    pub fn queue<'a>(&'a self, now: Moment, id_part: &'a str, with_offers: bool) -> Queue<'a> {
         Queue { view: self, now, id_part, with_offers }
     }
 }
@@ -118,7 +118,7 @@ fn unused_offer(last: &LastOffer, why: Unfit) -> Value {
             "attributes": attributes.collect::<Vec<_>>(),
         },
         "reason": [why.name()],
-        "timestamp": time::format(last.at),
+        "timestamp": time::format(last.at.wall),
     })
 }
 

@@ -1,13 +1,13 @@
 //! The JSON of an app's task statistics.
 
-use model::{Milli, Timestamp};
+use model::{Milli, Moment};
 use serde_json::{Map, Value, json};
 
 use crate::logic::view::TaskCounts;
 use crate::logic::{Goal, InstanceState, PathId, View};
 
 impl View {
-    pub(super) fn task_stats(&self, now: Timestamp, id: &PathId, goal: &Goal) -> Value {
+    pub(super) fn task_stats(&self, now: Moment, id: &PathId, goal: &Goal) -> Value {
         let instances = self.instances_of(id).map(|(_, instance)| &**instance);
         let all: Vec<&InstanceState> = instances.filter(|instance| instance.is_shown(now)).collect();
         let part = |key: &str, belongs: &dyn Fn(&InstanceState) -> bool| {
@@ -24,7 +24,7 @@ impl View {
     }
 }
 
-fn stats(now: Timestamp, instances: &[&InstanceState]) -> Value {
+fn stats(now: Moment, instances: &[&InstanceState]) -> Value {
     let counts = TaskCounts::of(instances.iter().copied());
     let mut all = json!({"counts": {
         "staged": counts.tasks_staged,
@@ -33,7 +33,8 @@ fn stats(now: Timestamp, instances: &[&InstanceState]) -> Value {
         "unhealthy": counts.tasks_unhealthy,
     }});
     let started = instances.iter().filter_map(|i| i.record.started);
-    let mut ages: Vec<i64> = started.map(|started| (now.micros() / 1000 - started.millis()).max(0)).collect();
+    let mut ages: Vec<i64> =
+        started.map(|started| (now.wall.micros() / 1000 - started.millis()).max(0)).collect();
     ages.sort_unstable();
     if let Some(median) = ages.get(ages.len() / 2) {
         let seconds = |millis: i64| Milli::from_millis(millis).as_f64();

@@ -1,6 +1,6 @@
 //! The JSON of tasks.
 
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 use scheduling::time;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::logic::{
 };
 
 impl View {
-    pub fn tasks_json(&self, now: Timestamp, app: &PathId) -> Vec<Value> {
+    pub fn tasks_json(&self, now: Moment, app: &PathId) -> Vec<Value> {
         let shown = self.instances_of(app).filter(|(_, instance)| instance.is_shown(now));
         shown.map(|(id, instance)| self.task_json(id, instance)).chain(self.ended_tasks_json(app)).collect()
     }

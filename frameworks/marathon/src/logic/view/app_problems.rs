@@ -6,7 +6,7 @@ use api::PathId;
 use api::labels::STOPPED_FOR_VOLUME_LABEL;
 use model::overview::Explanation;
 use model::problems::{Problem, Subject};
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 
 use super::explanation::NOTHING_WAITS;
 use crate::logic::spec::Spec;
@@ -67,7 +67,7 @@ impl View {
         if spec.is_resident() { self.instances_of(id).filter(|(_, one)| is_lost(one)).count() } else { 0 }
     }
 
-    pub fn app_state(&self, now: Timestamp, id: &PathId, app: &AppState, goal: &Goal) -> &'static str {
+    pub fn app_state(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> &'static str {
         let counts = self.task_counts(now, id);
         let spec = &goal.spec;
         let instances = goal.count.number().unwrap_or(app.agents);
@@ -103,7 +103,7 @@ impl View {
     }
 
     /// At most one problem for each app or pod, and an outage if there are several and none serves.
-    pub(super) fn app_problems(&self, now: Timestamp) -> Vec<Problem> {
+    pub(super) fn app_problems(&self, now: Moment) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut wanted = 0;
         let mut has_failures = false;
@@ -125,8 +125,7 @@ impl View {
             // There is no grace period: requests fail while the only instance starts, too.
             let is_down = goal.count.number() != Some(0)
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
-            let began = app.record.rollout.as_ref().map(|rollout| rollout.version.time());
-            let is_overdue = began.is_some_and(|began| now.since(began) > DEPLOYMENT_TIME);
+            let is_overdue = app.record.rollout.is_some() && now.since(app.rollout_began) > DEPLOYMENT_TIME;
             let failure = problem_kind(self.app_state(now, id, app, goal));
             wanted += usize::from(goal.count.number() != Some(0));
             has_failures |= is_down && failure.is_some();
@@ -157,7 +156,7 @@ impl View {
         problems
     }
 
-    fn cause(&self, now: Timestamp, id: &PathId, app: &AppState, with_offers: bool) -> String {
+    fn cause(&self, now: Moment, id: &PathId, app: &AppState, with_offers: bool) -> String {
         let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
         if let Some(obstacle) = goal.and_then(|goal| {
             self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).obstacle()

@@ -5,7 +5,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{Milli, Timestamp};
+use model::{Milli, Moment};
 use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
 
 use crate::logic::addresses::{addresses_from, free_places};
@@ -32,7 +32,7 @@ pub(super) fn instances(count: u32, one: &str, more: &str) -> String {
 impl View {
     /// Explains an app's state, problems first. `with_offers` adds for each agent why instances can't run there, which
     /// takes time in a large cluster.
-    pub fn explanation(&self, now: Timestamp, id: &PathId, with_offers: bool) -> Explanation {
+    pub fn explanation(&self, now: Moment, id: &PathId, with_offers: bool) -> Explanation {
         let Some((app, goal)) = self.run_spec(id) else { return Explanation::default() };
         let counts = self.task_counts(now, id);
         let (waiting, delay) = (app.missing.map_or(0, |(count, _)| count), app.backoff.until.since(now));
@@ -98,10 +98,10 @@ impl View {
     }
 
     /// Whether instances wait for their role's quota or for persistent volumes, which declined offers don't show.
-    pub fn waits_for_quota_or_volumes(&self, now: Timestamp, id: &PathId) -> bool {
+    pub fn waits_for_quota_or_volumes(&self, now: Moment, id: &PathId) -> bool {
         let Some((app, goal)) = self.run_spec(id) else { return false };
         let spec = &app.record.active.as_ref().unwrap_or(goal).spec;
-        let is_due = |(count, _): &(u32, Timestamp)| *count > 0 && app.backoff.until <= now;
+        let is_due = |(count, _): &(u32, Moment)| *count > 0 && app.backoff.until <= now;
         self.without_agent(now, id, spec).is_some()
             || app.missing.filter(is_due).is_some_and(|(count, _)| {
                 self.awaited_reservations(id, spec).count() >= count as usize
@@ -112,7 +112,7 @@ impl View {
     /// Explains why instances have no agent yet.
     fn unplaced(
         &self,
-        now: Timestamp,
+        now: Moment,
         id: &PathId,
         app: &AppState,
         spec: &Spec,
@@ -205,7 +205,7 @@ impl View {
     }
 
     /// Adds for each agent why it doesn't fit.
-    fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
+    fn add_agents(&self, now: Moment, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
         let places =
             goal.map(|goal| self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal));
@@ -327,11 +327,11 @@ fn delayed(id: &PathId, app: &AppState, waiting: u32, seconds: u64) -> Explanati
 }
 
 /// Adds the failures of the last minutes, which the state of the moment may not show.
-fn with_restarts(explained: Explanation, now: Timestamp, id: &PathId, app: &AppState) -> Explanation {
+fn with_restarts(explained: Explanation, now: Moment, id: &PathId, app: &AppState) -> Explanation {
     let last = app.ended_instances().find(|one| one.is_failure);
     let Some(last) = last.filter(|_| app.restarts.is_recent(now)) else { return explained };
     let failed = instances(app.restarts.count, "has failed", "have failed");
-    let seconds = now.since(last.at.time()).as_secs();
+    let seconds = now.wall.since(last.at.time()).as_secs();
     let separator = if last.message.is_empty() { "" } else { ": " };
     let cause = format!("{} on {}{separator}{}", last.state, last.agent.host, last.message);
     explained.with_remedy(format!("{failed}, the last one {seconds} s ago: {cause}")).with_remedy(logs(id))

@@ -3,7 +3,7 @@
 use api::InstanceId;
 use api::constraints::{Rule, is_hostname};
 use model::overview::{AgentMoves, InstanceMove};
-use model::{AgentId, Timestamp};
+use model::{AgentId, Moment};
 
 use crate::logic::moves::stops_first;
 use crate::logic::plan::update_bounds;
@@ -15,7 +15,7 @@ const WAITING: &str = "waiting";
 const STUCK: &str = "stuck";
 
 impl View {
-    pub fn moves(&self, now: Timestamp, agent: &AgentId) -> AgentMoves {
+    pub fn moves(&self, now: Moment, agent: &AgentId) -> AgentMoves {
         let there = self.instances.iter().filter(|(_, instance)| instance.record.agent.id == *agent);
         let instances = there.map(|(id, instance)| {
             let (state, reason) = self.move_of(now, id, instance);
@@ -35,7 +35,7 @@ impl View {
         AgentMoves { instances }
     }
 
-    fn move_of(&self, now: Timestamp, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {
+    fn move_of(&self, now: Moment, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {
         let app = &id.app;
         let known = self.apps.get(app).and_then(|known| Some((known, known.record.active.as_ref()?)));
         let Some((known, goal)) = known.filter(|_| !instance.record.is_stopping()) else {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::PathId;
-use model::Timestamp;
+use model::Moment;
 use serde::Serialize;
 
 use crate::logic::Health;
@@ -33,12 +33,12 @@ pub struct Progress {
 }
 
 impl View {
-    pub fn progress(&self, now: Timestamp, id: &PathId) -> Option<Progress> {
+    pub fn progress(&self, now: Moment, id: &PathId) -> Option<Progress> {
         let (app, goal) = self.run_spec(id)?;
         let is_held = app.record.active.as_ref().is_none_or(|active| active.version != goal.version);
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
         let failure = app.last_failure.as_ref().filter(|failure| failure.config == goal.config);
-        let last_run = failure.map(|failure| failure.at.since(failure.started.time()));
+        let last_run = failure.map(|failure| failure.run_time);
         let uptime = match last_run.filter(|run| *run < SHORT_RUN && app.restarts.is_recent(now)) {
             Some(run) => run + RECOVERY_MARGIN,
             None if goal.spec.health_checks.is_empty() => MIN_UPTIME,
@@ -48,18 +48,18 @@ impl View {
         let monitor = goal.spec.options().ready_delay.filter(|_| goal.spec.is_compose_service());
         let uptime = uptime.max(monitor.filter(|_| goal.spec.health_checks.is_empty()).unwrap_or_default());
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
-        let mut watched_until = now;
+        let mut watched_until = now.instant;
         let mut is_unhealthy = false;
         for (_, instance) in self.instances_of(id) {
             let record = &instance.record;
             let Some(started) =
-                record.started.filter(|_| record.config == goal.config && !record.is_stopping())
+                instance.started_at.filter(|_| record.config == goal.config && !record.is_stopping())
             else {
                 continue;
             };
             is_unhealthy |= instance.health() == Health::Failing;
             let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
-            watched_until = watched_until.max(started.time() + uptime).max(trial_end.unwrap_or(now));
+            watched_until = watched_until.max(started + uptime).max(trial_end.unwrap_or(now.instant));
         }
         let last =
             app.ended_instances().find(|one| exits.finished() > 0 && one.is_failure == (exits.failed() > 0));

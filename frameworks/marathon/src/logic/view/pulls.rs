@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::PathId;
-use model::Timestamp;
+use model::Moment;
 use model::image_pull::{PullState, PullSummary, unpinned};
 use sdk::explanation::Explanation;
 
@@ -26,7 +26,7 @@ impl ImagePull {
 
 impl View {
     /// The requests that are due.
-    pub fn pull_orders(&self, now: Timestamp) -> Vec<PullOrder> {
+    pub fn pull_orders(&self, now: Moment) -> Vec<PullOrder> {
         let is_due = |on: &&OnAgent| match on.status.state {
             PullState::Pulling | PullState::Unreachable => true,
             PullState::Present => now >= on.reported + RENEW_INTERVAL,

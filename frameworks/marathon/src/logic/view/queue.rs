@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::PathId;
 use api::reasons::NO_RESERVATION;
-use model::{AgentId, Milli, Timestamp};
+use model::{AgentId, Milli, Moment, Timestamp};
 
 use crate::logic::constraints::Spread;
 use crate::logic::event::Offer;
@@ -44,7 +44,7 @@ impl UnusedOffers {
         let mut unused = UnusedOffers { agents: offers.len(), ..UnusedOffers::default() };
         for (last, why) in offers.iter().filter_map(|(last, why)| Some((last, (*why)?))) {
             *unused.reasons.entry(why.name()).or_default() += 1;
-            unused.last = unused.last.max(Some(last.at));
+            unused.last = unused.last.max(Some(last.at.wall));
         }
         unused
     }
@@ -79,7 +79,7 @@ impl<'a> Needs<'a> {
 
 impl View {
     /// Checks the last offer of each agent for the next instance of an app.
-    pub fn check_offers(&self, now: Timestamp, id: &PathId) -> Vec<CheckedOffer<'_>> {
+    pub fn check_offers(&self, now: Moment, id: &PathId) -> Vec<CheckedOffer<'_>> {
         let Some((app, goal)) = self.apps.get(id).and_then(|app| Some((app, app.record.active.as_ref()?)))
         else {
             return Vec::new();
@@ -110,14 +110,14 @@ impl View {
     /// The offers for an app that only waits for its reservations.
     fn without_reservation(&self) -> UnusedOffers {
         let (agents, last) = (self.last_offers.len(), self.last_offers.values().map(|last| last.at).max());
-        UnusedOffers { agents, reasons: [(NO_RESERVATION, agents)].into(), last }
+        UnusedOffers { agents, reasons: [(NO_RESERVATION, agents)].into(), last: last.map(|at| at.wall) }
     }
 
     /// Apps with pending launches whose ids contain `id_part`, which is in lower case. `with_offers` requests the last
     /// offer of each agent.
     pub fn queued_apps<'a>(
         &'a self,
-        now: Timestamp,
+        now: Moment,
         id_part: &'a str,
         with_offers: bool,
     ) -> impl Iterator<Item = QueuedApp<'a>> {
@@ -140,7 +140,15 @@ impl View {
                     (UnusedOffers::of(&offers), offers)
                 }
             };
-            Some(QueuedApp { id, goal, count, since, delay: app.backoff.until.since(now), unused, offers })
+            Some(QueuedApp {
+                id,
+                goal,
+                count,
+                since: since.wall,
+                delay: app.backoff.until.since(now),
+                unused,
+                offers,
+            })
         })
     }
 }

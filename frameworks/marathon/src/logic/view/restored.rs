@@ -1,7 +1,7 @@
 //! What is left for users to decide after a restore.
 
 use api::PathId;
-use model::Timestamp;
+use model::Moment;
 use model::problems::{Problem, Subject};
 
 use super::explanation::instances;
@@ -9,7 +9,7 @@ use crate::logic::state::View;
 use crate::logic::survivors::Hold;
 
 impl View {
-    pub(super) fn restore_problems(&self, _: Timestamp) -> Vec<Problem> {
+    pub(super) fn restore_problems(&self, _: Moment) -> Vec<Problem> {
         let unknown = self.survivors.tasks.keys().filter(|id| !self.apps.contains(*id));
         self.apps.keys().chain(unknown).filter_map(|id| self.restore_problem(id)).collect()
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::PathId;
-use model::{TaskState, Timestamp};
+use model::{Moment, TaskState};
 use serde::Serialize;
 
 use crate::logic::spec::UnreachableStrategy;
@@ -40,7 +40,7 @@ impl InstanceState {
     }
 
     /// Whether the API shows it: not if it has been lost for longer than the app's `expungeAfterSeconds`.
-    pub fn is_shown(&self, now: Timestamp) -> bool {
+    pub fn is_shown(&self, now: Moment) -> bool {
         match (self.phase, self.spec.unreachable_strategy) {
             (Phase::Unreachable(since), UnreachableStrategy::Replace { expunge_after_seconds, .. }) => {
                 now < since + Duration::from_secs(expunge_after_seconds)
@@ -73,7 +73,7 @@ impl InstanceState {
 }
 
 impl View {
-    pub fn task_counts(&self, now: Timestamp, app: &PathId) -> TaskCounts {
+    pub fn task_counts(&self, now: Moment, app: &PathId) -> TaskCounts {
         let instances = self.instances_of(app).map(|(_, instance)| &**instance);
         let mut counts = TaskCounts::of(instances.filter(|instance| instance.is_shown(now)));
         counts.tasks_running += self.survivors.count(app);

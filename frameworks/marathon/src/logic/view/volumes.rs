@@ -4,7 +4,7 @@ use api::{InstanceId, PathId};
 use model::overview::VolumeRow;
 use model::overview::VolumeState;
 use model::volumes::transfers::VolumeRef;
-use model::{Milli, Resource, Timestamp};
+use model::{Milli, Moment, Resource};
 use sdk::explanation::Explanation;
 
 use super::explanation::{MAX_INSTANCES, agent_row, instances, with_table};
@@ -195,7 +195,7 @@ impl View {
     }
 
     /// Explains that instances wait for the agents that have their volumes; `None` if none does.
-    pub(super) fn without_agent(&self, now: Timestamp, app: &PathId, spec: &Spec) -> Option<Explanation> {
+    pub(super) fn without_agent(&self, now: Moment, app: &PathId, spec: &Spec) -> Option<Explanation> {
         if let Some(explained) = self.without_data(app, spec) {
             return Some(explained);
         }
@@ -224,12 +224,13 @@ impl View {
     }
 
     /// Why no instance is launched on a reservation.
-    fn absence(&self, now: Timestamp, id: &ReservationId, reservation: &Reservation) -> Absence {
+    fn absence(&self, now: Moment, id: &ReservationId, reservation: &Reservation) -> Absence {
         let (Some(known), Some(app)) = (self.reservations.get(id), self.apps.get(&id.app)) else {
             return Absence::OfferDue;
         };
         // Offers are requested only while a launch is due.
-        let since = known.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since));
+        let since =
+            known.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since).instant);
         let timeout = self.settings.reservation_timeout;
         let is_overdue = now > since + timeout;
         match self.last_offers.get(&reservation.agent.id) {

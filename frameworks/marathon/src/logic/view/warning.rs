@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::PathId;
-use model::Timestamp;
+use model::Moment;
 
 use crate::logic::agents::places;
 use crate::logic::constraints::Spread;
@@ -16,16 +16,16 @@ use crate::logic::unfit::Unfit;
 impl View {
     /// Why the known agents can't run all instances of an app, or can't replace them. Tasks that run there now don't
     /// matter.
-    pub fn placement_warning(&self, now: Timestamp, id: &PathId) -> Option<String> {
+    pub fn placement_warning(&self, now: Moment, id: &PathId) -> Option<String> {
         self.find_obstacle(now, id, true)
     }
 
     /// The same, without the obstacles to a later update.
-    pub fn start_obstacle(&self, now: Timestamp, id: &PathId) -> Option<String> {
+    pub fn start_obstacle(&self, now: Moment, id: &PathId) -> Option<String> {
         self.find_obstacle(now, id, false)
     }
 
-    fn find_obstacle(&self, now: Timestamp, id: &PathId, includes_updates: bool) -> Option<String> {
+    fn find_obstacle(&self, now: Moment, id: &PathId, includes_updates: bool) -> Option<String> {
         let (_, goal) = self.run_spec(id)?;
         let (spec, empty) = (&*goal.spec, Spread::empty(goal));
         let count = goal.count.number().unwrap_or(1);

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use model::resources::parse;
-use model::{AgentId, FrameworkId, OfferId, Role, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, Moment, OfferId, Role, TaskState};
 use serde_json::{Value, json};
 
 use super::*;
@@ -15,7 +15,7 @@ use crate::logic::{Agent, Offer, Request, Settings, Status, StoredState};
 
 /// A running instance of the app on an agent with this port.
 fn running(app: &Value, port: u16) -> (InstanceId, View) {
-    let now = Timestamp::from_micros(1_500_000_000_000_000);
+    let now = Moment::from_micros(1_500_000_000_000_000);
     let (mut state, mut effects) = (State::new(Settings::default(), 1), Vec::new());
     let mut step = |state: &mut State, event| state.step(now, event, &mut effects);
     step(&mut state, Event::Elected(Box::new(StoredState { epoch: 1, ..StoredState::default() })));

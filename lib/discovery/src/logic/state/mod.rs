@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::endpoints::EndpointStatus;
-use model::{AgentId, FrameworkId, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, Instant, TaskState};
 
 use super::directory::Directory;
 use super::rows::{Agent, Framework, Task, TaskAddresses, TaskKey};
@@ -87,7 +87,7 @@ struct FormerTasks {
     /// It has reregistered with the present leader.
     is_back: bool,
     /// When the tasks are removed unless the present leader reports them; none while the leader waits for the agent.
-    until: Option<Timestamp>,
+    until: Option<Instant>,
 }
 
 /// The tables, and which rows only a former leader has reported.
@@ -98,7 +98,7 @@ pub struct State {
     kept: BTreeMap<AgentId, FormerTasks>,
     kept_frameworks: BTreeSet<FrameworkId>,
     /// End of [`REREGISTRATION_GRACE`], if ready tasks are kept.
-    grace_end: Option<Timestamp>,
+    grace_end: Option<Instant>,
 }
 
 impl State {
@@ -113,11 +113,11 @@ impl State {
     }
 
     /// When [`Event::Timer`] is due; none if no timer is needed.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
+    pub fn next_wakeup(&self) -> Option<Instant> {
         self.kept.values().filter_map(|kept| kept.until).chain(self.grace_end).min()
     }
 
-    pub fn step(&mut self, now: Timestamp, event: Event) {
+    pub fn step(&mut self, now: Instant, event: Event) {
         match event {
             Event::Subscribed { leader, state } => self.subscribed(now, leader, *state),
             Event::AgentAdded(id, agent) => self.add_agent(now, id, agent),
@@ -134,7 +134,7 @@ impl State {
         }
     }
 
-    fn subscribed(&mut self, now: Timestamp, leader: SocketAddr, state: Snapshot) {
+    fn subscribed(&mut self, now: Instant, leader: SocketAddr, state: Snapshot) {
         let former = &self.directory;
         let mut kept = BTreeMap::<AgentId, FormerTasks>::new();
         let mut kept_frameworks = BTreeSet::new();
@@ -168,7 +168,7 @@ impl State {
         *self = State { directory: next, changes, kept, kept_frameworks, grace_end };
     }
 
-    fn add_agent(&mut self, now: Timestamp, id: AgentId, agent: Agent) {
+    fn add_agent(&mut self, now: Instant, id: AgentId, agent: Agent) {
         if let Some(kept) = self.kept.get_mut(&id) {
             kept.is_back = true;
             kept.until.get_or_insert(now + REPORT_TIMEOUT);
@@ -256,7 +256,7 @@ impl State {
 
     /// Sets the agents that the leader still waits for. Others that came back may not have been reported yet, and get
     /// [`REPORT_TIMEOUT`].
-    fn set_recovered(&mut self, now: Timestamp, agents: &BTreeSet<AgentId>) {
+    fn set_recovered(&mut self, now: Instant, agents: &BTreeSet<AgentId>) {
         let settled = self.kept.iter_mut().filter(|(id, _)| !agents.contains(*id));
         settled.for_each(|(_, kept)| _ = kept.until.get_or_insert(now + REPORT_TIMEOUT));
     }
@@ -282,7 +282,7 @@ impl State {
     }
 
     /// Removes rows of a former leader that the present one has not reported in time.
-    fn remove_expired(&mut self, now: Timestamp) {
+    fn remove_expired(&mut self, now: Instant) {
         if self.grace_end.take_if(|end| *end <= now).is_some() {
             self.demote_unreported_tasks();
         }

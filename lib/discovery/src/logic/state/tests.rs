@@ -7,8 +7,8 @@ use super::*;
 
 const LEADER: &str = "10.0.0.100:5050";
 
-fn at(seconds: i64) -> Timestamp {
-    Timestamp::from_micros(seconds * 1_000_000)
+fn at(seconds: i64) -> Instant {
+    Instant::from_micros(seconds * 1_000_000)
 }
 
 fn agent(number: u8) -> (AgentId, Agent) {

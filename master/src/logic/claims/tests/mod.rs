@@ -4,7 +4,7 @@ mod inside_a_team;
 
 use std::time::Duration;
 
-use model::{AgentId, FrameworkId, Role, resources};
+use model::{AgentId, FrameworkId, Moment, Role, resources};
 use security::Caller;
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ const BANK: (&str, &str) = ("HAPROXY_0_VHOST", "bank.example");
 
 struct Cluster {
     state: State,
-    now: Timestamp,
+    now: Moment,
     registry: RegistryState,
     count: u64,
 }
@@ -62,7 +62,7 @@ impl Cluster {
             agent_reregister_timeout: Duration::from_secs(600),
             ..fixture::settings()
         };
-        let now = Timestamp::ZERO;
+        let now = Moment::ZERO;
         let mut cluster = Cluster { state: State::new(settings, 1, now), now, registry, count: 1 };
         cluster.step(Event::Elected(cluster.registry.clone().into()));
         cluster
@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     fn pass(&mut self, time: Duration) {
-        self.now = self.now + time;
+        self.now = self.now.after(time);
         self.step(Event::Tick);
     }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, Timestamp};
+use model::{AgentId, CollectTree as _, Instant};
 use security::access::Rule;
 use wire::link;
 
@@ -63,9 +63,9 @@ struct Active {
     /// Whether the next round replaces the ports of all subscribers.
     replaces_ports: bool,
     /// Earliest time of the next round, and of the next message.
-    next_round: Timestamp,
-    due: Timestamp,
-    timer: Option<Timestamp>,
+    next_round: Instant,
+    due: Instant,
+    timer: Option<Instant>,
 }
 
 /// The kind of a message.

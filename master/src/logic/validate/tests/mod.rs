@@ -5,7 +5,7 @@ mod executors;
 use std::sync::Arc;
 
 use expect_test::expect;
-use model::{AgentId, FrameworkId, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, Moment, TaskState, Timestamp};
 use wire::v1::environment::{self, variable};
 use wire::v1::{CheckInfo, HealthCheck, TaskInfo, check_info, health_check};
 
@@ -13,7 +13,7 @@ use super::*;
 use crate::logic::{Task, fixture};
 
 fn state() -> State {
-    let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
+    let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
     state.add_task(row("used"));
     state.add_unreachable_task(row("away"));
     state

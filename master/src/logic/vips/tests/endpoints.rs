@@ -31,7 +31,7 @@ fn lose(cluster: &mut Cluster, number: u64) {
 #[test]
 fn unresponsive_agents_get_traffic_only_as_a_last_resort() {
     let mut cluster = two_instances();
-    let since = Some(cluster.now);
+    let since = Some(cluster.now.wall);
     cluster.step(Event::LinkSilence { link: LinkId(102), since });
     assert_eq!(cluster.table(1), FIRST);
     cluster.step(Event::LinkSilence { link: LinkId(101), since });

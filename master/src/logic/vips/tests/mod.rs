@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use model::Role;
+use model::{Moment, Role};
 use wire::link;
 use wire::link::from_master::Body;
 use wire::v1;
@@ -26,7 +26,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A master with its registry. Agents are numbered. The links of agent 7 are 7, 107, 207 and so on.
 struct Cluster {
     state: State,
-    now: Timestamp,
+    now: Moment,
     registry: RegistryState,
     /// Whether writes to the registry wait.
     is_held: bool,
@@ -90,7 +90,7 @@ impl Cluster {
     }
 
     fn with(settings: Settings, agents: u64) -> Cluster {
-        let now = Timestamp::ZERO;
+        let now = Moment::ZERO;
         let mut cluster = Cluster {
             state: State::new(settings, 1, now),
             now,
@@ -165,9 +165,9 @@ impl Cluster {
     }
 
     fn pass(&mut self, time: Duration) {
-        let end = self.now + time;
+        let end = self.now.after(time);
         while let Some(due) = self.state.next_wakeup().filter(|due| *due <= end) {
-            self.now = self.now.max(due);
+            self.now = self.now.after(due.since(self.now));
             self.step(Event::Tick);
         }
         self.now = end;

@@ -17,7 +17,7 @@ use model::problems::{Problem, Subject};
 use model::volumes::operations::{Arrival, Failure, Operation, Phase, Plan, Source};
 use model::volumes::transfers::{Replacement, Step};
 use model::volumes::{Hold, Presence};
-use model::{AgentId, Timestamp};
+use model::{AgentId, Instant};
 use security::access::Path;
 
 use super::backups::{self, unix_secs};
@@ -53,8 +53,10 @@ const MAX_STOPPED: usize = 20;
 pub(super) struct Watch {
     /// The number of the write with its latest record.
     write: u64,
-    away_since: Option<Timestamp>,
-    next_check: Timestamp,
+    /// When its phase began, or this leader was elected.
+    phase_began: Instant,
+    away_since: Option<Instant>,
+    next_check: Instant,
 }
 
 /// What follows from the current state.
@@ -68,11 +70,16 @@ enum Next {
 fn store(state: &mut State, operation: Operation) {
     let id = operation.plan.id.clone();
     state.volumes.orders.remove(&id);
+    let is_same_phase = state.volumes.operation(&id).is_some_and(|known| known.phase == operation.phase);
     let work = &mut state.volume_work;
     if operation.phase == Phase::Ended {
         work.operations.remove(&id);
     } else {
-        work.operations.insert(id, Watch { write: work.requested + 1, ..Watch::default() });
+        let phase_began = match work.operations.get(&id) {
+            Some(watch) if is_same_phase => watch.phase_began,
+            _ => state.now.instant,
+        };
+        work.operations.insert(id, Watch { write: work.requested + 1, phase_began, ..Watch::default() });
     }
     put(state, BackupEntry::Operation(Box::new(operation)));
 }
@@ -83,7 +90,8 @@ pub(super) fn on_elected(state: &mut State) {
         return remove(state, |entry| matches!(entry, BackupEntry::Operation(_)));
     }
     let open = state.volumes.operations().filter(|operation| operation.phase != Phase::Ended);
-    state.volume_work.operations.extend(open.map(|operation| (operation.plan.id.clone(), Watch::default())));
+    let watch = Watch { phase_began: state.now.instant, ..Watch::default() };
+    state.volume_work.operations.extend(open.map(|operation| (operation.plan.id.clone(), watch)));
 }
 
 pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), String> {
@@ -111,7 +119,7 @@ pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), S
         plan,
         author: author.to_owned(),
         phase: Phase::Copy,
-        since: unix_secs(state.now),
+        since: unix_secs(state.now.wall),
         step: 0,
         states,
         stopped: Vec::new(),
@@ -133,7 +141,7 @@ pub(super) fn cancel(state: &mut State, id: &str, author: &str) -> Result<(), St
 }
 
 fn enter(state: &mut State, operation: Operation, phase: Phase) {
-    store(state, Operation { phase, step: 0, since: unix_secs(state.now), ..operation });
+    store(state, Operation { phase, step: 0, since: unix_secs(state.now.wall), ..operation });
 }
 
 fn fail(state: &mut State, mut operation: Operation, mut cause: String) {
@@ -221,8 +229,8 @@ fn next_phase(operation: &Operation) -> Phase {
 }
 
 fn examine(state: &mut State, operation: &Operation) -> Next {
-    let since = Timestamp::ZERO + Duration::from_secs(operation.since);
-    let elapsed = state.now.since(since.max(state.elected));
+    let watch = state.volume_work.operations.get(&operation.plan.id);
+    let elapsed = watch.map_or(Duration::ZERO, |watch| state.now.since(watch.phase_began));
     match operation.phase {
         Phase::Stop => stop_users(state, operation, elapsed),
         Phase::Switch => switch(state, operation, elapsed),
@@ -251,7 +259,7 @@ fn await_agents(state: &mut State, operation: &Operation, agents: &[&str]) -> Op
         watch.away_since = None;
         return None;
     };
-    let is_late = state.now.since(*watch.away_since.get_or_insert(state.now)) > AGENT_TIMEOUT;
+    let is_late = state.now.since(*watch.away_since.get_or_insert(state.now.instant)) > AGENT_TIMEOUT;
     Some(match state.agents.is_member(&away) {
         false => Next::Fail(format!("the agent {away} has left the cluster")),
         true if is_late => Next::Fail(format!("{} doesn't respond", state.agents.display_name(&away))),

@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 use discovery::{Agent, Discovery, DiscoveryPort, Framework, Task, TaskAddresses, TaskKey};
-use model::Timestamp;
+use model::Moment;
 use model::resources::Ranges;
 
 use super::*;
@@ -46,9 +46,9 @@ fn directory() -> Directory {
         ..Snapshot::default()
     };
     let leader = "10.0.0.9:5050".parse().unwrap();
-    state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+    state.step(Moment::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
     let names = [("web.marathon".to_owned(), IpAddr::from([11, 0, 0, 1]))];
-    state.step(Timestamp::ZERO, Event::VirtualAddresses(names.into()));
+    state.step(Moment::ZERO, Event::VirtualAddresses(names.into()));
     state.directory().clone()
 }
 

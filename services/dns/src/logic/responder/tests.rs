@@ -1,6 +1,6 @@
 //! Tests of queries and responses, as packets.
 
-use model::Timestamp;
+use model::Moment;
 
 use super::*;
 use crate::logic::{Event, IpSource, LabelRule, Rules, Snapshot, State};
@@ -39,7 +39,7 @@ fn directory(agents: u16) -> Directory {
     };
     let known = Snapshot { agents: (1..=agents).map(agent).collect(), ..Snapshot::default() };
     let leader = "10.0.0.100:5050".parse().unwrap();
-    let now = Timestamp::from_micros(7_000_000);
+    let now = Moment::from_micros(7_000_000);
     state.step(now, Event::Subscribed { leader, state: Box::new(known) });
     state.step(now, Event::VirtualAddresses([("web.marathon".to_owned(), [11, 0, 0, 1].into())].into()));
     state.directory().clone()

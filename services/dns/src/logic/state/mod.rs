@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use discovery::Directory as Tables;
 use discovery::logic::{Changes, Event};
-use model::{CollectTree as _, Timestamp};
+use model::{CollectTree as _, Instant, Moment, Timestamp};
 
 use super::directory::{Directory, Row};
 use super::rules::Rules;
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// When [`Event::Timer`] is due; none if no timer is needed.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
+    pub fn next_wakeup(&self) -> Option<Instant> {
         self.tables.next_wakeup()
     }
 
@@ -40,13 +40,13 @@ impl State {
         hosts.filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err()).collect_tree()
     }
 
-    pub fn step(&mut self, now: Timestamp, event: Event) {
+    pub fn step(&mut self, now: Moment, event: Event) {
         self.apply(now, [event]);
     }
 
     /// Applies events, and then changes the records of all changed rows.
-    pub fn apply(&mut self, now: Timestamp, events: impl IntoIterator<Item = Event>) {
-        events.into_iter().for_each(|event| self.tables.step(now, event));
+    pub fn apply(&mut self, now: Moment, events: impl IntoIterator<Item = Event>) {
+        events.into_iter().for_each(|event| self.tables.step(now.instant, event));
         let changes = self.tables.take_changes();
         if changes.is_empty() {
             return;
@@ -67,7 +67,7 @@ impl State {
     }
 
     /// Sets the addresses of a master's or framework's host name.
-    pub fn set_host(&mut self, now: Timestamp, host: String, addresses: Vec<IpAddr>) {
+    pub fn set_host(&mut self, now: Moment, host: String, addresses: Vec<IpAddr>) {
         let named = self.directory.tables.frameworks().filter(|(_, framework)| framework.host == host);
         let mut rows: BTreeSet<Row> = named.map(|(id, _)| Row::Framework(id.clone())).collect_tree();
         if self.directory.rules.masters.contains(&host) {
@@ -78,8 +78,8 @@ impl State {
     }
 
     /// Mesos-DNS: the serial number of the zone is the time of its last change.
-    fn set_serial(&mut self, now: Timestamp) {
-        self.directory.serial = u32::try_from(now.since(Timestamp::ZERO).as_secs()).unwrap_or(u32::MAX);
+    fn set_serial(&mut self, now: Moment) {
+        self.directory.serial = u32::try_from(now.wall.since(Timestamp::ZERO).as_secs()).unwrap_or(u32::MAX);
     }
 
     /// Changes the tables, and the records of the rows that depend on the change.

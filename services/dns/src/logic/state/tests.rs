@@ -15,8 +15,8 @@ use crate::logic::zone::Data;
 
 const LEADER: &str = "10.0.0.100:5050";
 
-fn at(seconds: i64) -> Timestamp {
-    Timestamp::from_micros(seconds * 1_000_000)
+fn at(seconds: i64) -> Moment {
+    Moment::from_micros(seconds * 1_000_000)
 }
 
 fn new() -> State {
@@ -153,7 +153,7 @@ fn host_that_fails_during_failover_is_removed_from_answers() {
     state.apply(at(0), [published(1, EndpointStatus::Ready), published(2, EndpointStatus::Ready)]);
     state.apply(at(1), [snapshot(&[], &[], &[1, 2]), added(agent(1)), published(1, EndpointStatus::Ready)]);
     state.step(at(5), Event::Timer);
-    assert_eq!((ips(&state, WEB), state.next_wakeup()), (vec![1, 2], Some(at(9))));
+    assert_eq!((ips(&state, WEB), state.next_wakeup()), (vec![1, 2], Some(at(9).instant)));
     state.step(at(9), Event::Timer);
     assert_eq!(ips(&state, WEB), [1]);
 }
@@ -232,7 +232,7 @@ fn records_are_kept_while_a_new_leader_waits_for_agents() {
     state.step(at(10), Event::FrameworkAdded(id, framework));
     let (key, first) = task("web.1", 1);
     state.step(at(10), Event::TaskAdded(key, first));
-    assert_eq!(state.next_wakeup(), Some(at(13)));
+    assert_eq!(state.next_wakeup(), Some(at(13).instant));
     state.step(at(13), Event::Timer);
     assert_eq!((ips(&state, WEB), state.next_wakeup()), (vec![1, 2], None));
     // The other agent never came back, so the leader has given it up.

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use discovery::logic::{Event, Snapshot, State};
 use discovery::{Agent, Discovery, DiscoveryPort, Task, TaskAddresses, TaskKey};
-use model::Timestamp;
 use model::resources::Ranges;
 
 use super::*;
@@ -46,13 +45,13 @@ impl Cluster {
         let snapshot = Snapshot { agents: vec![agent], ..Snapshot::default() };
         let mut state = State::default();
         let leader = "10.0.0.9:5050".parse().unwrap();
-        state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+        state.step(model::Instant::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
         let builder = TableBuilder::new("external".to_owned());
         Cluster { state, builder, table: RoutingTable::default(), now: Instant::now() }
     }
 
     fn step(&mut self, event: Event) {
-        self.state.step(Timestamp::ZERO, event);
+        self.state.step(model::Instant::ZERO, event);
     }
 
     fn update(&mut self, task: &str, state: model::TaskState, is_healthy: Option<bool>) {

@@ -9,6 +9,8 @@
 //! Only root can enter these directories. A persistent volume is restored in two steps: an operator assigns it to a volume that
 //! doesn't exist yet, and the CREATE of that volume takes the data. So no task ever sees the volume empty.
 
+mod expiry;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,25 +24,13 @@ use security::access::{self, AccessRecord, TeamId};
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
-use super::disk::{is_short_of_space, measure};
 use super::orphans::Orphan;
 use super::paths::Paths;
 use super::random::random;
 use super::volume_dirs::{DESTROYED, VolumeDir, rename};
-use crate::config::MinFreeDisk;
 use crate::sync::lock;
 
 const TRASH: &str = "volumes/trash";
-const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
-/// How long an assigned entry waits for its CREATE, whatever the retention and the free space are.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// How long a named volume stays although the disk is short of space, so that a mistaken deletion can be undone.
-const MIN_RETENTION: Duration = Duration::from_secs(15 * 60);
-/// Maximum size of one entry, and of all entries, that stay although the disk is short of space.
-const MAX_SPARED_ENTRY: u64 = 1 << 20;
-const MAX_SPARED_TOTAL: u64 = 16 << 20;
-/// The free space that the trash leaves if `--min_free_disk` is off.
-const DEFAULT_MIN_FREE: MinFreeDisk = MinFreeDisk { percent: Some(5.0), bytes: Some(1 << 30) };
 
 /// Serializes the changes of the checkpoint thread, the API and the sweeper.
 static LOCK: Mutex<()> = Mutex::new(());
@@ -65,12 +55,16 @@ pub(crate) struct TrashEntry {
     is_mount: bool,
     /// In seconds since the epoch.
     destroyed: f64,
+    /// Its age in seconds when it was last stored. Earlier versions stored none, and went by `destroyed`.
+    age: Option<f64>,
     /// Directory with the data.
     pub(crate) path: PathBuf,
     /// The volume whose CREATE takes the data.
     assigned: Option<Assignment>,
     /// When it was assigned, in seconds since the epoch.
     assigned_at: f64,
+    /// The same for the time since then.
+    assigned_age: Option<f64>,
     /// That CREATE has happened. The record stays until it expires, as a receipt.
     is_restored: bool,
     /// A restore, move or import has put it here, and only a purge deletes it.
@@ -102,6 +96,10 @@ pub(crate) struct Trash {
     records: PathBuf,
 }
 
+fn read_record(file: &Path) -> Option<TrashEntry> {
+    serde_json::from_slice(&fs::read(file).ok()?).ok()
+}
+
 fn now_secs() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
@@ -121,8 +119,7 @@ impl Trash {
         let files =
             fs::read_dir(&self.records).into_iter().flatten().filter_map(|file| Some(file.ok()?.path()));
         let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "json"));
-        let mut entries: Vec<TrashEntry> =
-            files.filter_map(|file| serde_json::from_slice(&fs::read(file).ok()?).ok()).collect();
+        let mut entries: Vec<TrashEntry> = files.filter_map(|file| read_record(&file)).collect();
         entries.sort_by(|a, b| a.destroyed.total_cmp(&b.destroyed));
         entries
     }
@@ -169,6 +166,7 @@ impl Trash {
             team,
             role: volume.role().to_owned(),
             destroyed: now_secs(),
+            age: Some(0.0),
             ..TrashEntry::default()
         };
         tracing::info!(%volume, id = entry.id, "moving a named volume to the trash");
@@ -193,6 +191,7 @@ impl Trash {
             team,
             role: volume.role.clone(),
             destroyed: now_secs(),
+            age: Some(0.0),
             is_kept: true,
             // This keeps earlier versions from deleting it after a downgrade.
             assigned_at: f64::from(u32::MAX),
@@ -219,7 +218,9 @@ impl Trash {
             role: role.to_owned(),
             disk: orphan.disk.clone(),
             destroyed: now_secs(),
+            age: Some(0.0),
             assigned_at: now_secs(),
+            assigned_age: Some(0.0),
             ..TrashEntry::default()
         };
         self.store(&entry)?;
@@ -256,6 +257,7 @@ impl Trash {
             disk: super::volume_dirs::source_root(volume).map(str::to_owned),
             is_mount,
             destroyed: now_secs(),
+            age: Some(0.0),
             path,
             ..TrashEntry::default()
         });
@@ -274,8 +276,13 @@ impl Trash {
     pub(crate) fn assign(&self, id: &str, assignment: Assignment) -> Result<bool, CheckpointError> {
         let _guard = lock(&LOCK);
         let Some(entry) = self.find(|entry| entry.id == id) else { return Ok(false) };
-        self.store(&TrashEntry { assigned: Some(assignment), assigned_at: now_secs(), ..entry })
-            .map(|()| true)
+        self.store(&TrashEntry {
+            assigned: Some(assignment),
+            assigned_at: now_secs(),
+            assigned_age: Some(0.0),
+            ..entry
+        })
+        .map(|()| true)
     }
 
     /// Prepares the directory of a new volume: moves the entry that is assigned to it there. A MOUNT disk belongs to the
@@ -342,58 +349,6 @@ impl Trash {
         remove_tree(&self.record_file(entry))?;
         Ok(rest)
     }
-
-    /// Deletes expired entries, and the oldest ones while their disk is short of space. Those that are being restored stay.
-    fn sweep(&self, retention: Duration, is_short: impl Fn(&Path) -> bool) {
-        let mut spared = Spared::default();
-        for entry in self.read_records().into_iter().filter(|entry| !entry.is_kept || entry.is_restored) {
-            let is_fresh = entry.is_named && now_secs() < entry.destroyed + MIN_RETENTION.as_secs_f64();
-            let why = if now_secs() >= entry.destroyed + retention.as_secs_f64() {
-                "--volume_trash_retention has expired"
-            } else if !is_fresh && entry.path.exists() && is_short(&entry.path) && !spared.admits(&entry.path)
-            {
-                "its disk is short of space"
-            } else {
-                continue;
-            };
-            // Decided under the lock, since an operator may assign the entry at any moment.
-            let is_idle = |now: &TrashEntry| {
-                now.id == entry.id && now_secs() >= now.assigned_at + RESTORE_TIMEOUT.as_secs_f64()
-            };
-            if let Err(error) = self.purge_matching(is_idle, why) {
-                tracing::warn!("{}; the agent tries again later", error.chain());
-            }
-        }
-    }
-
-    /// Sweeps periodically, until the future is dropped.
-    pub(super) async fn run(self, retention: Duration, min_free: MinFreeDisk) {
-        let limit = if min_free.is_off() { DEFAULT_MIN_FREE } else { min_free };
-        loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
-            let trash = self.clone();
-            let sweep = move || trash.sweep(retention, |path| is_short_of_space(limit, path));
-            if background::spawn_blocking(sweep).await.is_err() {
-                return;
-            }
-        }
-    }
-}
-
-/// The small entries that a sweep keeps on a full disk, because deleting them would free next to nothing.
-#[derive(Default)]
-struct Spared {
-    bytes: u64,
-}
-
-impl Spared {
-    fn admits(&mut self, data: &Path) -> bool {
-        let size = measure(data)
-            .ok()
-            .filter(|size| *size <= MAX_SPARED_ENTRY && self.bytes + size <= MAX_SPARED_TOTAL);
-        self.bytes += size.unwrap_or_default();
-        size.is_some()
-    }
 }
 
 /// Deletes a volume if its move to the trash has failed because the disk is full.
@@ -425,8 +380,12 @@ fn move_children(from: &Path, to: &Path) -> Result<(), CheckpointError> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::os::unix::fs::MetadataExt as _;
 
+    use serving::clock;
+
+    use super::expiry::MIN_RETENTION;
     use super::*;
 
     const DAY: Duration = Duration::from_secs(86_400);
@@ -465,15 +424,15 @@ mod tests {
         let assignment = Assignment { role: "db".to_owned(), volume: "new".to_owned() };
         assert!(trash.assign(&trash.list()[0].id, assignment).unwrap());
         // Neither expiry nor a full disk takes the data away from a restore.
-        trash.sweep(Duration::ZERO, |_| true);
+        trash.sweep(clock::now(), &mut BTreeMap::new(), Duration::ZERO, |_| true);
         for (role, id, is_restored) in [("db", "old", false), ("web", "new", false), ("db", "new", true)] {
             let (volume, directory) = volume(&paths, role, id);
             trash.prepare(&volume, &directory).unwrap();
             assert_eq!(directory.path.join("data").exists(), is_restored, "{role} {id}");
             assert_eq!(trash.list()[0].is_restored, is_restored);
         }
-        trash.store(&TrashEntry { assigned_at: 0.0, ..trash.list().remove(0) }).unwrap();
-        trash.sweep(Duration::ZERO, |_| true);
+        trash.store(&TrashEntry { assigned_at: 0.0, assigned_age: None, ..trash.list().remove(0) }).unwrap();
+        trash.sweep(clock::now(), &mut BTreeMap::new(), Duration::ZERO, |_| true);
         assert!(trash.list().is_empty() && volume(&paths, "db", "new").1.path.join("data").exists());
     }
 
@@ -484,28 +443,42 @@ mod tests {
         fs::create_dir(&directory).unwrap();
         fs::write(directory.join("large"), vec![1; 2 << 20]).unwrap();
         trash.add_named(&"/data".parse().unwrap(), &directory, None, false).unwrap();
-        trash.sweep(DAY, |_| true);
+        trash.sweep(clock::now(), &mut BTreeMap::new(), DAY, |_| true);
         let entry = trash.list().remove(0);
-        trash
-            .store(&TrashEntry { destroyed: entry.destroyed - MIN_RETENTION.as_secs_f64(), ..entry })
-            .unwrap();
-        trash.sweep(DAY, |_| true);
+        trash.store(&TrashEntry { age: Some(MIN_RETENTION.as_secs_f64()), ..entry }).unwrap();
+        trash.sweep(clock::now(), &mut BTreeMap::new(), DAY, |_| true);
         assert!(trash.list().is_empty());
+    }
+
+    #[test]
+    fn entries_expire_by_measured_time_which_outlasts_a_restart() {
+        let (_work, _, trash) = with_entries(&["a"]);
+        let mut now = clock::now();
+        // Each process starts with a clock that is months ahead of the last, and then sees it jump.
+        for (hours, is_kept) in [(10, true), (10, true), (5, false)] {
+            let mut ages = BTreeMap::new();
+            for passed in [0, 0, hours] {
+                now = now.after(Duration::from_secs(passed * 3600));
+                now.wall = now.wall + 90 * DAY;
+                trash.sweep(now, &mut ages, DAY, |_| false);
+            }
+            assert_eq!(trash.list().len(), usize::from(is_kept));
+        }
     }
 
     #[test]
     fn trash_entries_expire_and_the_oldest_are_evicted() {
         let (work, _, trash) = with_entries(&["a", "b", "c"]);
         let volumes = || trash.list().into_iter().map(|entry| entry.volume).collect::<Vec<_>>();
-        trash.sweep(DAY, |_| true);
+        trash.sweep(clock::now(), &mut BTreeMap::new(), DAY, |_| true);
         for entry in trash.list() {
             fs::write(entry.path.join("large"), vec![1; 2 << 20]).unwrap();
         }
-        trash.sweep(DAY, |_| false);
+        trash.sweep(clock::now(), &mut BTreeMap::new(), DAY, |_| false);
         assert_eq!(volumes(), ["a", "b", "c"]);
-        trash.sweep(DAY, |_| volumes().len() > 2);
+        trash.sweep(clock::now(), &mut BTreeMap::new(), DAY, |_| volumes().len() > 2);
         assert_eq!(volumes(), ["b", "c"]);
-        trash.sweep(Duration::ZERO, |_| false);
+        trash.sweep(clock::now(), &mut BTreeMap::new(), Duration::ZERO, |_| false);
         for directory in [TRASH, DESTROYED] {
             assert_eq!(fs::read_dir(work.path().join(directory)).unwrap().count(), 0);
         }
