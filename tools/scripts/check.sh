@@ -6,6 +6,7 @@ cd "$(dirname "$0")/../.."
 # shellcheck source=tools/scripts/common.sh
 . tools/scripts/common.sh
 
+check_formatting
 build_with_lints
 step "unit tests and simulation"
 if command -v cargo-nextest >/dev/null; then

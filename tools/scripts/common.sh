@@ -59,10 +59,13 @@ target_dir() {
     printf '%s\n' "${CARGO_TARGET_DIR:-$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)/target}"
 }
 
-# Checks formatting, then builds all programs and tests. Clippy runs as part of that build.
-build_with_lints() {
+check_formatting() {
     step "formatting"
     cargo fmt --all --check
+}
+
+# Builds all programs and tests. Clippy runs as part of that build.
+build_with_lints() {
     step "building and lints"
     export RUSTC_WORKSPACE_WRAPPER=$PWD/tools/scripts/rustc_with_lints.sh
     TEST_PACKAGED_BIN=${TEPUI_BIN:-$(target_dir)/debug/tepui-pie}

@@ -25,6 +25,7 @@ else
     tools/scripts/deps.sh test
 fi
 
+[ "$tier" != default ] || check_formatting
 build_with_lints
 
 step "what tests need beside it"
