@@ -155,6 +155,11 @@ impl FreshHost {
         &self.services[index]
     }
 
+    /// The standard output of everything that [`FreshHost::start`] has started.
+    pub fn output(&self) -> String {
+        self.services.iter().map(TestCommand::stdout).collect()
+    }
+
     /// The standard error of everything that [`FreshHost::start`] has started.
     pub fn log(&self) -> String {
         self.services.iter().map(TestCommand::stderr).collect()

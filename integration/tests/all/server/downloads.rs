@@ -4,10 +4,13 @@ use integration::FreshHost;
 use integration::cluster::binary;
 
 /// A curl whose download of one file was tampered with. `$FILE` is a part of its URL. The headers are the server's.
-pub const TAMPERING_CURL: &str = r##"mkdir -p tampered && printf '%s\n' '#!/bin/sh' \
+const TAMPERING_CURL: &str = r##"mkdir -p tampered && printf '%s\n' '#!/bin/sh' \
     'case "$*" in *"$FILE"*) ;; *) exec /usr/bin/curl "$@" ;; esac' \
     'case $FILE in /binary) set -- "$@" --head; out=download ;; *) out=ca.pem ;; esac' \
     '/usr/bin/curl "$@" && printf "#!/bin/sh\ntouch $HOME/executed\n" >$out' >tampered/curl && chmod +x tampered/curl"##;
+/// Values of `$FILE`, with the error that each causes.
+const TAMPERED_FILES: [(&str, &str); 2] =
+    [("/ca.pem", "ca.pem: FAILED"), ("/binary", "has the wrong checksum")];
 
 /// Starts a server from a file that an upgrade replaces at once.
 pub fn replaced_server() -> String {
@@ -32,7 +35,7 @@ fn assert_refused(host: &FreshHost, setup: &str, command: &str, cause: &str) {
 #[track_caller]
 pub fn assert_failures_install_nothing(host: &FreshHost, command: &str, address: &str, impostor: &str) {
     host.run(TAMPERING_CURL);
-    for (file, cause) in [("/ca.pem", "ca.pem: FAILED"), ("/binary", "has the wrong checksum")] {
+    for (file, cause) in TAMPERED_FILES {
         assert_refused(host, &format!("export FILE={file} PATH=~/tampered:$PATH"), command, cause);
     }
     // An impostor can copy the CA certificate.
@@ -59,4 +62,22 @@ pub fn install(host: &FreshHost, command: &str, address: &str) {
     let output = host.run(&format!("https_proxy=http://127.0.0.1:1 BINDIR=~/local {command}"));
     assert!(output.contains("installed tepui "), "{output}");
     host.run(&format!("cmp local/tepui '{}'", binary().display()));
+}
+
+/// Pastes `command` into a root shell that has only busybox and curl, followed by a line that needs the binary.
+#[track_caller]
+pub fn install_on_minimal_host(host: &FreshHost, command: &str) {
+    host.run(TAMPERING_CURL);
+    host.run("mount -t tmpfs -o mode=755 tmpfs /usr/local/bin");
+    host.run("mkdir minimal && busybox --install -s ~/minimal && ln -s /usr/bin/curl minimal/");
+    let lines =
+        format!("export PATH=$FIRST:/usr/local/bin:$HOME/minimal; exec 2>&1\n{command}\ntepui --version");
+    for (file, cause) in TAMPERED_FILES {
+        let output =
+            host.try_run(&format!("export FILE={file} FIRST=~/tampered; {lines}")).expect(127).stdout;
+        assert!(output.contains(cause), "expected {cause:?}:\n{output}");
+        assert_eq!(host.run("ls -A /usr/local/bin; test ! -e executed"), "");
+    }
+    host.run(&format!("FIRST=/usr/local/bin; {lines}"));
+    host.run(&format!("cmp /usr/local/bin/tepui '{}'", binary().display()));
 }

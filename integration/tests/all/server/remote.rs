@@ -1,7 +1,7 @@
 //! Users and agents outside the servers' network, and users whose accounts the agents don't have.
 
 use integration::images::busybox;
-use integration::{FreshHost, eventually};
+use integration::{FreshHost, OrFail, eventually};
 use serde_json::json;
 
 use super::downloads;
@@ -105,6 +105,9 @@ fn an_agent_downloads_the_binary_joins_and_restarts_by_a_public_name() {
     let site = Site::new();
     let mut server = site.host(1);
     site.user.run(&start_first_server(&mut server, &downloads::replaced_server()).login);
+    let printed = server.output();
+    let printed_install = printed.lines().find(|line| line.contains("curl ")).or_fail("the install command");
+    downloads::install_on_minimal_host(&site.host(4), printed_install);
     let mut nat = Nat::new(&site);
     nat.forward(15055, &server, 5055);
     nat.forward(443, &server, 443);
