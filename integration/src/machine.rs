@@ -1,20 +1,23 @@
 //! Runs a virtual machine under software emulation. The scripts in `vm/` build it. It either runs a script that reports
 //! lines `RESULT name value`, or takes commands from the test as a [`Machine`].
+//!
+//! Each step has a timeout, but a machine's lifetime has none. Every wait fails as soon as the machine has exited.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
 use crate::cluster::{binary, packaged_binary};
-use crate::process::pdeathsig_command;
-use crate::{Daemon, Host, OrFail, within};
+use crate::process::{TestCommand, pdeathsig_command};
+use crate::{CommandOutput, Daemon, Host, OrFail, within};
 
 /// The private addresses of a [`Machine`], as in `vm/guest.sh`. Ports are forwarded to the first.
 pub const ADDRESSES: [&str; 2] = ["10.0.0.1", "10.0.0.2"];
@@ -30,8 +33,14 @@ const EXIT_MARK: &str = "--- exit code ";
 /// Files that are downloaded once for all machines, with the script that downloads them.
 const DOWNLOADS: [(&str, &str); 3] =
     [("kernel", "kernel.sh"), ("debian", "debian.sh"), ("stock", "stock.sh")];
-/// Time limit of one boot. Under emulation everything takes some ten times longer.
-const BOOT_TIMEOUT_SECONDS: u64 = 900;
+/// Timeout for a script's next result. The script's own waits are shorter, since their messages say more.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(480);
+/// What `vm/guest.sh` prints after a scenario's script.
+const FINISHED_MARK: &str = "--- all after ";
+/// How often a wait for the shell checks that the machine still runs.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of console lines in the error of a machine that has exited.
+const CONSOLE_LINES: usize = 20;
 /// Commands in the machine's container image, all from busybox.
 const COMMANDS: [&str; 6] = ["sh", "cat", "grep", "tail", "dd", "sleep"];
 
@@ -127,34 +136,106 @@ fn build(scenario: &Scenario<'_>) -> PathBuf {
     dir
 }
 
+/// The emulator. It prints the machine's console when it is dropped.
+#[derive(Debug)]
+struct Qemu {
+    process: RefCell<Daemon>,
+    command: Command,
+    console: PathBuf,
+}
+
+impl Qemu {
+    /// `dir` is the machine's directory.
+    fn start(mut command: Command, dir: &Path) -> Qemu {
+        let console = dir.join("console.log");
+        fs::write(&console, "").or_fail(console.display());
+        Qemu { process: RefCell::new(Daemon::start("qemu", &mut command, &console)), command, console }
+    }
+
+    /// Terminates the emulator, and starts it again with an empty console.
+    fn restart(&mut self) {
+        let process = self.process.get_mut();
+        process.signal(Signal::TERM);
+        process.wait();
+        println!("--- console before the restart\n{}", process.log());
+        fs::write(&self.console, "").or_fail(self.console.display());
+        *process = Daemon::start("qemu", &mut self.command, &self.console);
+    }
+
+    fn console(&self) -> String {
+        self.process.borrow().log()
+    }
+
+    /// Fails if the machine has exited. The end of its console has the cause, such as a kernel panic.
+    fn check_running(&self) -> io::Result<()> {
+        let mut process = self.process.borrow_mut();
+        if process.runs() {
+            return Ok(());
+        }
+        let console = process.log();
+        let lines: Vec<&str> = console.lines().collect();
+        let last_lines = lines[lines.len().saturating_sub(CONSOLE_LINES)..].join("\n");
+        let status = process.wait();
+        Err(io::Error::other(format!("the virtual machine has exited (qemu: {status}):\n{last_lines}")))
+    }
+
+    #[track_caller]
+    fn assert_running(&self) {
+        if let Err(error) = self.check_running() {
+            panic!("{error}");
+        }
+    }
+}
+
+impl Drop for Qemu {
+    fn drop(&mut self) {
+        println!("--- console\n{}", self.console());
+    }
+}
+
 /// Builds a machine, and runs a scenario in it.
 #[track_caller]
 pub fn run(scenario: &Scenario<'_>) -> Results {
-    let seconds = testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs();
-    let output = script("run.sh").arg(build(scenario)).arg(seconds.to_string()).stdin(Stdio::null()).output();
-    let output = output.or_fail("running the machine");
-    let console = String::from_utf8_lossy(&output.stdout);
-    println!("{console}");
-    let lines = console.lines().filter_map(|line| line.trim_end().split_once("RESULT ")?.1.split_once(' '));
-    Results {
-        values: lines.map(|(name, value)| (name.to_owned(), value.trim().to_owned())).collect(),
-        seconds,
+    let dir = build(scenario);
+    let mut command = script("run.sh");
+    command.arg(&dir);
+    let qemu = Qemu::start(command, &dir);
+    let mut seen = 0;
+    loop {
+        let console = within(RESULT_TIMEOUT, "the machine's next result; see its console", || {
+            // The state is read first, so that the console of a machine that has exited is complete.
+            let state = qemu.check_running();
+            let console = qemu.console();
+            if console.contains(FINISHED_MARK) || results_in(&console).count() > seen {
+                return Some(console);
+            }
+            state.unwrap_or_else(|error| panic!("the scenario did not finish: {error}"));
+            None
+        });
+        if console.contains(FINISHED_MARK) {
+            let values = results_in(&console).map(|(name, value)| (name.to_owned(), value.trim().to_owned()));
+            return Results { values: values.collect() };
+        }
+        seen = results_in(&console).count();
     }
+}
+
+/// The names and values in a console's output.
+fn results_in(console: &str) -> impl Iterator<Item = (&str, &str)> {
+    console.lines().filter_map(|line| line.trim_end().split_once("RESULT ")?.1.split_once(' '))
 }
 
 /// The results of a machine.
 #[derive(Debug)]
 pub struct Results {
     values: BTreeMap<String, String>,
-    seconds: u64,
 }
 
 impl Results {
     /// One result by its name.
     #[track_caller]
     pub fn value(&self, name: &str) -> &str {
-        let value = self.values.get(name);
-        value.or_fail(format!("'{name}', printed by the machine within {} s (see above)", self.seconds))
+        self.values.get(name).or_fail(format!("the result '{name}' on the machine's console"))
     }
 }
 
@@ -165,12 +246,11 @@ pub struct Forward {
     pub private: u16,
 }
 
-/// A running machine behind NAT, with systemd-resolved and ufw. Two versions of its package are in /packages.
+/// A running machine behind NAT, with systemd-resolved and ufw. Version 1 of the package is installed, and
+/// version 2 is in /packages.
 #[derive(Debug)]
 pub struct Machine {
-    qemu: Daemon,
-    command: Command,
-    console: PathBuf,
+    qemu: Qemu,
     router: Host,
 }
 
@@ -179,8 +259,6 @@ impl Machine {
     #[track_caller]
     pub fn boot(router: Host, forwards: &[Forward]) -> Machine {
         let dir = build(&Scenario { name: "shell", programs: &[], runtime_tests: &[] });
-        let console = dir.join("console.log");
-        fs::write(&console, "").or_fail(console.display());
         router.shell(&format!(
             "ip tuntap add tap0 mode tap; ip address add {ROUTER_ADDRESS}/24 dev tap0; \
              ip address add fd00::fe/64 dev tap0 nodad; ip link set tap0 up; echo 1 >/proc/sys/net/ipv4/ip_forward; \
@@ -193,9 +271,8 @@ impl Machine {
         }
         let nic = "tap,model=virtio-net-pci,ifname=tap0,script=no,downscript=no";
         let mut command = router.command(workspace().join("integration/vm/run.sh"));
-        command.arg(dir).arg(testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs().to_string()).arg(nic);
-        let mut machine =
-            Machine { qemu: Daemon::start("qemu", &mut command, &console), command, console, router };
+        command.arg(&dir).arg(nic);
+        let machine = Machine { qemu: Qemu::start(command, &dir), router };
         machine.wait_for_shell();
         machine
     }
@@ -204,57 +281,110 @@ impl Machine {
     #[track_caller]
     pub fn power_cycle(&mut self) {
         self.run("sync");
-        self.qemu.signal(Signal::TERM);
-        self.qemu.wait();
-        fs::write(&self.console, "").or_fail(self.console.display());
-        self.qemu = Daemon::start("qemu", &mut self.command, &self.console);
+        self.qemu.restart();
         self.wait_for_shell();
     }
 
     #[track_caller]
-    fn wait_for_shell(&mut self) {
-        within(STEP_TIMEOUT, "the machine has booted", || {
-            assert!(self.qemu.runs(), "qemu has exited");
-            self.qemu.log().contains("--- the shell").then(|| self.try_run(STEP_TIMEOUT, "true").ok())?
+    fn wait_for_shell(&self) {
+        self.wait_until("the machine has booted", || {
+            self.qemu.console().contains("--- the shell") && self.try_run("true").is_ok()
         });
+    }
+
+    /// Waits for a condition that depends on the machine, at most [`STEP_TIMEOUT`].
+    #[track_caller]
+    pub fn wait_until(&self, what: &str, mut condition: impl FnMut() -> bool) {
+        within(STEP_TIMEOUT, what, || {
+            let is_met = condition();
+            self.qemu.assert_running();
+            is_met.then_some(())
+        });
+    }
+
+    /// Waits for a command that runs outside of the machine and talks to it.
+    #[track_caller]
+    pub fn wait_for_client(&self, mut command: TestCommand) -> CommandOutput {
+        let deadline = Instant::now() + testkit::timeout(STEP_TIMEOUT);
+        // The command's own timeout shows its output.
+        within(2 * STEP_TIMEOUT, "the command's timeout", || {
+            self.qemu.assert_running();
+            (!command.runs() || Instant::now() >= deadline).then_some(())
+        });
+        command.wait_within(Duration::ZERO)
     }
 
     /// Runs a shell line as root, requires success and returns its trimmed output, including standard error.
     #[track_caller]
     pub fn run(&self, line: &str) -> String {
-        self.run_within(STEP_TIMEOUT, line)
+        self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
     }
 
-    /// Like [`Machine::run`], for a step that may take longer.
-    #[track_caller]
-    pub fn run_within(&self, timeout: Duration, line: &str) -> String {
-        self.try_run(timeout, line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    /// Like [`Machine::run`], but returns a failure.
+    pub fn try_run(&self, line: &str) -> io::Result<String> {
+        let deadline = Instant::now() + testkit::timeout(STEP_TIMEOUT);
+        let address = SocketAddr::new(ADDRESSES[0].parse().or_fail("an address"), SHELL_PORT);
+        let connect = || self.router.run(|| TcpStream::connect_timeout(&address, LIVENESS_INTERVAL));
+        let mut shell = self.retry_until(deadline, connect)?;
+        shell.set_read_timeout(Some(LIVENESS_INTERVAL))?;
+        let input = format!("({line}) </dev/null 2>&1; printf '\\n{EXIT_MARK}%s\\n' $?\n");
+        shell.write_all(input.as_bytes())?;
+        let mut received = Vec::new();
+        let result = self.retry_until(deadline, || read_result(&mut shell, &mut received));
+        let text = String::from_utf8_lossy(&received);
+        let output = text.split(EXIT_MARK).next().unwrap_or(&text).trim();
+        match result {
+            Ok(0) => Ok(output.to_owned()),
+            Ok(code) => Err(io::Error::other(format!("exit code {code}\n{output}"))),
+            Err(error) => Err(io::Error::other(format!("{error}\nthe command printed:\n{output}"))),
+        }
     }
 
-    fn try_run(&self, timeout: Duration, line: &str) -> io::Result<String> {
-        let mut shell = self.router.run(|| TcpStream::connect((ADDRESSES[0], SHELL_PORT)))?;
-        shell.set_read_timeout(Some(testkit::timeout(timeout)))?;
-        shell.write_all(format!("({line}) </dev/null 2>&1; printf '\\n{EXIT_MARK}%s\\n' $?\n").as_bytes())?;
-        let mut output = String::new();
-        for text in BufReader::new(shell).lines() {
-            let text = text?;
-            match text.strip_prefix(EXIT_MARK) {
-                Some("0") => return Ok(output.trim().to_owned()),
-                Some(code) => return Err(io::Error::other(format!("exit code {code}\n{output}"))),
-                None => output.extend([&text, "\n"]),
+    /// Repeats an operation on the shell's socket while it times out and the machine runs.
+    fn retry_until<T>(
+        &self,
+        deadline: Instant,
+        mut operation: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            let error = match operation() {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            self.qemu.check_running()?;
+            if !matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) {
+                return Err(error);
+            }
+            if Instant::now() >= deadline {
+                return Err(io::Error::other(format!(
+                    "no result within {:?}",
+                    testkit::timeout(STEP_TIMEOUT)
+                )));
             }
         }
-        Err(io::ErrorKind::UnexpectedEof.into())
     }
+}
+
+/// Reads more of a command's output. Returns its exit code, or `WouldBlock` if that hasn't arrived yet.
+fn read_result(shell: &mut TcpStream, received: &mut Vec<u8>) -> io::Result<u8> {
+    let mut buffer = [0; 1 << 16];
+    let length = shell.read(&mut buffer)?;
+    if length == 0 {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
+    received.extend(&buffer[..length]);
+    let text = String::from_utf8_lossy(received);
+    let code = text.rsplit_once(EXIT_MARK).and_then(|(_, rest)| rest.strip_suffix('\n')?.parse().ok());
+    code.ok_or_else(|| ErrorKind::WouldBlock.into())
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let journal = self
-                .try_run(STEP_TIMEOUT, "journalctl -u 'tepui-*' --no-pager -o cat -n 100")
-                .unwrap_or_default();
-            eprintln!("--- console\n{}\n--- journal\n{journal}", self.qemu.log());
+            match self.try_run("journalctl -u 'tepui-*' --no-pager -o cat -n 100") {
+                Ok(journal) => eprintln!("--- journal\n{journal}"),
+                Err(error) => eprintln!("--- no journal: {error}"),
+            }
         }
     }
 }

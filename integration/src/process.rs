@@ -178,6 +178,10 @@ impl TestCommand {
         signal(&self.child, with);
     }
 
+    pub fn runs(&mut self) -> bool {
+        self.child.try_wait().or_fail("waiting for a child").is_none()
+    }
+
     /// Waits until it exits, at most twice the default timeout.
     #[track_caller]
     pub fn wait(self) -> CommandOutput {

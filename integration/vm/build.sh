@@ -17,6 +17,8 @@ add_program() {
     mkdir -p "$root$(dirname "$2")" && strip -o "$root$2" "$1"
 }
 echo "$SCENARIO" >"$root/scenario"
+# The tests of cpusets need a choice.
+if [ "$SCENARIO" = cgroups ]; then echo 2; else echo 1; fi >"$dir/cpus"
 echo "${TEST_TIMEOUT_SCALE:-1}" >"$root/timeout-scale"
 add_package() {
     COMPRESSION=none ONLY_PACKAGE=1 "$here/../../tools/scripts/packages.sh" "$tepui" "$root/packages" "$1"
@@ -24,7 +26,14 @@ add_package() {
 case $SCENARIO in
 # dpkg is slow under emulation, and this scenario needs no units.
 cgroups) add_program "$tepui" /usr/bin/tepui ;;
-units | shell) for version in 1 2; do add_package "$version"; done ;;
+units) for version in 1 2; do add_package "$version"; done ;;
+# `units` tests the first installation, so it needn't be emulated again.
+shell)
+    package=$(add_package 1)
+    chroot "$root" /usr/bin/dpkg --force-depends --force-unsafe-io --install "${package#"$root"}"
+    rm "$package"
+    add_package 2
+    ;;
 esac
 while [ $# -ge 2 ]; do
     add_program "$1" "$2"

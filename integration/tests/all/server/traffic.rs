@@ -65,10 +65,14 @@ pub struct Traffic {
 
 impl Traffic {
     pub fn start(request: Https, expected: &str) -> Traffic {
+        Traffic::start_with_interval(request, expected, REQUEST_INTERVAL)
+    }
+
+    pub fn start_with_interval(request: Https, expected: &str, interval: Duration) -> Traffic {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::spawn(move || {
             let mut responses = vec![request.send()];
-            while stopped.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 responses.push(request.send());
             }
             responses

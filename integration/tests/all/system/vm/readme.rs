@@ -2,7 +2,8 @@
 //! the host doesn't have. The host has systemd-resolved, and ufw with the manual's rules. The cluster then goes through a
 //! package upgrade, a power failure and a failed change of its flags, and is uninstalled.
 //!
-//! The machine has two addresses, and plays both the README's server and its agent. The agent downloads its binary.
+//! The machine has two addresses, and plays both the README's server and its agent. The agent runs from /usr/local/bin, as
+//! after a download. `server::remote` tests the download itself, which would take minutes under emulation.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,11 +13,10 @@ use integration::images::busybox;
 use integration::machine::{
     ADDRESSES, Forward, IPV6_ADDRESS, Machine, ROUTER_ADDRESS, STEP_TIMEOUT, download,
 };
-use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs, within};
-use serde_json::{Value, json};
+use integration::{CommandOutput, FreshHost, Network, OrFail, Registry, needs};
+use serde_json::json;
 
 use super::stock_host::{assert_only_public_ports_answer, assert_state, enable_firewall, kernel_state};
-use crate::server::downloads::TAMPERING_CURL;
 use crate::server::resolver::start_resolver;
 use crate::server::traffic::{Https, Traffic};
 
@@ -25,17 +25,18 @@ const PUBLIC_NAME: &str = "cluster.example";
 const GATEWAY: Forward = Forward { public: 18000, private: 8000 };
 const INGRESS: Forward = Forward { public: 80, private: 80 };
 const REGISTRY_PORT: u16 = 5000;
-/// Each request takes processor time from the emulated machine.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Shortest and longest pause between two requests, each of which takes processor time from the emulated machine.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(6);
 const COUNT_DEVICES: &str = "ls /sys/class/net | wc -l";
 /// Debian's packages were only unpacked, so dpkg doesn't know them. Without its path, busybox's dpkg would run.
 const INSTALL_PACKAGE: &str = "/usr/bin/dpkg --force-depends --force-unsafe-io --install";
+/// Stands in for a download. With a copy, QEMU would translate the same code twice.
+const LINK_BINARY: &str = "mkdir -p /usr/local/bin && ln -f /usr/bin/tepui /usr/local/bin/tepui";
 /// Each start adds a line to the page. `/cgi-bin/events` is an endless event stream.
 const DATABASE: &str = r##"echo start >>data/index.html; mkdir -p data/cgi-bin; f=data/cgi-bin/events
 printf "#!/bin/sh\necho Content-Type: text/event-stream; echo; while echo data: x; do sleep 2; done" >$f
 chmod +x $f; exec httpd -f -h data"##;
-/// A configuration of OpenSSL, as a format for printf.
-const CHACHA20: &str = r"openssl_conf=a\n[a]\nssl_conf=b\n[b]\nsystem_default=c\n[c]\nCiphersuites=TLS_CHACHA20_POLY1305_SHA256\n";
 const SHOP_PAGE: &str = "Our products: tea, coffee";
 
 struct Trial {
@@ -69,6 +70,7 @@ fn the_readme_works_through_nat_and_its_cluster_survives_a_power_failure() {
     trial.run_tasks_on_the_server();
     trial.fail_installation();
     trial.uninstall(&before);
+    trial.power_off();
 }
 
 impl Trial {
@@ -109,7 +111,7 @@ impl Trial {
     #[track_caller]
     fn try_on_laptop(&self, line: &str) -> CommandOutput {
         println!("{:>4} s  $ {line}", self.start.elapsed().as_secs());
-        self.laptop.spawn(&format!("exec 2>&1; {line}")).wait_within(testkit::timeout(STEP_TIMEOUT))
+        self.machine.wait_for_client(self.laptop.spawn(&format!("exec 2>&1; {line}")))
     }
 
     #[track_caller]
@@ -123,12 +125,13 @@ impl Trial {
         let expected: Vec<String> = expected.lines().map(str::to_owned).collect();
         let deadline = Instant::now() + testkit::timeout(STEP_TIMEOUT);
         loop {
+            let attempt = Instant::now();
             let output = self.try_on_laptop(line);
             if output.code == 0 && matches(&expected, &output.stdout) {
                 return;
             }
             assert!(Instant::now() < deadline, "{line}: expected {expected:?}, got:\n{}", output.stdout);
-            thread::park_timeout(RETRY_INTERVAL);
+            thread::park_timeout((2 * attempt.elapsed()).clamp(MIN_PAUSE, MAX_PAUSE));
         }
     }
 
@@ -156,7 +159,6 @@ impl Trial {
 
     fn start_cluster(&self) {
         self.as_root("grep -w memory /sys/fs/cgroup/cgroup.controllers && ! id anna && ! grep -E '^(overlay|bridge|veth|vxlan) ' /proc/modules");
-        self.as_root(&format!("{INSTALL_PACKAGE} /packages/tepui_1_*.deb"));
         self.as_root("mkdir /etc/tepui/server && echo 5secs >/etc/tepui/server/ingress_drain_timeout");
         // The test's registry stands in for Docker Hub.
         self.as_root(&format!(
@@ -164,44 +166,19 @@ impl Trial {
              tee /etc/default/tepui-agent /etc/default/tepui-server"
         ));
         let printed = self.as_root(&self.setup_command("tepui server", ""));
-        self.join_with_curl(&printed);
+        self.join_agent(&printed);
         let login = self.setup_command("tepui login", &printed);
         self.on_laptop(&format!("{login} --server={PUBLIC_NAME}:{}", GATEWAY.public));
         self.wait_until_healthy();
     }
 
-    /// Runs lines in a shell that doesn't see the package's binary. `FIRST` is put at the start of its `PATH`.
-    fn paste(&self, prefix: &str, lines: &str) -> String {
-        println!("{:>4} s  # {lines}", self.start.elapsed().as_secs());
-        // The download of an unoptimised binary takes minutes under emulation.
-        self.machine.run_within(
-            3 * STEP_TIMEOUT,
-            &format!(
-                "cat >~/paste <<'END'\nmount --bind /dev/null /usr/bin/tepui || exit\n{lines}\nEND\n\
-             {prefix} PATH=$FIRST:/usr/local/bin:$PATH unshare -m sh ~/paste"
-            ),
-        )
-    }
-
-    fn join_with_curl(&self, printed: &str) {
-        let install = printed.lines().find(|line| line.contains("curl ")).or_fail("the install command");
-        let join = format!("{} --ip={}", self.setup_command("tepui agent", printed), ADDRESSES[1]);
-        self.as_root(&format!("cd && {TAMPERING_CURL}"));
-        for (file, cause) in [("/ca.pem", "ca.pem: FAILED"), ("/binary", "has the wrong checksum")] {
-            let prefix = format!("export FILE={file} FIRST=~/tampered; !");
-            let output = self.paste(&prefix, &format!("{install}\n{join}"));
-            assert!(output.contains(cause), "{output}");
-            self.as_root(
-                "test ! -e /usr/local/bin/tepui -a ! -e ~/executed -a ! -e /var/lib/tepui/agent/tls",
-            );
-        }
-        // Emulated TLS is slow. A token's command bypasses the gateway, and ChaCha20 is three times as fast as AES.
-        let created: Value =
-            serde_json::from_str(&self.as_root("tepui token create agent --json")).or_fail("the token");
-        self.as_root(&format!("printf '{CHACHA20}' >~/openssl.cnf"));
-        let prefix = "export FIRST=/usr/local/bin OPENSSL_CONF=~/openssl.cnf;";
-        self.paste(prefix, created["install"].as_str().or_fail("the token's install command"));
-        self.paste(prefix, &join);
+    fn join_agent(&self, printed: &str) {
+        self.as_root(LINK_BINARY);
+        self.as_root(&format!(
+            "/usr/local/bin/{} --ip={}",
+            self.setup_command("tepui agent", printed),
+            ADDRESSES[1]
+        ));
         let program = self.as_root("readlink /proc/$(systemctl show --value -p MainPID tepui-agent)/exe");
         assert_eq!(program, "/usr/local/bin/tepui");
         // The installation returns once the agent has registered.
@@ -259,19 +236,24 @@ impl Trial {
         Https::get(&self.laptop, &format!("http://{address}/")).with("--header", &format!("Host: {host}"))
     }
 
+    fn start_traffic(&self) -> Traffic {
+        Traffic::start_with_interval(self.request(ADDRESSES[0], "db.example"), "start", MIN_PAUSE)
+    }
+
     /// No request fails, although an event stream never ends.
     fn upgrade_package(&self) {
         let processes = || self.as_root("systemctl show --value -p MainPID tepui-server tepui-agent");
         let before = processes();
         let stream =
             self.laptop.spawn(&format!("curl -sN -H 'Host: db.example' http://{PUBLIC_NAME}/cgi-bin/events"));
-        within(STEP_TIMEOUT, "an event", || stream.stdout().contains("data: x").then_some(()));
-        let traffic = Traffic::start(self.request(ADDRESSES[0], "db.example"), "start");
+        self.machine.wait_until("an event", || stream.stdout().contains("data: x"));
+        let traffic = self.start_traffic();
         self.as_root(&format!("{INSTALL_PACKAGE} /packages/tepui_2_*.deb"));
         self.wait_until_healthy();
         traffic.assert_none_failed();
         assert!(processes().split_whitespace().zip(before.split_whitespace()).all(|(new, old)| new != old));
         self.as_root("journalctl -p warning -u tepui-server | grep 'did not finish'");
+        self.as_root(LINK_BINARY);
         self.wait_for_page("db.example", "start");
     }
 
@@ -307,7 +289,7 @@ impl Trial {
 
     /// Only the service finds this mistake, after it has stored the new port in the cluster.
     fn fail_installation(&self) {
-        let traffic = Traffic::start(self.request(ADDRESSES[0], "db.example"), "start");
+        let traffic = self.start_traffic();
         let error = self.as_root("! tepui server --install --gateway_port=8001 --certificates=/missing");
         assert!(error.contains("former settings again") && error.contains("/missing"), "{error}");
         self.wait_until_healthy();
@@ -322,5 +304,11 @@ impl Trial {
         self.as_root("! grep -sE 'tepui|httpd' /proc/*/comm && ! ls -R /run/tepui");
         self.as_root("grep -r start /var/lib/tepui/server/agent/volumes");
         self.as_root("tepui uninstall --purge && ! ls -R /var/lib/tepui");
+    }
+
+    /// A step fails with the true cause if the machine exits.
+    fn power_off(&self) {
+        let error = self.machine.try_run("busybox poweroff -f").err().or_fail("an error").to_string();
+        assert!(error.contains("the virtual machine has exited") && error.contains("Power down"), "{error}");
     }
 }
