@@ -83,6 +83,8 @@ use steps::{Started, Step, Steps};
 
 /// Pause between two updates of the protected memory, since many containers may start and exit at once.
 const PROTECTION_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest time between two updates. A reload of systemd resets the protection of its units' cgroups.
+const PROTECTION_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs containers with the crates `runtime` and `images`. Clones share their state.
 #[derive(Clone)]
@@ -154,7 +156,7 @@ impl RuntimeContainerizer {
             {
                 tracing::warn!("requested memory is not protected: {}", model::error_chain(&error));
             }
-            self.changes.notified().await;
+            let _ = tokio::time::timeout(PROTECTION_REFRESH_INTERVAL, self.changes.notified()).await;
             tokio::time::sleep(PROTECTION_INTERVAL).await;
         }
     }
