@@ -183,6 +183,13 @@ tepui run --master=127.0.0.1:5050 --quiet --image=oci:/image:latest --user=root 
 last=$!
 within 60 find_sandbox last || result last "did not start: $(tail -n 3 /tmp/last.out | tr '\n' ' ')"
 case "$(groups)" in $delegated/*) result last_group delegated ;; *) result last_group "$(groups)" ;; esac
+# A reload resets the memory protection of the unit and its slice.
+protection() { cat $delegated/memory.low $delegated/../memory.low | tr '\n' ' '; }
+protected() { [ "$(protection)" = '67108864 67108864 ' ]; }
+within 20 protected
+systemctl daemon-reload
+within 20 protected
+result protection "$(protection)"
 systemctl stop tepui-tasks
 result last "$(cat "$found/asked") $(systemctl is-active tepui-agent) $([ -e $delegated ] && echo left || echo gone)"
 kill -9 $last
@@ -191,6 +198,9 @@ master=$(systemctl show --property=MainPID --value tepui-master)
 result priority "$(cat "/proc/$master/task"/*/stat | sed 's/.*) //' | cut -d ' ' -f 39 | sort -n | tail -n 1)"
 systemctl start tepui-agent
 within 60 registered || result agent "did not come back after its tasks"
+old=$(agent)
+systemctl restart tepui-tasks
+within 60 restarted && result tasks_restart back || result tasks_restart "$(systemctl is-active tepui-agent)"
 systemctl kill --kill-whom=main --signal=USR1 tepui-agent
 removed() { [ "$(systemctl is-active tepui-agent)" = inactive ]; }
 within 60 removed

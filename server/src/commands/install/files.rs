@@ -1,4 +1,4 @@
-//! The files of an installed service: its units and its configuration directory.
+//! The files of an installed service: its units, its configuration directory and its rule for needrestart.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,6 +14,7 @@ use super::proxy;
 const SERVER_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-server.service");
 const AGENT_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-agent.service");
 const TASKS_UNIT: &str = include_str!("../../../../packaging/systemd/tepui-tasks.service");
+const NEEDRESTART_RULE: &str = include_str!("../../../../packaging/needrestart.conf");
 /// The Debian package's default for the agent's `--master`, which would keep a joined agent from starting.
 const PACKAGED_MASTER: &str = include_str!("../../../../packaging/etc/agent/master");
 
@@ -21,6 +22,8 @@ const PACKAGED_MASTER: &str = include_str!("../../../../packaging/etc/agent/mast
 pub(super) const MARKER: &str =
     "# Written by `tepui --install`, which replaces it. Use `systemctl edit` for changes.\n";
 pub(super) const UNIT_DIR: &str = "etc/systemd/system";
+/// The package has the same rule under another name. If its file already existed, dpkg might stop to ask about it.
+pub(super) const NEEDRESTART_FILE: &str = "etc/needrestart/conf.d/tepui-install.conf";
 /// The directories of packaged units, in systemd's order of precedence.
 const PACKAGED_UNIT_DIRS: [&str; 3] =
     ["usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"];
@@ -154,6 +157,8 @@ impl Installation {
         for (name, text) in [(unit.service().as_str(), text.as_str()), ("tepui-tasks.service", TASKS_UNIT)] {
             self.add_unit(root, name, &text.replace("/usr/bin/tepui", &binary))?;
         }
+        // needrestart may be installed later, so the rule doesn't depend on it.
+        self.changes.write(root.join(NEEDRESTART_FILE), NEEDRESTART_RULE, 0o644);
         for (name, value) in settings {
             self.changes.write(config.join(name), format!("{value}\n"), 0o600);
         }
@@ -213,6 +218,21 @@ mod tests {
         assert_eq!(fs::metadata(config.join(WORK_DIR)).unwrap().permissions().mode() & 0o777, 0o600);
         let error = install(root, Unit::Server, "/opt/tepui", cluster::SERVER_DIR).unwrap_err();
         assert!(error.to_string().contains("give --work_dir=/srv/tepui,"), "{error}");
+    }
+
+    #[test]
+    fn installing_over_an_earlier_release_protects_the_containers() {
+        for unit in [Unit::Server, Unit::Agent] {
+            let root = tempfile::tempdir().unwrap();
+            let root = root.path();
+            let tasks_unit = root.join(UNIT_DIR).join("tepui-tasks.service");
+            write(&tasks_unit, &format!("{MARKER}[Unit]\nPropagatesStopTo={}\n", unit.service()));
+            install(root, unit, "/usr/local/bin/tepui", "/srv/tepui").unwrap();
+            assert!(!fs::read_to_string(tasks_unit).unwrap().contains("PropagatesStopTo"));
+            let service = fs::read_to_string(root.join(UNIT_DIR).join(unit.service())).unwrap();
+            assert!(service.contains("\nPartOf=tepui-tasks.service\n"), "{service}");
+            assert_eq!(fs::read_to_string(root.join(NEEDRESTART_FILE)).unwrap(), NEEDRESTART_RULE);
+        }
     }
 
     #[test]

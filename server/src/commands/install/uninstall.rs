@@ -18,7 +18,7 @@ use model::CollectTree as _;
 use runtime::protocol::Command as KeeperCommand;
 use runtime::{Isolation, KeeperHandle, Runtime, RuntimeConfig};
 
-use super::files::{MARKER, UNIT_DIR, WORK_DIR};
+use super::files::{MARKER, NEEDRESTART_FILE, UNIT_DIR, WORK_DIR};
 use super::purge::{
     CGROUP_ENTRIES, RUNTIME_DIR_ENTRIES, is_work_dir, remove, remove_entries, remove_work_dir,
 };
@@ -85,6 +85,7 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
     if systemd::is_running() {
         remove_services()?;
     }
+    remove_needrestart_rule()?;
     for dir in &work_dirs {
         let why = format!("a server still runs on {}; stop it, and repeat this command", dir.display());
         ensure!(!is_serving(&Layout::new(dir)), why);
@@ -153,6 +154,16 @@ fn remove_services() -> anyhow::Result<()> {
     }
     systemctl(&["daemon-reload"])?;
     systemctl(&["reset-failed", "tepui*"]).map(drop)
+}
+
+/// Also removes the two directories that `--install` may have created for it, if they are empty.
+fn remove_needrestart_rule() -> anyhow::Result<()> {
+    let path = Path::new("/").join(NEEDRESTART_FILE);
+    remove(&path)?;
+    for dir in path.ancestors().skip(1).take(2) {
+        let _ = fs::remove_dir(dir);
+    }
+    Ok(())
 }
 
 fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {

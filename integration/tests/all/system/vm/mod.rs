@@ -159,6 +159,12 @@ fn check_units(results: &Results) {
     assert_eq!(value("found"), "yes", "a container in the cgroup of an earlier version");
     assert_eq!(value("last_group"), "delegated");
     assert_eq!(value("last"), "asked inactive gone", "tasks end with their unit, after the agent");
+    assert_eq!(
+        value("protection"),
+        "67108864 67108864",
+        "memory.low of the unit and its slice after a reload"
+    );
+    assert_eq!(value("tasks_restart"), "back", "the agent restarts with tepui-tasks");
     assert_eq!(value("priority"), "2", "the master's loop has a real-time priority");
     assert_eq!(value("removed"), "inactive", "an agent that was removed isn't started again");
     assert_eq!(value("stopped"), "inactive");

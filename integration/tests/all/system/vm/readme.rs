@@ -37,6 +37,7 @@ const LINK_BINARY: &str = "mkdir -p /usr/local/bin && ln -f /usr/bin/tepui /usr/
 const DATABASE: &str = r##"echo start >>data/index.html; mkdir -p data/cgi-bin; f=data/cgi-bin/events
 printf "#!/bin/sh\necho Content-Type: text/event-stream; echo; while echo data: x; do sleep 2; done" >$f
 chmod +x $f; exec httpd -f -h data"##;
+const NEEDRESTART_RULE: &str = "/etc/needrestart/conf.d/tepui-install.conf";
 const SHOP_PAGE: &str = "Our products: tea, coffee";
 
 struct Trial {
@@ -298,7 +299,8 @@ impl Trial {
     }
 
     fn uninstall(&self, before: &str) {
-        let output = self.as_root("tepui uninstall");
+        self.as_root(&format!("grep tepui-tasks {NEEDRESTART_RULE}"));
+        let output = self.as_root(&format!("tepui uninstall && test ! -e {NEEDRESTART_RULE}"));
         assert!(output.contains("/var/lib/tepui/server"), "{output}");
         assert_state(&self.machine, before);
         self.as_root("! grep -sE 'tepui|httpd' /proc/*/comm && ! ls -R /run/tepui");
