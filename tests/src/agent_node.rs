@@ -134,6 +134,7 @@ pub fn settings(index: usize, process: u64, total: &Resources) -> Settings {
         address: format!("{ip}:5051"),
         host_ip: ip,
         version: "1.12.0".to_owned(),
+        release: String::new(),
         capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK", "AGENT_DRAINING"]
             .map(str::to_owned)
             .into(),

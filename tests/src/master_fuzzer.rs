@@ -152,6 +152,7 @@ impl MasterFuzzer {
             runs_executors: self.chance(90),
             enforces_policies: true,
             pulls_from_servers: true,
+            release: String::new(),
             proof: Default::default(),
             problem: self.chance(5).then(|| "full".to_owned()),
             incarnation: format!("{}", self.random.below(2)),

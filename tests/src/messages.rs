@@ -101,6 +101,7 @@ fn registration(
         runs_executors: false,
         enforces_policies: false,
         pulls_from_servers: false,
+        release: String::new(),
         incarnation,
         proof: Default::default(),
         problem: None,

@@ -247,6 +247,7 @@ impl Scenario {
             runs_executors: !agent.is_older,
             enforces_policies: !agent.is_older,
             pulls_from_servers: !agent.is_older,
+            release: String::new(),
             incarnation: option(options, "incarnation").unwrap_or("1").to_owned(),
             proof: proof(options),
             problem: None,

@@ -201,6 +201,7 @@ impl State {
         let Some(id) = &self.agent else {
             return link::Register {
                 version: settings.version.clone(),
+                release: settings.release.clone(),
                 agent: Some(info),
                 address: settings.address.clone(),
                 capabilities: settings.capabilities.clone(),
@@ -222,6 +223,7 @@ impl State {
         let (completed, completed_launch_ids) = self.recently_completed_tasks();
         link::Reregister {
             version: settings.version.clone(),
+            release: settings.release.clone(),
             agent: Some(info),
             address: settings.address.clone(),
             capabilities: settings.capabilities.clone(),

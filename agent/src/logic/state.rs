@@ -41,8 +41,10 @@ pub struct Settings {
     pub address: String,
     /// IP address of tasks in the host's network.
     pub host_ip: String,
-    /// Version of this program, as SemVer.
+    /// Version of Mesos' API, as SemVer.
     pub version: String,
+    /// Version of tepui for display.
+    pub release: String,
     pub capabilities: Vec<String>,
     /// Random id of this process.
     pub incarnation: String,

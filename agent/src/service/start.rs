@@ -394,6 +394,7 @@ async fn settings(config: &Config, recovered: &Recovered) -> Settings {
         address: endpoint.to_string(),
         host_ip: config.host_ip.unwrap_or(endpoint.ip()).to_string(),
         version: VERSION.to_owned(),
+        release: serving::version::with_commit(),
         capabilities: CAPABILITIES.map(str::to_owned).to_vec(),
         incarnation: uuid_text(&uuid_v4(random())),
         reconfiguration: config.reconfiguration,

@@ -372,6 +372,7 @@ fn facts(registration: &AgentRegistration, agent: &AgentId) -> AgentFacts {
         info: registered_info(registration, agent),
         address: registration.address.clone(),
         version: registration.version.clone(),
+        release: registration.release.clone(),
         capabilities: registration.capabilities.clone(),
         runs_executors: registration.runs_executors,
         enforces_policies: registration.enforces_policies,

@@ -52,6 +52,7 @@ pub fn registration(number: u64) -> AgentRegistration {
         runs_executors: true,
         enforces_policies: true,
         pulls_from_servers: true,
+        release: String::new(),
         incarnation: "i".to_owned(),
         proof: Default::default(),
         problem: None,

@@ -104,6 +104,7 @@ mod tests {
                 runs_executors: true,
                 enforces_policies: true,
                 pulls_from_servers: true,
+                release: String::new(),
                 incarnation: "i".to_owned(),
                 proof: Default::default(),
                 problem: problem.map(str::to_owned),

@@ -15,6 +15,8 @@ use super::tables::{LaunchKey, TaskKey};
 pub struct AgentRegistration {
     /// SemVer version of the agent.
     pub version: String,
+    /// Version of tepui for display; empty from older agents.
+    pub release: String,
     /// The agent's info as sent. Its `id` is ignored, because the id is passed separately.
     pub info: v1::AgentInfo,
     /// Total resources of the agent with its dynamic reservations and persistent volumes, validated.

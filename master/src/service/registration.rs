@@ -108,6 +108,7 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
     id.check().map_err(|why| invalid("agent id", why))?;
     let registration = new_registration(Register {
         version: message.version,
+        release: message.release,
         agent: message.agent,
         address: message.address,
         capabilities: message.capabilities,
@@ -213,6 +214,7 @@ fn new_registration(message: Register) -> Result<AgentRegistration, Registration
     }
     Ok(AgentRegistration {
         version,
+        release: shorten(message.release),
         info,
         total: with_checkpointed(&total, &message.checkpointed_resources)?,
         address,

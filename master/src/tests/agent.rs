@@ -47,6 +47,7 @@ pub fn register(hostname: &str) -> link::Register {
         runs_executors: true,
         enforces_policies: true,
         pulls_from_servers: true,
+        release: String::new(),
     }
 }
 
@@ -63,6 +64,7 @@ pub fn reregister(hostname: &str, id: &str) -> link::Reregister {
         runs_executors: true,
         enforces_policies: true,
         pulls_from_servers: true,
+        release: String::new(),
         ..Default::default()
     }
 }

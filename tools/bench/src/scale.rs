@@ -297,6 +297,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
             runs_executors: true,
             enforces_policies: true,
             pulls_from_servers: true,
+            release: String::new(),
             ..Default::default()
         };
         return from_agent::Body::Register(register);
@@ -318,6 +319,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         runs_executors: true,
         enforces_policies: true,
         pulls_from_servers: true,
+        release: String::new(),
         launch_ids: (0..tasks.len()).map(|i| launch_id(number, i)).collect(),
         ..Default::default()
     })

@@ -56,6 +56,7 @@ pub(crate) fn settings() -> Settings {
         address: "10.0.0.1:5051".to_owned(),
         host_ip: "10.0.0.1".to_owned(),
         version: "1.0.0".to_owned(),
+        release: String::new(),
         capabilities: vec!["MULTI_ROLE".to_owned()],
         incarnation: "i1".to_owned(),
         reconfiguration: crate::logic::Reconfiguration::Equal,

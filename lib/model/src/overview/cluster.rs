@@ -116,6 +116,8 @@ answers! {
     /// The keys that only registered agents have.
     struct Registration {
         version: String,
+        /// Version of tepui, such as `0.1.0 (1a2b3c4d5e6f)`; empty if agent or master is too old to tell.
+        release: String,
         registered: f64,
         reregistered: Option<f64>,
         offered: Amounts,

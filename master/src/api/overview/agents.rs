@@ -188,6 +188,7 @@ fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
         attributes: attributes.map(|a| Named { name: a.name.clone(), value: Some(value(a)) }).collect(),
         registration: row.agent.map(|agent| Registration {
             version: agent.facts.version.clone(),
+            release: agent.facts.release.clone(),
             registered: agent.registered.wall.as_secs_f64(),
             reregistered: agent.reregistered.map(|at| at.wall.as_secs_f64()),
             offered: Amounts::sum(agent.offers.values()).as_f64(),

@@ -65,6 +65,7 @@ impl Master {
             capabilities: vec!["AGENT_OPERATION_FEEDBACK".to_owned()],
             enforces_policies,
             pulls_from_servers: true,
+            release: String::new(),
             ..fixture::registration(1)
         });
         master.step(Event::AgentRegisters { link: LinkId(1), registration });

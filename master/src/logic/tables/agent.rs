@@ -19,6 +19,8 @@ pub struct AgentFacts {
     pub address: String,
     /// SemVer version of the agent.
     pub version: String,
+    /// Version of tepui for display; empty from older agents.
+    pub release: String,
     pub capabilities: Vec<String>,
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,

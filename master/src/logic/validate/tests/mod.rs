@@ -88,6 +88,7 @@ fn agent(capability: &str) -> AgentFacts {
         runs_executors: true,
         enforces_policies: true,
         pulls_from_servers: true,
+        release: String::new(),
     }
 }
 
