@@ -8,6 +8,7 @@
 
 pub mod attributes;
 pub mod audit;
+pub mod chat;
 mod client_name;
 pub mod clocks;
 pub mod cluster_images;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use background::JoinSet;
+use model::chat::defuse;
 use model::flags::{BadFlag, Setting};
 use reqwest::{Client, Url};
 use scheduling::TermEnd;
@@ -79,7 +80,7 @@ pub(super) async fn run(webhooks: Webhooks, mut notices: mpsc::Receiver<Box<Noti
         for owner in notice.state.spec.about.owner.split(',').map(str::trim) {
             http.iter().for_each(|queue| enqueue(queue, webhook_body(&notice, &subject, &message, owner)));
         }
-        let text = if message.is_empty() { subject } else { format!("{subject}\n{message}") };
+        let text = if message.is_empty() { subject } else { format!("{subject}\n{}", defuse(&message)) };
         chats.iter().for_each(|queue| enqueue(queue, json!({"text": text})));
     }
     TermEnd::Lost("the outbox has stopped".to_owned())

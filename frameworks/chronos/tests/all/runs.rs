@@ -114,6 +114,19 @@ fn runs_overlap_only_if_allowed() {
 }
 
 #[test]
+fn one_shot_service_of_a_stack_reports_only_failures() {
+    let mut chronos = Scheduler::new();
+    chronos.put("a", json!({"schedule": "R0/2000-01-01T00:00:00Z/PT1H", "labels": {"tepui.stack": "shop"}}));
+    for state in [TaskState::Finished, TaskState::Failed] {
+        chronos.request(Request::Run(job("a"), None)).0.unwrap();
+        let launch = chronos.launch();
+        chronos.report(&launch.task, state);
+    }
+    assert_eq!(chronos.outcomes("a"), ["succeeded", "failed"]);
+    assert_eq!(chronos.told, ["a failed"]);
+}
+
+#[test]
 fn a_new_job_whose_start_has_passed_runs_at_once() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": "R2/2026-06-01T09:00:00Z/P1D"}));
