@@ -2,11 +2,14 @@
 //!
 //! The server that gets the request probes all others, so the command needs one address and no leader.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use authority::{Ensemble, Storage};
 use clap::{ArgMatches, Command};
-use client::status::{STATUS_PATH, Status, is_serving, span};
+use client::status::{NOTIFY_TEST_PATH, ReceiverTest, STATUS_PATH, Status, TestOutcome, is_serving, span};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
@@ -19,6 +22,8 @@ model::flags! {
     struct StatusFlags {
         /// Also exit with 1 for warnings, such as a single app that is down.
         strict: bool,
+        /// Make each server try its --notify_url and --heartbeat_url, and show their responses instead of the status.
+        notify_test: bool,
         cluster: ClusterApiFlags,
     }
 }
@@ -26,6 +31,8 @@ model::flags! {
 const FLAGS: FlagSet = FlagSet::of::<StatusFlags>();
 /// Most lines for one kind of problem.
 const MAX_LINES: usize = 10;
+/// Most hosts that are named for one version.
+const MAX_HOSTS: usize = 10;
 
 pub fn describe(command: Command) -> Command {
     FLAGS.add_to(command.about("Show the state of a cluster, and what needs attention")).after_help(
@@ -38,9 +45,12 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let as_json = flags.json()?;
-    let StatusFlags { strict, .. } = flags.typed();
+    let StatusFlags { strict, notify_test, .. } = flags.typed();
     let is_strict = strict.get()?;
     let cluster = ClusterApi::connect(&flags)?;
+    if notify_test.get()? {
+        return test_receivers(&cluster, as_json);
+    }
     let mut status: Status = block_on(async { cluster.get(STATUS_PATH).await.map_err(failed) })?;
     if status.problems.is_empty() {
         // Earlier servers send only the texts.
@@ -49,6 +59,28 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
     let has_failed = status.problems.iter().any(|problem| is_strict || problem.is_critical());
+    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn test_receivers(cluster: &ClusterApi, as_json: bool) -> CommandResult {
+    let tests: Vec<ReceiverTest> =
+        block_on(async { cluster.post(NOTIFY_TEST_PATH, &json!({})).await.map_err(failed) })?;
+    let mut table = TextTable::new(&["SERVER", "FLAG", "RESULT"]).with_whole_last_column();
+    for test in &tests {
+        let result = match test.outcome {
+            TestOutcome::Delivered => format!("delivered: {}", test.details),
+            TestOutcome::Unset => "not set".to_owned(),
+            TestOutcome::Failed => format!("failed: {}", test.details),
+        };
+        table.row([test.server.clone(), format!("--{}", test.flag), result]);
+    }
+    print::result(as_json, &json!({"tests": tests}), table.text(usize::MAX).trim_end()).map_err(failed)?;
+    if tests.iter().all(|test| test.outcome == TestOutcome::Unset) {
+        return Err(failed(anyhow!(
+            "no server has a receiver; run `tepui server --install --notify_url=URL` on each"
+        )));
+    }
+    let has_failed = tests.iter().any(|test| test.outcome == TestOutcome::Failed);
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
@@ -105,6 +137,28 @@ fn summary(status: &Status) -> Vec<String> {
         ("Last backup:", backup, "never"),
     ] {
         lines.push(format!("{name:14}{}", visible(value.as_deref().unwrap_or(missing))));
+    }
+    lines.extend(versions(status).iter().map(|line| format!("{:14}{}", "Version:", visible(line))));
+    lines
+}
+
+/// One line for each version, with its hosts. The unknown one comes last.
+fn versions(status: &Status) -> Vec<String> {
+    if status.hosts.is_empty() {
+        return vec!["unknown; the server that has answered is too old to tell".to_owned()];
+    }
+    let mut hosts_by_version = BTreeMap::<Reverse<Option<&str>>, Vec<&str>>::new();
+    for host in &status.hosts {
+        hosts_by_version.entry(Reverse(host.version.as_deref())).or_default().push(&host.name);
+    }
+    let mut lines = Vec::new();
+    for (Reverse(version), hosts) in hosts_by_version {
+        let named = hosts[..hosts.len().min(MAX_HOSTS)].join(", ");
+        let mut line = format!("{} on {named}", version.unwrap_or("unknown"));
+        if hosts.len() > MAX_HOSTS {
+            line += &format!(" and {} more", hosts.len() - MAX_HOSTS);
+        }
+        lines.push(line);
     }
     lines
 }

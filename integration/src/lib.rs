@@ -44,6 +44,7 @@ pub mod terminal;
 pub mod test_env;
 pub mod third_party;
 pub mod trace;
+pub mod webhook;
 pub mod zookeeper;
 
 use std::fmt::{Debug, Display};

@@ -59,10 +59,16 @@ export -f wait
 exec bash --noprofile --norc -m
 "#;
 
-/// Stands in for systemd on pages that use `--install`: it starts the command of a unit.
+/// Stands in for systemd on pages that use `--install`: it starts or restarts the command of a unit.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 export JOURNAL_STREAM=0:0
-[ "$1" != restart ] || setsid -f sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$2")" >>~/service.log 2>&1
+case $1 in
+restart)
+    pid=$(cat "/run/$2.pid" 2>/dev/null) && kill "$pid" && while kill -0 "$pid"; do sleep 0.1; done 2>/dev/null
+    setsid sh -c "exec $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$2")" </dev/null >>~/service.log 2>&1 &
+    echo $! >"/run/$2.pid" ;;
+show) [ ! -e "/run/$3.pid" ] || echo "MainPID=$(cat "/run/$3.pid")" ;;
+esac
 "#;
 
 /// All hosts of one page.

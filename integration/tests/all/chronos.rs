@@ -1,14 +1,12 @@
 //! `tepui chronos` runs jobs when they are due, even if it is restarted or replaced.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::process::Command;
-use std::sync::mpsc::{self, Receiver};
 
 use integration::client::{Request, get};
 use integration::ensemble::session_timeout_flag;
-use integration::eventually::default_timeout;
 use integration::images::busybox;
+use integration::webhook::Webhook;
 use integration::{Chronos, Cluster, Ensemble, OrFail, eventually, needs};
 use rustix::process::Signal;
 use scheduling::time::parse_millis;
@@ -71,40 +69,13 @@ fn each_due_run_starts_once_or_is_reported_although_the_scheduler_is_killed() {
     assert_eq!(started, due_times(&succeeded), "reported runs and started tasks differ");
 }
 
-/// A webhook receiver that returns the bodies of all requests.
-fn webhook() -> (SocketAddr, Receiver<Value>) {
-    let listener = TcpListener::bind("127.0.0.1:0").or_fail("an address");
-    let at = listener.local_addr().or_fail("an address");
-    let (sender, bodies) = mpsc::channel();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().map_while(Result::ok) {
-            let mut reader = BufReader::new(&stream);
-            let (mut line, mut length) = (String::new(), 0);
-            while reader.read_line(&mut line).is_ok_and(|read| read > 2) {
-                if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
-                    length = value.trim().parse().unwrap_or(0);
-                }
-                line.clear();
-            }
-            let mut body = vec![0; length];
-            let read = reader.read_exact(&mut body);
-            let written = (&stream).write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n");
-            if read.is_err() || written.is_err() {
-                continue;
-            }
-            if sender.send(serde_json::from_slice(&body).unwrap_or_default()).is_err() {
-                return;
-            }
-        }
-    });
-    (at, bodies)
-}
-
 #[test]
 #[ignore = "needs root"]
 fn failed_runs_are_retried_and_reported() {
     needs!();
-    let (cluster, (webhook_address, bodies)) = (Cluster::start(), webhook());
+    let cluster = Cluster::start();
+    let webhook = Webhook::default();
+    let webhook_address = webhook.listen(0);
     // A receiver that accepts connections and never responds. It must not delay the others.
     let silent = TcpListener::bind("127.0.0.1:0").or_fail("an address");
     let flags = [
@@ -122,15 +93,9 @@ fn failed_runs_are_retried_and_reported() {
     let failed = chronos.wait_for_runs("bad", 1, "failed").remove(0);
     assert_eq!(failed["attempts"], 3);
     assert!(failed["message"].as_str().is_some_and(|message| message.contains("status 3")), "{failed}");
-    // The first message of each receiver.
-    let (mut message, mut chat) = (Value::Null, Value::Null);
-    while message.is_null() || chat.is_null() {
-        let next = bodies.recv_timeout(default_timeout()).or_fail("a message");
-        let first = if next.get("text").is_some() { &mut chat } else { &mut message };
-        if first.is_null() {
-            *first = next;
-        }
-    }
+    let [message, chat] = ["POST /jobs", "POST /chat"].map(|line| {
+        eventually(line, || webhook.requests().into_iter().find(|request| request.line == line)).body
+    });
     assert_eq!(message["subject"], "[test] [Chronos] job 'bad' failed!");
     assert!(chat["text"].as_str().is_some_and(|text| text.starts_with("[test] [Chronos] job")), "{chat}");
     assert_eq!((&message["to"], &message["errorCount"]), (&json!("me@example.org"), &json!("1")));

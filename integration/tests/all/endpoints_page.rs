@@ -68,6 +68,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/cluster/local_problems", "the [problems](../operations/problems.md) of the server that answers"),
     ("/cluster/login", "exchanges a user's join token for a JWT"),
     ("/cluster/metrics", "metrics of problems, backups and ZooKeeper"),
+    (
+        "/cluster/notifier",
+        "what the server that answers has [announced](../operations/notifications.md); a POST tests its receivers",
+    ),
+    ("/cluster/notify_test", "makes every server send a test notification"),
     ("/cluster/servers", "the servers and their states"),
     ("/cluster/snapshot", "the state and keys for a [backup](../operations/backup.md)"),
     ("/cluster/status", "the report of `tepui status`"),

@@ -2,11 +2,14 @@
 
 use std::net::IpAddr;
 
-use authority::{Backup, Storage};
+use authority::{Backup, HostKind, Storage};
 use model::problems::Problem;
 use serde::{Deserialize, Serialize};
 
 pub const STATUS_PATH: &str = "/cluster/status";
+
+/// A POST makes each server try its receivers, and responds with a list of [`ReceiverTest`].
+pub const NOTIFY_TEST_PATH: &str = "/cluster/notify_test";
 
 pub const DAY: u64 = 86_400;
 
@@ -21,6 +24,9 @@ pub struct Status {
     pub leader: Option<IpAddr>,
     pub storage: Storage,
     pub agents: Option<AgentCounts>,
+    /// The servers, and then the agents.
+    #[serde(default)]
+    pub hosts: Vec<HostVersion>,
     /// The certificate that expires first.
     pub next_certificate: Option<Certificate>,
     pub last_backup: Option<Backup>,
@@ -45,6 +51,37 @@ pub struct ServerStatus {
     pub state: String,
     /// Its state as in `tepui ensemble status`; none if it is not a member of the ensemble.
     pub zookeeper: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HostVersion {
+    pub name: String,
+    pub kind: HostKind,
+    /// None for an agent that a new master knows only by name.
+    pub address: Option<IpAddr>,
+    /// Such as `0.1.0 (1a2b3c4d5e6f)`; none if the host is down, or too old to tell.
+    pub version: Option<String>,
+}
+
+/// The result of a test request from a server to one of its receivers.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReceiverTest {
+    pub server: String,
+    /// `notify_url` or `heartbeat_url`.
+    pub flag: String,
+    pub outcome: TestOutcome,
+    /// The receiver's response, or why there is none.
+    pub details: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TestOutcome {
+    Delivered,
+    /// The server lacks the flag.
+    Unset,
+    #[serde(other)]
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

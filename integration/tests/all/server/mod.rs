@@ -8,6 +8,7 @@ mod firewalls;
 mod host;
 mod joins;
 mod logins;
+pub mod notifications;
 mod one_server;
 mod problems;
 mod recovery;

@@ -6,6 +6,8 @@ use std::time::Instant;
 use integration::{FreshHost, OrFail};
 
 use crate::server::authentication::{assert_agent_is_closed, assert_server_is_closed};
+use crate::server::notifications::Notifications;
+use crate::server::settings::stoppable;
 use crate::server::shop::Shop;
 use crate::server::site::{Site, Size, start_first_server};
 use crate::server::traffic::Traffic;
@@ -16,12 +18,18 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
     let site = Site::new();
     let start = Instant::now();
     let mut first = site.host(1);
-    let printed = start_first_server(&mut first, "tepui server");
-    let servers = vec![first, site.host_with(2, &printed.server), site.host_with(3, &printed.server)];
-    let agents = [4, 5, 6].map(|number| site.host_with(number, &printed.agent));
+    let notifications = Notifications::listen(&site);
+    let printed = start_first_server(&mut first, &Notifications::server_command("tepui server"));
+    let server_line = Notifications::server_command(&printed.server);
+    let mut servers = vec![first, site.host_with(2, &server_line), site.host_with(3, &server_line)];
+    let agent_line = stoppable(&format!("{} --hostname=$(hostname)", printed.agent));
+    let mut agents = [4, 5, 6].map(|number| site.host_with(number, &agent_line));
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 3, agents: 3 });
     println!("ready after {:.1?}", start.elapsed());
+
+    notifications.assert_outages_are_reported(&mut servers, &mut agents[0], &agent_line);
+    site.wait_until_healthy(Size { servers: 3, agents: 3 });
 
     let shop = Shop::deploy(&site, &servers[0]);
     for server in &servers {

@@ -56,12 +56,14 @@ const ADDRESSES: [(&str, &str); 3] = [
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
 /// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their credentials.
-const SECRETS: [&str; 5] = [
+const SECRETS: [&str; 7] = [
     "docker_config",
+    "heartbeat_url",
     "http_credentials",
     "http_notification_credentials",
     "join",
     "mesos_authentication_secret",
+    "notify_url",
 ];
 
 /// The flags that a command takes.

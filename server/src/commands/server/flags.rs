@@ -11,6 +11,7 @@ use super::ports::PortFlags;
 use crate::commands::backup::ScheduleFlags;
 use crate::commands::install::InstallFlag;
 use crate::commands::join::JoinFlag;
+use crate::commands::status::NotifyFlags;
 
 model::flags! {
     pub struct ServerFlags {
@@ -35,6 +36,7 @@ model::flags! {
         ports: PortFlags,
         ensemble: EnsembleFlags,
         backup: ScheduleFlags,
+        notify: NotifyFlags,
         sso: sso::Flags,
     }
 }

@@ -71,6 +71,7 @@ struct Options {
     ensemble: ensemble::Options,
     backups: Option<Schedule>,
     cadence: backup::Cadence,
+    notifier: status::Notifier,
 }
 
 impl Options {
@@ -96,6 +97,7 @@ impl Options {
             )?,
             backups: Schedule::from_flags(&flags.backup)?,
             cadence: backup::Cadence::from_flags(&flags.backup)?,
+            notifier: status::Notifier::from_flags(&flags.notify, values.given("cluster"))?,
         })
     }
 }
@@ -203,8 +205,8 @@ async fn serve(
     let registry = Registry::open(&images, surroundings.clone());
     let registry =
         registry.with_context(|| format!("failed to open {}", images.display())).map_err(failed)?;
-    let service =
-        start_service(values, defaults, membership, routes(&stores, &access).merge(registry.routes()))?;
+    let routes = routes(&stores, &access, &options.notifier).merge(registry.routes());
+    let service = start_service(values, defaults, membership, routes)?;
     let handle = surroundings.handle.get_or_init(|| service.handle()).clone();
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
     let components = Components::new(values, defaults, handle.clone())?;
@@ -213,7 +215,7 @@ async fn serve(
     let agent = parts.agent.as_ref().map(|part| part.config.clone());
     Box::pin(data_plane.start(parts)).await.map_err(failed)?;
     // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
-    let mut control = Control::start(&components, service, access, stores.clone()).await?;
+    let mut control = Control::start(&components, service, access.clone(), stores.clone()).await?;
     report_started();
     let mut background = JoinSet::new();
     background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
@@ -228,6 +230,8 @@ async fn serve(
     background.spawn(removal::keep_fence(handle.clone(), agent.is_some()));
     background.spawn(registry.keep_backups(membership.view.id.clone(), targets, agent::run_restic));
     background.spawn(reserve::keep(membership.layout.clone(), membership.address));
+    background.spawn(options.notifier.clone().follow_problems(handle.clone(), access));
+    background.spawn(options.notifier.send_heartbeats());
     if defaults != membership.view.settings.defaults {
         background.spawn(store_defaults(handle.clone(), defaults));
     }
@@ -292,8 +296,8 @@ fn create_directories(layout: &Layout) -> anyhow::Result<()> {
 }
 
 /// The routes that other commands add to the cluster service.
-fn routes(stores: &Stores, access: &Access) -> Router {
-    status::routes().merge(backup::routes(stores.clone())).layer(Extension(access.clone()))
+fn routes(stores: &Stores, access: &Access, notifier: &status::Notifier) -> Router {
+    status::routes(notifier.clone()).merge(backup::routes(stores.clone())).layer(Extension(access.clone()))
 }
 
 fn start_service(

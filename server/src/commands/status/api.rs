@@ -12,7 +12,7 @@ use cluster::{ClusterView, Handle};
 use coordination::HostPort;
 use http::header::CONTENT_TYPE;
 use model::overview::Agent;
-use model::problems::{Problem, ProblemList, Severity};
+use model::problems::{Problem, Severity};
 use security::Caller;
 use security::access::{Action, Object, SERVER_PRINCIPAL};
 use serde_json::{Value, json};
@@ -21,6 +21,7 @@ use serving::{ErrorResponse, Json};
 
 use super::components::Component;
 use super::local::{self, LOCAL_PROBLEMS_PATH};
+use super::notify::{self, Notifier};
 use super::probe::{self, Collector};
 use super::problems;
 use super::report::{self, Reader};
@@ -37,7 +38,7 @@ const DESCRIPTIONS: &Descriptions = &[
 ];
 
 /// The routes expect the [`Handle`], the [`Access`] and the [`Caller`] in the request's extensions.
-pub fn routes() -> Router {
+pub fn routes(notifier: Notifier) -> Router {
     Router::new()
         .route(LOCAL_PROBLEMS_PATH, get(local_problems))
         .route(Component::Cluster.metrics_path(), get(metrics))
@@ -45,6 +46,7 @@ pub fn routes() -> Router {
         .route_layer(from_fn(authorize))
         .route(STATUS_PATH, get(status))
         .layer(Extension(Collector::default()))
+        .merge(notify::api::routes(notifier))
 }
 
 async fn authorize(
@@ -78,8 +80,11 @@ async fn reader_of(handle: &Handle, caller: &Caller) -> Result<Reader, ErrorResp
     Ok(if is_operator { Reader::Operator } else { Reader::Member(Box::new(rights)) })
 }
 
-async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<ProblemList>, ErrorResponse> {
-    serving::responses::blocking(move || Json(local::problems(handle.layout().root()))).await
+async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<Value>, ErrorResponse> {
+    let problems = serving::responses::blocking(move || local::problems(handle.layout().root())).await?;
+    let mut body = json!(problems);
+    body["version"] = serving::version::with_commit().into();
+    Ok(Json(body))
 }
 
 /// Each severity also has a series of 0 without a kind, so that the metric exists in a healthy cluster.

@@ -1,8 +1,9 @@
-//! The routes behind `tepui status`.
+//! The routes behind `tepui status`, and notifications about its problems.
 
 mod api;
 mod components;
 mod local;
+mod notify;
 mod probe;
 mod problems;
 mod report;
@@ -10,3 +11,4 @@ mod report;
 mod tests;
 
 pub(super) use api::routes;
+pub use notify::{Notifier, NotifyFlags};

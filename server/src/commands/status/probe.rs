@@ -16,6 +16,7 @@ use model::CollectTree as _;
 use model::overview::{Agent, Agents};
 use model::problems::{PROBLEMS_PATH, Problem, ProblemList};
 use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -37,6 +38,8 @@ pub(super) struct Probe {
     /// Its metrics, or why there are none.
     pub(super) metrics: Result<Metrics, String>,
     pub(super) listing: Listing,
+    /// The version of tepui. Only the cluster service tells it, and earlier ones don't.
+    pub(super) version: Option<String>,
 }
 
 /// The problems that a component has listed. Of those that elect a leader, only the leader is asked.
@@ -172,28 +175,31 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
         Ok(response) => Ok(parse(&String::from_utf8_lossy(&response.body))),
         Err(error) => Err(format!("{error:#}")),
     };
-    let mut probe = Probe { server, component, metrics, listing: Listing::Listed(Vec::new()) };
+    let mut probe = Probe { server, component, metrics, listing: Listing::Listed(Vec::new()), version: None };
     let is_server = component == Component::Cluster && probe.metrics.is_ok();
     if is_server || probe.is_leader() {
         let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };
-        let listing = fetch_problems(handle.client(), &to, path).await;
+        let listing = fetch_problems(handle.client(), &to, path).await.and_then(|body| {
+            probe.version = body["version"].as_str().map(str::to_owned);
+            Ok(parse_listing(body)?)
+        });
         probe.listing = listing.unwrap_or_else(|error| Listing::Failed(format!("{error:#}")));
     }
     probe
 }
 
-async fn fetch_problems(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<Listing> {
+/// Null from a version without the route.
+async fn fetch_problems(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<Value> {
     let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(path) };
     let response = http.send_request(to, &request).await?;
     if response.status == StatusCode::NOT_FOUND {
-        return Ok(Listing::Unsupported);
+        return Ok(Value::Null);
     }
     ensure!(response.status.is_success(), "{} {}", response.status, response.message());
-    Ok(parse_listing(&response.body)?)
+    Ok(serde_json::from_slice(&response.body)?)
 }
 
-fn parse_listing(body: &[u8]) -> serde_json::Result<Listing> {
-    let body: serde_json::Value = serde_json::from_slice(body)?;
+fn parse_listing(body: Value) -> serde_json::Result<Listing> {
     // Older masters respond to any path below `/overview` with that page.
     if body.get("problems").is_none() {
         return Ok(Listing::Unsupported);
@@ -219,12 +225,14 @@ pub(super) fn parse(text: &str) -> Metrics {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::{Listing, parse_listing};
 
     #[test]
     fn overview_of_an_older_master_is_no_failure() {
-        assert!(matches!(parse_listing(br#"{"agents": {}}"#), Ok(Listing::Unsupported)));
-        assert!(matches!(parse_listing(br#"{"problems": []}"#), Ok(Listing::Listed(_))));
-        assert!(parse_listing(br#"{"problems": 1}"#).is_err());
+        assert!(matches!(parse_listing(json!({"agents": {}})), Ok(Listing::Unsupported)));
+        assert!(matches!(parse_listing(json!({"problems": []})), Ok(Listing::Listed(_))));
+        assert!(parse_listing(json!({"problems": 1})).is_err());
     }
 }

@@ -54,11 +54,11 @@ pub(super) fn max_backup_age(backup: &Backup) -> u64 {
     backup.interval.map_or(7 * DAY, |interval| interval.saturating_mul(2))
 }
 
-fn subject_of(server: &Server) -> Subject {
+pub(super) fn subject_of(server: &Server) -> Subject {
     Subject::new("server", format!("{} ({})", server.name, server.address))
 }
 
-fn address_of(agent: &Agent) -> Option<IpAddr> {
+pub(super) fn address_of(agent: &Agent) -> Option<IpAddr> {
     agent.address.parse().ok().as_ref().map(SocketAddr::ip)
 }
 
@@ -105,13 +105,7 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
         return vec![critical("component_down", format!("{component} doesn't answer ({why})"), &remedy)];
     }
     let mut problems = match &probe.listing {
-        Listing::Listed(problems) if probe.component == Component::Cluster => {
-            // An agent in the same process reports them too. Under one name the copies merge.
-            let agent = facts.agents.iter().flatten().find(|agent| address_of(agent) == Some(server.address));
-            let host = agent.map_or(&server.name, |agent| &agent.hostname);
-            problems.iter().map(|problem| problem.clone().seen_on(host)).collect()
-        }
-        Listing::Listed(problems) => problems.clone(),
+        Listing::Listed(_) => listed_by(facts, probe),
         Listing::Unsupported => of_earlier_version(facts, server, probe.component),
         Listing::Failed(why) => {
             let cause = format!("{component} doesn't list its problems ({why})");
@@ -123,6 +117,18 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
         problems.push(critical("secrets_unreadable", format!("unreadable secrets: {count}"), remedy));
     }
     problems
+}
+
+/// The problems that a component has listed itself.
+pub(super) fn listed_by(facts: &Facts, probe: &Probe) -> Vec<Problem> {
+    let Listing::Listed(problems) = &probe.listing else { return Vec::new() };
+    let (Component::Cluster, Some(server)) = (probe.component, facts.view.server(probe.server)) else {
+        return problems.clone();
+    };
+    // An agent in the same process reports them too. Under one name the copies merge.
+    let agent = facts.agents.iter().flatten().find(|agent| address_of(agent) == Some(server.address));
+    let host = agent.map_or(&server.name, |agent| &agent.hostname);
+    problems.iter().map(|problem| problem.clone().seen_on(host)).collect()
 }
 
 /// A rolling upgrade waits for the status after each host, so agents that are down must count under an earlier master.

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use client::status::{Certificate, ServerStatus, Status};
-use cluster::Server;
+use client::status::{Certificate, HostVersion, ServerStatus, Status};
+use cluster::{HostKind, Server};
 use model::problems::{Problem, Subject};
 use security::access::Rights;
 
@@ -41,6 +41,7 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
         leader,
         storage: view.storage.clone(),
         agents: facts.agent_counts(),
+        hosts: Vec::new(),
         next_certificate: None,
         last_backup: view.last_backup.clone(),
         attention: problems.iter().filter(|problem| problem.is_critical()).map(Problem::to_string).collect(),
@@ -53,8 +54,31 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
         status.next_certificate =
             first_to_expire.map(|host| Certificate { address: host.address, until: host.certificate_until });
         status.servers = view.servers.iter().map(|server| server_status(facts, server, leader)).collect();
+        status.hosts = host_versions(facts);
     }
     status
+}
+
+fn host_versions(facts: &Facts) -> Vec<HostVersion> {
+    let servers = facts.view.servers.iter().map(|server| HostVersion {
+        name: server.name.clone(),
+        kind: HostKind::Server,
+        address: Some(server.address),
+        version: facts.probes_of(server.address).find_map(|probe| probe.version.clone()),
+    });
+    let mut hosts: Vec<HostVersion> = servers.collect();
+    let server_count = hosts.len();
+    for agent in facts.agents.iter().flatten() {
+        let address = problems::address_of(agent);
+        let release = agent.registration.as_ref().map(|registration| registration.release.clone());
+        let version = release.filter(|release| !release.is_empty());
+        // A server and its agent are one host, unless they are separate programs of different versions.
+        if !hosts[..server_count].iter().any(|server| server.address == address && server.version == version)
+        {
+            hosts.push(HostVersion { name: agent.hostname.clone(), kind: HostKind::Agent, address, version });
+        }
+    }
+    hosts
 }
 
 /// Keeps a member's empty list from looking healthy when its sources are down.

@@ -6,7 +6,7 @@ use client::status::DAY;
 use cluster::{Backup, ClusterView, Ensemble, EnsembleMember, HostInfo, HostKind, Server, Storage};
 use commands::status::screen;
 use ensemble::{EnsembleStatus, ServerStatus};
-use model::overview::Agent;
+use model::overview::{Agent, Registration};
 use model::problems::{Problem, Subject};
 use serving::metrics::Snapshot;
 
@@ -15,15 +15,15 @@ use super::components::Component;
 use super::probe::{Facts, Listing, Probe, parse};
 use super::report::{Reader, status};
 
-const NOW: u64 = 1000 * DAY;
+pub(super) const NOW: u64 = 1000 * DAY;
 const LEADING: &str =
     "mesos_master_elected 1\nmarathon_master_connected_gauge 1\nchronos_master_connected 1\n";
 
-fn ip(number: u8) -> IpAddr {
+pub(super) fn ip(number: u8) -> IpAddr {
     IpAddr::from([10, 0, 0, number])
 }
 
-fn agent(number: u8) -> Agent {
+pub(super) fn agent(number: u8) -> Agent {
     Agent {
         id: format!("S{number}"),
         hostname: format!("a{number}"),
@@ -39,7 +39,7 @@ fn host(number: u8, kind: HostKind) -> HostInfo {
 }
 
 /// A healthy cluster with one agent, whose first server leads. From three servers on it uses ZooKeeper.
-fn healthy(count: u8) -> Facts {
+pub(super) fn healthy(count: u8) -> Facts {
     let server =
         |n: u8| Server { address: ip(n), name: format!("m{n}"), number: n.into(), has_started: true };
     let members = (1..=3).map(|id| EnsembleMember { id, address: ip(id), server: id.into() }).collect();
@@ -66,6 +66,7 @@ fn healthy(count: u8) -> Facts {
                 component,
                 metrics: Ok(metrics.clone()),
                 listing: Listing::Listed(Vec::new()),
+                version: (component == Component::Cluster).then(|| "0.2.0".to_owned()),
             });
         }
     }
@@ -87,14 +88,15 @@ fn member(id: u8) -> ServerStatus {
     }
 }
 
-fn probe(facts: &mut Facts, server: u8, component: Component) -> &mut Probe {
+pub(super) fn probe(facts: &mut Facts, server: u8, component: Component) -> &mut Probe {
     facts.probes.iter_mut().find(|probe| probe.server == ip(server) && probe.component == component).unwrap()
 }
 
-fn stop(facts: &mut Facts, server: u8) {
+pub(super) fn stop(facts: &mut Facts, server: u8) {
     facts.ensemble.as_mut().unwrap().servers[usize::from(server) - 1].state = "down";
     for probe in facts.probes.iter_mut().filter(|probe| probe.server == ip(server)) {
         probe.metrics = Err("refused".to_owned());
+        probe.version = None;
     }
 }
 
@@ -127,13 +129,31 @@ fn lost_server_is_shown_as_one_problem() {
          Storage:      ZooKeeper, 2 of 3 members serving\n\
          Agents:       1 of 1 ready\n\
          Certificates: valid for at least 80 days (10.0.0.1)\n\
-         Last backup:  10 minutes ago on 10.0.0.1, every 24 hours\n\n\
+         Last backup:  10 minutes ago on 10.0.0.1, every 24 hours\n\
+         Version:      0.2.0 on m1, m2\n\
+         Version:      unknown on m3, a9\n\n\
          Needs attention:\n\
          - server m3 (10.0.0.3): it is unreachable; start it, or if it is lost, run `tepui servers remove 10.0.0.3` and \
          join a new one"
     );
     facts.view.servers.pop();
     assert_attention(&facts, NOW, &["the ensemble is degraded: its member 10.0.0.3 was removed"]);
+}
+
+#[test]
+fn hosts_are_grouped_by_version() {
+    let running = |number, release: &str| Agent {
+        registration: Some(Registration { release: release.to_owned(), ..Registration::default() }),
+        ..agent(number)
+    };
+    let mut agents = vec![running(1, "0.2.0"), running(8, ""), running(9, "0.2.0")];
+    agents.extend((10..22).map(|number| running(number, "0.1.0")));
+    let facts = Facts { agents: Some(agents), ..healthy(1) };
+    let shown = screen(&status(&facts, &Reader::Operator, NOW));
+    let expected = "Version:      0.2.0 on m1, a9\n\
+        Version:      0.1.0 on a10, a11, a12, a13, a14, a15, a16, a17, a18, a19 and 2 more\n\
+        Version:      unknown on a8\n";
+    assert!(shown.contains(expected), "{shown}");
 }
 
 #[test]

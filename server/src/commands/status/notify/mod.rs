@@ -1,0 +1,166 @@
+//! Notifications: posts the changes of the list of problems to `--notify_url`, and requests `--heartbeat_url`.
+//!
+//! Every server with a URL follows the list by itself, so a missing leader is reported too. Nothing is stored.
+
+pub(super) mod api;
+mod message;
+mod observation;
+mod receiver;
+#[cfg(test)]
+mod tests;
+mod tracker;
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cluster::Handle;
+use model::flags::BadFlag;
+use model::problems::{Problem, Subject};
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use super::probe::Collector;
+use crate::commands::server::ensemble::Access;
+use observation::Observation;
+use receiver::{DeliveryError, Receiver};
+use tracker::{Change, PeerState, Tracker};
+
+const MIN_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(86_400);
+/// The list is read eight times per delay, within these bounds.
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Polls from a failed delivery to the next attempt.
+const RETRY_POLLS: u32 = 3;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// The kind of problem for an undelivered message. It is never sent itself.
+const NOTIFY_FAILED: &str = "notify_failed";
+
+model::flags! {
+    pub struct NotifyFlags {
+        /// Webhook that is told when a problem of `tepui status` begins and ends, such as one of Slack, Mattermost,
+        /// Discord or ntfy. Set it on all servers.
+        notify_url: Option<String>,
+        /// Time for which a problem must last, or be gone, before --notify_url is told: 1 second to 24 hours.
+        notify_delay: Duration = "2mins",
+        /// URL that this server requests every minute, for a monitor that alerts when the requests stop.
+        heartbeat_url: Option<String>,
+    }
+}
+
+/// A server's receivers, and the state that it shows to the other servers.
+#[derive(Clone)]
+pub struct Notifier(Arc<Shared>);
+
+struct Shared {
+    webhook: Option<Receiver>,
+    heartbeat: Option<Receiver>,
+    delay: Duration,
+    /// The value of `--cluster`.
+    cluster_name: Option<String>,
+    /// None without a webhook.
+    state: watch::Sender<Option<PeerState>>,
+}
+
+impl Notifier {
+    pub fn from_flags(flags: &NotifyFlags, cluster_name: Option<&str>) -> Result<Notifier, BadFlag> {
+        let delay = flags.notify_delay.get()?;
+        if !(MIN_DELAY..=MAX_DELAY).contains(&delay) {
+            return Err(flags.notify_delay.invalid("expected 1secs to 24hrs"));
+        }
+        Ok(Notifier(Arc::new(Shared {
+            webhook: Receiver::from_flag(&flags.notify_url)?,
+            heartbeat: Receiver::from_flag(&flags.heartbeat_url)?,
+            delay,
+            cluster_name: cluster_name.filter(|name| !name.is_empty()).map(str::to_owned),
+            state: watch::Sender::default(),
+        })))
+    }
+
+    /// Follows the list of problems until it is cancelled. Returns at once without `--notify_url`.
+    pub async fn follow_problems(self, handle: Handle, zookeeper: Access) {
+        let Some(webhook) = &self.0.webhook else { return };
+        let interval = (self.0.delay / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        let process = RandomState::new().hash_one(handle.address());
+        let collector = Collector::default();
+        let mut tracker = Tracker::new(handle.address(), self.0.delay, Instant::now());
+        // Set while a change is undelivered.
+        let mut retry_at: Option<Instant> = None;
+        loop {
+            let state = PeerState { process, is_failing: retry_at.is_some(), announced: tracker.announced() };
+            self.0.state.send_replace(Some(state));
+            tokio::time::sleep(interval).await;
+            let facts = collector.collect(&handle, &zookeeper).await;
+            // This comes last, so that it includes what a peer has sent during the probes.
+            let peers = api::fetch_peer_states(&handle).await;
+            let now = Instant::now();
+            tracker.update(now, Observation::new(&facts, authority::now()), &peers);
+            let outcome = match tracker.due(now) {
+                None => Ok(()),
+                Some(_) if retry_at.is_some_and(|time| now < time) => continue,
+                Some(change) => {
+                    let outcome = self.deliver(webhook, &handle, &change).await;
+                    tracker.record_delivery(&change, outcome.is_ok());
+                    outcome
+                }
+            };
+            retry_at = outcome.is_err().then(|| Instant::now() + interval * RETRY_POLLS);
+            let problem = outcome.err().map(|error| {
+                receiver_problem(
+                    NOTIFY_FAILED,
+                    format!("a notification is pending, since --notify_url {error}"),
+                )
+            });
+            serving::problems::set("notifications", problem);
+        }
+    }
+
+    async fn deliver(
+        &self,
+        webhook: &Receiver,
+        handle: &Handle,
+        change: &Change,
+    ) -> Result<(), DeliveryError> {
+        let message = message::of_change(&self.sender_name(handle), change);
+        let mut outcome = webhook.post(&message).await;
+        // Receivers refuse a large body in different ways, including a closed connection.
+        if outcome.is_err()
+            && let Some(shortened) = message.shortened()
+        {
+            outcome = webhook.post(&shortened).await;
+        }
+        outcome?;
+        tracing::info!(
+            problems = change.problems.len(),
+            resolved = change.resolved.len(),
+            "sent a notification"
+        );
+        Ok(())
+    }
+
+    /// Sends heartbeats until it is cancelled. Returns at once without `--heartbeat_url`.
+    pub async fn send_heartbeats(self) {
+        let Some(heartbeat) = &self.0.heartbeat else { return };
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let error = heartbeat.get().await.err();
+            let problem =
+                error.map(|error| receiver_problem("heartbeat_failed", format!("--heartbeat_url {error}")));
+            serving::problems::set("heartbeat", problem);
+        }
+    }
+
+    /// The cluster and the server, as the heading of a message names them.
+    fn sender_name(&self, handle: &Handle) -> String {
+        let server = api::server_name(handle, handle.address());
+        format!("{} ({server})", self.0.cluster_name.as_deref().unwrap_or("tepui"))
+    }
+}
+
+fn receiver_problem(kind: &str, cause: String) -> Problem {
+    let remedy = "check the URL and its service with `tepui status --notify_test`";
+    Problem::warning(kind, Subject::this_host(), cause, remedy)
+}

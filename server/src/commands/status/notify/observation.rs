@@ -1,0 +1,149 @@
+//! One reading of the list of problems, with what it can't tell: a problem also leaves the list when the component
+//! that reports it is down. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use model::problems::{Problem, Severity, Subject};
+use serde::{Deserialize, Serialize};
+
+use super::NOTIFY_FAILED;
+use crate::commands::status::components::Component;
+use crate::commands::status::probe::{Facts, Listing};
+use crate::commands::status::problems;
+
+/// What is announced and resolved as one: a kind of problem of one subject. The states through which a failing app or
+/// job cycles are one topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Topic {
+    kind: String,
+    subject: Subject,
+    path: Option<String>,
+}
+
+impl Topic {
+    pub(super) fn new(problem: &Problem) -> Topic {
+        let kind = match problem.kind.as_str() {
+            kind @ ("app_rolled_back" | "app_held") => kind,
+            "task_cut_off" | "deployment_stuck" => "app",
+            kind if kind.starts_with("app_") => "app",
+            "job_failed" | "job_missed" | "job_waiting" => "job",
+            kind => kind,
+        };
+        let mut subject = problem.subject.clone();
+        if kind == "app" {
+            // The master calls it a workload, and Marathon an app or a pod.
+            subject.noun.clear();
+        }
+        Topic { kind: kind.to_owned(), subject, path: problem.path.clone() }
+    }
+}
+
+/// Orders the problems of one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Gravity {
+    severity: Severity,
+    is_outage: bool,
+}
+
+impl Gravity {
+    pub(super) fn new(problem: &Problem) -> Gravity {
+        Gravity { severity: problem.severity, is_outage: problem.kind == "app_down" }
+    }
+}
+
+/// Something that must answer before the absence of a problem counts as its end.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Leader(Component),
+    Server(IpAddr),
+    Agent(String),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Finding {
+    /// The gravest problem of the topic.
+    pub(super) problem: Problem,
+    pub(super) sources: BTreeSet<Source>,
+}
+
+#[derive(Debug)]
+pub(super) struct Observation {
+    pub(super) findings: BTreeMap<Topic, Finding>,
+    /// The sources that have not answered.
+    pub(super) silent: BTreeSet<Source>,
+}
+
+impl Observation {
+    /// `now` is in Unix seconds.
+    pub(super) fn new(facts: &Facts, now: u64) -> Observation {
+        let reporters = reporters(facts);
+        let mut findings = BTreeMap::<Topic, Finding>::new();
+        for problem in problems::list(facts, now) {
+            if problem.is_advice() || problem.kind == NOTIFY_FAILED {
+                continue;
+            }
+            let topic = Topic::new(&problem);
+            if findings.get(&topic).is_some_and(|kept| Gravity::new(&kept.problem) >= Gravity::new(&problem))
+            {
+                continue;
+            }
+            let mut sources = reporters.get(&topic).cloned().unwrap_or_else(|| inputs(facts, &problem));
+            if problem.kind != "agent_down" {
+                sources.extend(problem.agent_id.clone().map(Source::Agent));
+            }
+            findings.insert(topic, Finding { problem, sources });
+        }
+        Observation { findings, silent: silent_sources(facts) }
+    }
+}
+
+/// The components that have listed each topic.
+fn reporters(facts: &Facts) -> BTreeMap<Topic, BTreeSet<Source>> {
+    let mut reporters = BTreeMap::<Topic, BTreeSet<Source>>::new();
+    for probe in &facts.probes {
+        let source = match probe.component {
+            Component::Cluster => Source::Server(probe.server),
+            component => Source::Leader(component),
+        };
+        for problem in problems::listed_by(facts, probe) {
+            reporters.entry(Topic::new(&problem)).or_default().insert(source.clone());
+        }
+    }
+    reporters
+}
+
+/// The sources of a problem that no component lists, because it is derived from the probes.
+fn inputs(facts: &Facts, problem: &Problem) -> BTreeSet<Source> {
+    if ["server_down", "no_leader"].contains(&problem.kind.as_str()) {
+        return BTreeSet::new();
+    }
+    let leaders = Component::ELECTED.into_iter().chain([Component::Cluster]).map(Source::Leader);
+    let server = facts.view.servers.iter().find(|server| problems::subject_of(server) == problem.subject);
+    leaders.chain(server.map(|server| Source::Server(server.address))).collect()
+}
+
+fn silent_sources(facts: &Facts) -> BTreeSet<Source> {
+    let mut silent = BTreeSet::new();
+    for component in Component::ELECTED {
+        if facts.leader_of(component).is_none_or(|probe| matches!(probe.listing, Listing::Failed(_))) {
+            silent.insert(Source::Leader(component));
+        }
+    }
+    if facts.hosts.is_none() {
+        silent.insert(Source::Leader(Component::Cluster));
+    }
+    for probe in facts.probes.iter().filter(|probe| probe.component == Component::Cluster) {
+        if probe.metrics.is_err() || matches!(probe.listing, Listing::Failed(_)) {
+            silent.insert(Source::Server(probe.server));
+        }
+    }
+    match &facts.agents {
+        Some(agents) => {
+            let away = agents.iter().filter(|agent| agent.state != "active");
+            silent.extend(away.map(|agent| Source::Agent(agent.id.clone())));
+        }
+        None => _ = silent.insert(Source::Leader(Component::Master)),
+    }
+    silent
+}
