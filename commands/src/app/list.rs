@@ -1,19 +1,22 @@
 //! `tepui app list`: lists all apps and pods with their states.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use clap::{ArgMatches, Command};
 use client::{AppList, Details, WithJson};
 use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
-use command_line::print::{self, TextTable};
-use model::CollectTree as _;
+use command_line::print::{self, TextTable, visible};
+use model::overview::{AppRow, UNKNOWN_STATE};
 
 use super::status;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_COMMAND: usize = 60;
+const PAGE_ROWS: usize = 1000;
+/// Most apps whose unknown state is explained.
+const MAX_NOTES: usize = 10;
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List apps and pods")
@@ -24,14 +27,25 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     run_async(async {
         let answer: WithJson<AppList> = marathon.get("/v2/apps").await?;
-        if as_json {
-            return Ok(print::json(&answer.json)?);
+        let mut troubled = BTreeMap::new();
+        for offset in (0..answer.apps.len()).step_by(PAGE_ROWS) {
+            // Only tepui's Marathon has this route.
+            let path = format!("/overview/apps?state=attention&limit={PAGE_ROWS}&offset={offset}");
+            let page: Details = marathon.get(&path).await.unwrap_or_default();
+            let is_last = page.apps.len() < PAGE_ROWS;
+            troubled.extend(page.apps.into_iter().map(|row| (row.id.clone(), row)));
+            if is_last {
+                break;
+            }
         }
-        // Only tepui's Marathon has this route.
-        let troubled: Details =
-            marathon.get("/overview/apps?state=attention&limit=1000").await.unwrap_or_default();
-        let looping = troubled.apps.iter().filter(|app| app.is_crash_looping).map(|app| app.id.as_str());
-        table(&answer, &looping.collect_tree()).print()?;
+        if as_json {
+            print::json(&answer.json)?;
+        } else {
+            table(&answer, &troubled).print()?;
+        }
+        for row in troubled.values().filter(|row| row.state == UNKNOWN_STATE).take(MAX_NOTES) {
+            print::note(visible(&format!("{}: {}", row.id, row.headline)));
+        }
         // While Marathon has no master, these are the last known states. Scripts expect only apps in the table.
         if let Some(problem) = marathon.problem().await {
             print::note(problem);
@@ -40,7 +54,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     })
 }
 
-fn table(answer: &AppList, looping: &BTreeSet<&str>) -> TextTable {
+fn table(answer: &AppList, troubled: &BTreeMap<String, AppRow>) -> TextTable {
     let mut table = TextTable::new(&["ID", "STATE", "INSTANCES", "RESOURCES", "IMAGE", "COMMAND"]);
     for app in &answer.apps {
         let command = status::command(app);
@@ -48,11 +62,11 @@ fn table(answer: &AppList, looping: &BTreeSet<&str>) -> TextTable {
         if shown.len() < command.len() {
             shown.push_str("...");
         }
+        let (state, running) = status::state_and_count(app, troubled.get(&app.id));
         table.row([
             app.id.clone(),
-            if looping.contains(app.id.as_str()) { status::CRASH_LOOP } else { status::state(app) }
-                .to_owned(),
-            format!("{}/{}", app.tasks_running, app.instances),
+            state.to_owned(),
+            format!("{running}/{}", app.instances),
             status::resources(app),
             Some(status::image(app)).filter(|image| !image.is_empty()).unwrap_or_else(|| "-".to_owned()),
             shown,

@@ -8,7 +8,7 @@ use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable};
-use model::overview::AppRow;
+use model::overview::{AppRow, UNKNOWN_STATE};
 
 use super::{app_argument, app_or_service, expose, status, volumes};
 
@@ -57,10 +57,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 fn about(app: &App, row: &AppRow, problem: String, found: &AddressList, digests: &Digests) -> TextTable {
     let addresses: Vec<String> = found.addresses.iter().map(expose::describe).collect();
+    let (state, running) = status::state_and_count(app, Some(row));
     let rows = [
-        ("state", if row.is_crash_looping { status::CRASH_LOOP } else { status::state(app) }.to_owned()),
-        ("problem", problem),
-        ("instances", format!("{} of {} run", app.tasks_running, app.instances)),
+        ("state", state.to_owned()),
+        ("problem", if state == UNKNOWN_STATE { row.headline.clone() } else { problem }),
+        ("instances", format!("{running} of {} run", app.instances)),
         ("restarts", if row.restarts == 0 { String::new() } else { row.restarts.to_string() }),
         ("addresses", addresses.join(", ")),
         ("DNS names", found.names.join(", ")),

@@ -3,18 +3,27 @@
 use api::published::{PUBLISH_LABEL, Publication};
 use client::masking::{MASK, has_credentials, is_secret_change};
 use client::{App, Instance, ResourceSummary, view};
-use model::overview::FieldChange;
+use model::overview::{AppRow, FieldChange, UNKNOWN_STATE};
 use serde_json::{Value, json};
 
 /// Maximum number of addresses that are shown at the end of a change.
 const MAX_ADDRESSES: usize = 5;
 
 /// The state of an app whose instances keep failing, which only Marathon's overview tells.
-pub const CRASH_LOOP: &str = "crash-loop";
+const CRASH_LOOP: &str = "crash-loop";
 
 /// `1 instance runs`, `2 instances run`.
 pub fn running_instances(count: u64) -> String {
     if count == 1 { "1 instance runs".to_owned() } else { format!("{count} instances run") }
+}
+
+/// The state and the number of running instances, corrected by what only Marathon's overview tells.
+pub fn state_and_count(app: &App, row: Option<&AppRow>) -> (&'static str, u64) {
+    match row {
+        Some(row) if row.is_crash_looping => (CRASH_LOOP, app.tasks_running),
+        Some(row) if row.state == UNKNOWN_STATE => (UNKNOWN_STATE, row.running as u64),
+        _ => (state(app), app.tasks_running),
+    }
 }
 
 pub fn state(app: &App) -> &'static str {

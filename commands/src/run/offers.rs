@@ -93,6 +93,36 @@ pub fn explain_quota(answer: &RoleQuotas, wanted: &Resources, role: &Role) -> Op
         .max_by_key(|shortage| shortage.is_permanent)
 }
 
+/// Explains a wait although an agent has room: a new master counts the agents that are not back against every quota.
+pub fn explain_withheld_quota(
+    agents: &[Agent],
+    recovered: &[Agent],
+    quotas: &RoleQuotas,
+    wanted: &Resources,
+    role: &Role,
+) -> Option<String> {
+    let missing = recovered.first()?;
+    let path = Path::of(role.as_str());
+    let is_limited = |row: &&RoleQuota| {
+        Path::of(&row.name).covers(&path)
+            && wanted.iter().any(|want| row.quota.limit.scalar(&want.name).is_some())
+    };
+    let limited = quotas.roles.iter().find(is_limited)?;
+    let has_room = |agent: &Agent| {
+        let free = |name: &str| agent.resources.amount(name) - agent.used_resources.amount(name);
+        wanted.iter().all(|want| free(&want.name) >= wanted.scalar(&want.name).as_f64())
+    };
+    if !agents.iter().any(has_room) {
+        return None;
+    }
+    let more = if recovered.len() > 1 { " and other hosts" } else { "" };
+    Some(format!(
+        "the quota of the role {} may be in use on {}{more}, whose agent is not back since the master's restart; \
+         the master stops waiting for it after about a minute",
+        limited.name, missing.hostname
+    ))
+}
+
 /// Names an agent that would be large enough with another role.
 fn suggest_role(agents: &[(&Agent, Resources)], wanted: &Resources) -> String {
     let found = agents.iter().find_map(|(agent, _)| {

@@ -7,7 +7,7 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use serde_json::json;
 
-use super::fetch_teams;
+use super::{fetch_teams, fetch_uncounted};
 use crate::policy::cell;
 use crate::role;
 
@@ -19,7 +19,12 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let teams = with_master(flags, async |master| fetch_teams(&master).await)?;
+    let (teams, uncounted) = with_master(flags, async |master| {
+        Ok((fetch_teams(&master).await?, fetch_uncounted(&master).await?))
+    })?;
+    if let Some(uncounted) = uncounted {
+        print::note(format_args!("not counted: {}", print::visible(&uncounted)));
+    }
     let mut table = TextTable::new(&["TEAM", "MEMBERS", "QUOTA", "USED", "ALLOWED"]).with_whole_last_column();
     for team in &teams {
         let members = cell(&team.members);

@@ -81,6 +81,10 @@ async fn fetch_storage(master: &Master) -> anyhow::Result<TeamStorage> {
     Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
 }
 
+async fn fetch_uncounted(master: &Master) -> anyhow::Result<Option<String>> {
+    Ok(client::teams::describe_uncounted(&master.get("/slaves").await?))
+}
+
 async fn fetch_team(master: &Master, name: &str) -> anyhow::Result<Team> {
     fetch_teams(master).await?.into_iter().find(|team| team.name == name).with_context(|| unknown_team(name))
 }

@@ -7,7 +7,7 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use serde_json::json;
 
-use super::{fetch_team, name_argument, name_of};
+use super::{fetch_team, fetch_uncounted, name_argument, name_of};
 use crate::cluster_images::describe_quota;
 use crate::cluster_images::registry::Registry;
 use crate::policy::{cell, rules};
@@ -24,7 +24,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
     let as_json = flags.json()?;
-    let (team, images, backups) = with_master(flags, async |master| {
+    let (team, uncounted, images, backups) = with_master(flags, async |master| {
         let team = fetch_team(&master, name).await?;
         // Older servers and separate components keep no images.
         let images = match Box::pin(Registry::find(flags, &master)).await {
@@ -32,7 +32,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             _ => None,
         };
         let overview = Box::pin(Records::fetch(&master)).await.ok().and_then(|records| records.list.backups);
-        Ok((team, images, overview.and_then(|mut overview| overview.shares.remove(name))))
+        let uncounted = fetch_uncounted(&master).await?;
+        Ok((team, uncounted, images, overview.and_then(|mut overview| overview.shares.remove(name))))
     })?;
     // Users who may not view the team's grants don't see its members either.
     if !team.has_grant && !team.members.is_empty() {
@@ -50,6 +51,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("quota", role::cell(&team.quota)),
         ("used", role::cell(&team.used)),
         ("stored", print::bytes(team.stored_bytes)),
+        ("not counted", uncounted.clone().unwrap_or_default()),
         ("images", images.map(describe_quota).unwrap_or_default()),
         ("backups", backups.as_ref().map(describe_share).unwrap_or_default()),
         ("networks", cell(&team.policy.networks)),
@@ -57,6 +59,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("policy", rules::summary(&team.policy)),
     ];
     let mut json = json!(team);
+    json["not_counted"] = json!(uncounted);
     json["images"] = json!(images);
     json["backups"] = json!(backups);
     let table = TextTable::of_properties(["team", name], properties).with_whole_last_column();

@@ -6,6 +6,8 @@ use model::overview::{NamedAmounts, Networks, RoleRow};
 use security::access::{AccessRecord, Grant, Path, Role, Rule, TeamId, Who, WorkloadPolicy};
 use serde::{Deserialize, Serialize};
 
+use crate::AgentList;
+
 /// Responds with a [`TeamStorage`].
 pub const TEAMS_PATH: &str = "/access/teams";
 
@@ -36,6 +38,19 @@ pub struct Team {
     /// Whether membership gives a role at its path.
     #[serde(skip)]
     pub has_grant: bool,
+}
+
+/// Says which agents are missing from the use of all teams: the master knows neither their tasks nor their data.
+pub fn describe_uncounted(agents: &AgentList) -> Option<String> {
+    const MAX_NAMES: usize = 3;
+    let away = agents.recovered_slaves.iter().chain(&agents.lost_slaves);
+    let mut names: Vec<&str> = away.map(|agent| agent.hostname.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let more = if names.len() > MAX_NAMES { " and other hosts" } else { "" };
+    names.truncate(MAX_NAMES);
+    Some(format!("any tasks and data on {}{more}, whose agent doesn't respond", names.join(", ")))
 }
 
 /// The teams in the grants that a user may view.

@@ -119,6 +119,13 @@ impl Problem {
         Problem { severity: Severity::Critical, ..Problem::warning(kind, subject, cause, remedy) }
     }
 
+    /// A workload has a task on a host whose agent doesn't answer. Master and Marathon each know some of these.
+    pub fn task_cut_off(workload: impl Display, host: &str) -> Problem {
+        let cause = "the agent of one of its tasks doesn't answer";
+        let remedy = "have that host started; only a task without volumes is replaced elsewhere";
+        Problem::warning("task_cut_off", Subject::new("workload", workload), cause, remedy).seen_on(host)
+    }
+
     /// Also shows the problem to users who may view a path or role, such as `/shop/web` or `shop`.
     #[must_use]
     pub fn owned_by(self, path: impl Display) -> Problem {

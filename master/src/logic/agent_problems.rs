@@ -104,11 +104,7 @@ pub(super) fn of_stranded_workloads(state: &State) -> Vec<Problem> {
     let problems = agents.flat_map(|agent| {
         state.tasks.on(&agent.facts.id).map(move |task| {
             let (path, name) = workload_of(state, task);
-            let cause = "the agent of one of its tasks doesn't answer";
-            let remedy = "have that host started; only a task without volumes is replaced elsewhere";
-            Problem::warning("task_cut_off", Subject::new("workload", name), cause, remedy)
-                .owned_by(path)
-                .seen_on(&agent.facts.info.hostname)
+            Problem::task_cut_off(name, &agent.facts.info.hostname).owned_by(path)
         })
     });
     problems.take(MAX_PROBLEMS).collect()

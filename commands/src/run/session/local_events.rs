@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use client::{Master, RoleQuotas};
+use client::{AgentList, Master, RoleQuotas};
 use command_line::print;
 use model::volumes::Obstacle;
 use sdk::launch;
@@ -91,7 +91,9 @@ impl Run {
         let Phase::WaitingForOffer(since) = self.phase else { return Ok(None) };
         let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
         let master = Master::new(&self.options.http, master.address);
-        let Ok(mut agents) = master.agents().await else { return Ok(None) };
+        let Ok(AgentList { slaves: mut agents, recovered_slaves, .. }) = master.get("/slaves").await else {
+            return Ok(None);
+        };
         let placement = match self.placement() {
             Ok(placement) => placement,
             Err(why @ Obstacle::Unlisted { .. }) if since.elapsed() < self.options.wait.max(REPORT_WAIT) => {
@@ -125,7 +127,15 @@ impl Run {
                 self.note_once(&format!("waiting for resources: {}", quota.text));
             }
             None if since.elapsed() > Duration::from_secs(5) => {
-                let cause = match offers::explain_absence(&agents) {
+                let wanted = &self.options.task.base.resources;
+                let withheld = offers::explain_withheld_quota(
+                    &agents,
+                    &recovered_slaves,
+                    &roles,
+                    wanted,
+                    &self.options.role,
+                );
+                let cause = match offers::explain_absence(&agents).or(withheld) {
                     Some(cause) => cause,
                     None => {
                         let holders =

@@ -107,8 +107,11 @@ impl Api {
             ("GET", Route::GroupVersions(id)) => request.group_versions(id),
             ("GET", Route::GroupVersion(id, version)) => request.group_version(id, version),
 
-            ("GET", Route::Overview) => Ok(request.overview()),
-            ("GET", Route::Problems) => Ok(request.problems(self.stray_volumes(request).await)),
+            ("GET", Route::Overview) => Ok(request.overview(&self.silent_agents().await)),
+            ("GET", Route::Problems) => {
+                let (volumes, apps) = tokio::join!(self.stray_volumes(request), self.cut_off_apps(request));
+                Ok(request.problems([volumes, apps].concat()))
+            }
             ("GET", Route::Stack) => Ok(request.stack_status().await),
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),

@@ -1,9 +1,12 @@
 //! Requests for the overview of apps and for their addresses, which commands, the web console and scripts use.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::response::Response;
-use model::overview::{Explanation, ListQuery, VirtualAddresses};
+use model::overview::{Agents, Explanation, ListQuery, UNKNOWN_STATE, VirtualAddresses};
+use model::problems::Problem;
+use model::volumes::VolumeList;
 use security::access::Path;
 use serde_json::json;
 
@@ -13,10 +16,25 @@ use super::json::{addresses, dns_names, mark_lost_addresses, vip_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
-/// Timeout for the master's list of VIPs.
+/// Timeout for the master's lists.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
+    /// The ids of the agents that don't answer the master; none if the master doesn't answer either.
+    pub(super) async fn silent_agents(&self) -> BTreeSet<String> {
+        let list: Option<VolumeList> = self.context.master.get("/volumes?path=/", MASTER_TIMEOUT).await;
+        list.into_iter().flat_map(|list| list.down).collect()
+    }
+
+    /// The apps on agents that are not back since the master's election. The master doesn't know their tasks.
+    pub(super) async fn cut_off_apps(&self, request: &ApiRequest) -> Vec<Problem> {
+        let page = "/overview/agents?state=recovered&limit=1000";
+        let Some(Agents { agents, .. }) = self.context.master.get(page, MASTER_TIMEOUT).await else {
+            return Vec::new();
+        };
+        request.view().cut_off_problems(&agents.into_iter().map(|agent| agent.id).collect())
+    }
+
     /// `GET /overview/addresses?id=/web`, of apps and pods.
     pub(super) async fn addresses(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let id = PathId::new(request.parameters.get("id").unwrap_or_default().trim());
@@ -36,13 +54,19 @@ impl Api {
 
 impl ApiRequest {
     /// `GET /overview/apps`: `q`, `state`, `stack`, `id`, `offset`, `limit`.
-    pub(super) fn overview(&self) -> Response {
+    pub(super) fn overview(&self, silent: &BTreeSet<String>) -> Response {
         let query = ListQuery::new(|name| self.parameters.get(name));
         let id = self.parameters.get("id").map(str::trim).filter(|id| !id.is_empty()).map(PathId::new);
-        let mut overview = self.view().overview(self.now, &query, id.as_ref());
+        let mut overview = self.view().overview(self.now, &query, id.as_ref(), silent);
         overview.problem = self.leader.event_loop.problem();
         if let (Some(id), Some(details)) = (&id, &mut overview.details) {
-            details.explanation = self.explanation(id);
+            details.explanation = match overview.apps.first() {
+                Some(app) if app.state == UNKNOWN_STATE => Explanation::new(app.headline.clone())
+                    .with_remedy(
+                        "Have that host started. Only an instance without volumes is replaced elsewhere.",
+                    ),
+                _ => self.explanation(id),
+            };
         }
         let mut body = json!(overview);
         if let Some(id) = id.filter(|_| overview.details.is_some()) {
@@ -52,7 +76,7 @@ impl ApiRequest {
     }
 
     /// `GET /overview/problems`
-    pub(super) fn problems(&self, mut problems: Vec<model::problems::Problem>) -> Response {
+    pub(super) fn problems(&self, mut problems: Vec<Problem>) -> Response {
         problems.extend(self.view().problems(self.now));
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
     }

@@ -9,7 +9,7 @@ use crate::scheduler::Scheduler;
 
 fn overview(scheduler: &Scheduler, query: ListQuery, id: Option<&str>) -> Value {
     let (query, id) = (ListQuery { limit: 100, ..query }, id.map(PathId::new));
-    json!(scheduler.view().overview(scheduler.now, &query, id.as_ref()))
+    json!(scheduler.view().overview(scheduler.now, &query, id.as_ref(), &[].into()))
 }
 
 fn in_state(scheduler: &Scheduler, state: &str) -> Vec<String> {
@@ -47,6 +47,21 @@ fn apps_that_need_attention_are_found() {
     let database = scheduler.instances("/shop/db");
     scheduler.report(&database[0], TaskState::Failed);
     assert!(in_state(&scheduler, "attention").contains(&"/shop/db delayed".to_owned()));
+}
+
+#[test]
+fn instances_on_silent_agents_do_not_count_as_running() {
+    let scheduler = scheduler();
+    let view = scheduler.view();
+    let query = ListQuery { state: "attention".to_owned(), limit: 100, ..ListQuery::default() };
+    let silent = ["a0", "a1", "a2", "a3", "a4"].map(str::to_owned).into();
+    let overview = view.overview(scheduler.now, &query, None, &silent);
+    let states: Vec<_> = overview.apps.iter().map(|app| (app.id.as_str(), app.state.as_str())).collect();
+    assert_eq!(states, [("/large", "waiting"), ("/shop/db", "unknown"), ("/shop/web", "unknown")]);
+    assert_eq!(overview.running, 0);
+    assert!(overview.apps[2].headline.starts_with("the state of 2 instances is unknown"));
+    assert_eq!(view.cut_off_problems(&silent).len(), 3);
+    assert_eq!(view.overview(scheduler.now, &query, None, &["other".to_owned()].into()).found, 1);
 }
 
 #[test]

@@ -10,7 +10,12 @@ use serde_json::json;
 use crate::scheduler::Scheduler;
 
 fn overview(scheduler: &Scheduler) -> Apps {
-    scheduler.view().overview(scheduler.now, &ListQuery::new(|_| None), Some(&PathId::new("/web")))
+    scheduler.view().overview(
+        scheduler.now,
+        &ListQuery::new(|_| None),
+        Some(&PathId::new("/web")),
+        &[].into(),
+    )
 }
 
 fn row(scheduler: &Scheduler) -> AppRow {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use integration::CommandOutput;
 use integration::images::busybox;
-use serde_json::Value;
+use integration::{CommandOutput, FreshHost, eventually};
+use serde_json::{Value, json};
 
 use super::settings::{stop, stoppable};
 use super::site::{Site, Size, start_first_server};
@@ -56,7 +56,7 @@ fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
     assert!(metrics.contains(r#"mesos_tepui_problems{kind="job_failed",severity="warning"} 1"#), "{metrics}");
     let page = site.api(&server, "/ui/cluster").send().text;
     assert!(page.contains("connect to its instance") && page.contains("its last run failed"), "{page}");
-    let own = integration::eventually("the member sees her app", || {
+    let own = eventually("the member sees her app", || {
         Some(listed(&member.try_run("tepui status --json").expect(0))).filter(|own| !own.is_empty())
     });
     assert!(own.iter().all(|problem| problem.ends_with(" /shop/crash")), "{own:?}");
@@ -67,6 +67,8 @@ fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
     admin.run("for app in big deaf shop/crash; do tepui app delete /$app --force || exit; done");
     site.wait_for("tepui status --strict", |output| output.code == 0);
 
+    assert_silent_agent_is_shown(&site, &mut server, &member, &image.to_string());
+
     stop(&server);
     server.run("umask 077; echo 'correct horse battery' >passphrase; touch backups");
     server.start(
@@ -75,4 +77,51 @@ fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
     );
     wait_for(1, &["host_cut_off h2", "backup_failed h1"]);
     assert_eq!(listed(&member.try_run("tepui status --json")), BTreeSet::new());
+}
+
+/// Stops the agent of a team's app and restarts the server, which then knows nothing of that agent's tasks.
+fn assert_silent_agent_is_shown(site: &Site, server: &mut FreshHost, member: &FreshHost, image: &str) {
+    let admin = &site.user;
+    let line = stoppable(&format!("{} --hostname=h4 --local_image_dirs={image}", site.join_command("agent")));
+    let mut agent = site.host_with(4, &line);
+    site.wait_until_healthy(Size { servers: 1, agents: 2 });
+    let version = admin.run("tepui --version | head -n 1 | cut -d ' ' -f 2-");
+    let status = admin.run("tepui status");
+    assert!(status.contains(&format!("Version:      {version} on h1, h2, h4")), "{status}");
+    let unset = admin.try_run("tepui status --notify_test").expect(1);
+    assert!(unset.stderr.contains("no server has a receiver"), "{}", unset.stderr);
+    assert!(member.try_run("tepui status --notify_test").expect(1).stderr.contains("test notification"));
+
+    admin.run("tepui team update shop --quota=cpus:1");
+    let app = json!({
+        "id": "/shop/web", "cpus": 0.1, "mem": 32, "cmd": "sleep 1000", "labels": {"tepui.stack": "shop"},
+        "constraints": [["hostname", "CLUSTER", "h4"]], "container": {"docker": {"image": format!("oci:{image}")}},
+    });
+    admin.run(&format!("echo '{app}' | tepui app create -"));
+    stop(&agent);
+    let unknown = "the state of 1 instance is unknown: no response from the agent on h4";
+    eventually("the stack's page is not green", || {
+        let page = site.api(server, "/ui/stack/shop").send().text;
+        (page.contains(unknown) && page.contains("1 needs attention")).then_some(())
+    });
+
+    stop(server);
+    server.start(&stoppable("tepui server"));
+    site.wait_for("tepui status --json", |output| listed(output).contains("task_cut_off /shop/web"));
+    site.wait_for("tepui agents list", |output| output.stdout.contains(" active "));
+    assert!(listed(&member.try_run("tepui status --json")).contains("task_cut_off /shop/web"));
+    let apps = member.try_run("tepui app list").expect(0);
+    assert!(apps.stdout.contains("unknown  0/1") && apps.stderr.contains(unknown), "{apps:?}");
+    assert!(member.run("tepui app show /shop/web").contains(unknown));
+    assert!(member.run("tepui app explain /shop/web").contains(unknown));
+    let team = member.run("tepui team show shop");
+    assert!(team.contains("any tasks and data on h4"), "{team}");
+    let run = member.spawn(&format!("tepui run --cpus=0.1 --mem=32 --image=oci:{image} -- true"));
+    eventually("`run` explains its wait", || run.stderr().contains("waiting").then_some(()));
+    assert!(run.stderr().contains("the quota of the role shop may be in use on h4"), "{}", run.stderr());
+
+    agent.start(&line);
+    run.wait().expect(0);
+    site.wait_for("tepui app list", |output| output.stdout.contains("running  1/1"));
+    admin.run("tepui app delete /shop/web");
 }

@@ -11,6 +11,9 @@ use crate::history::Author;
 /// in the form of apps. Other clients don't expect them there.
 pub const PODS_AS_APPS: (&str, &str) = ("x-tepui-pods", "as-apps");
 
+/// The state of an app that would count as running or healthy, but has an instance on an agent that doesn't answer.
+pub const UNKNOWN_STATE: &str = "unknown";
+
 answers! {
     /// `/overview/apps`
     struct Apps {
@@ -55,7 +58,8 @@ answers! {
         /// Its instances have several containers, see Marathon's `/v2/pods`.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         is_pod: bool,
-        /// `unhealthy`, `delayed`, `crashing`, `waiting`, `deploying`, `suspended`, `starting`, `healthy` or `running`.
+        /// `unhealthy`, `delayed`, `crashing`, `waiting`, `deploying`, `suspended`, `starting`, `healthy`, `running`
+        /// or [`UNKNOWN_STATE`].
         state: String,
         is_deploying: bool,
         /// Its instances have failed repeatedly in the last minutes, whether or not one runs now.

@@ -131,5 +131,9 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
     if !team.has_grant && !team.members.is_empty() {
         frame.notes.push(format!("Membership gives no role at {}.", team.path));
     }
+    let agents = request.master().get("/slaves").await.ok();
+    if let Some(uncounted) = agents.as_ref().and_then(client::teams::describe_uncounted) {
+        frame.notes.push(format!("Not counted: {uncounted}."));
+    }
     page(StatusCode::OK, &TeamPage { frame, facts })
 }

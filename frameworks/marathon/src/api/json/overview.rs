@@ -3,11 +3,12 @@
 //! Responses stay small whatever the number of apps: sums, filters and pages are computed here. Times are seconds since
 //! the epoch, memory is in MB.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Moment;
 use model::overview::{
     Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery, STACK_LABEL, StackCounts,
+    UNKNOWN_STATE,
 };
 use serde_json::{Value, json};
 
@@ -20,7 +21,7 @@ const MAX_AGENTS: usize = 60;
 const MAX_ACTIONS: usize = 10;
 
 fn needs_attention(app: &AppRow) -> bool {
-    problem_kind(&app.state).is_some()
+    app.state == UNKNOWN_STATE || problem_kind(&app.state).is_some()
 }
 
 /// Whether an app is in a state of a query: `attention`, `deploying`, the name of a state, or empty for all.
@@ -47,10 +48,17 @@ fn count_by_stack(apps: &[&AppRow]) -> BTreeMap<String, StackCounts> {
 }
 
 impl View {
-    /// `GET /overview/apps`. With an id, only this app or pod with all details.
-    pub fn overview(&self, now: Moment, query: &ListQuery, id: Option<&PathId>) -> Apps {
+    /// `GET /overview/apps`. With an id, only this app or pod with all details. `silent` are the ids of the agents that
+    /// don't answer the master.
+    pub fn overview(
+        &self,
+        now: Moment,
+        query: &ListQuery,
+        id: Option<&PathId>,
+        silent: &BTreeSet<String>,
+    ) -> Apps {
         let apps = self.run_specs_below(&PathId::root()).filter(|(app, ..)| id.is_none_or(|id| id == *app));
-        let rows: Vec<AppRow> = apps.map(|(id, app, goal)| self.row(now, id, app, goal)).collect();
+        let rows: Vec<AppRow> = apps.map(|(id, app, goal)| self.row(now, id, app, goal, silent)).collect();
         let count = |state: &str| rows.iter().filter(|app| has_state(app, state)).count();
         let text = |app: &AppRow| format!("{}\n{}\n{}", app.id, app.image, app.state);
         let found = rows.iter().filter(|app| has_state(app, &query.state) && query.matches(|| text(app)));
@@ -62,6 +70,9 @@ impl View {
         let (offset, shown) = query.page(&found);
         let shown = shown.iter().map(|app| {
             let id = PathId::new(&app.id);
+            if app.state == UNKNOWN_STATE {
+                return AppRow { headline: self.describe_silence(&id, silent), ..(*app).clone() };
+            }
             let has_headline = needs_attention(app) || self.pull_summary(&id).is_some();
             let explained = has_headline.then(|| self.explanation(now, &id, false));
             AppRow { headline: explained.unwrap_or_default().headline, ..(*app).clone() }
@@ -94,13 +105,24 @@ impl View {
         }
     }
 
-    fn row(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> AppRow {
+    fn row(
+        &self,
+        now: Moment,
+        id: &PathId,
+        app: &AppState,
+        goal: &Goal,
+        silent: &BTreeSet<String>,
+    ) -> AppRow {
         let (counts, spec) = (self.task_counts(now, id), &goal.spec);
         let instances = goal.count.number().unwrap_or(app.agents);
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
         let lost = self.count_lost_residents(id, spec);
-        let state = self.app_state(now, id, app, goal);
+        let unknown = self.silent_hosts(id, silent).len();
+        let state = match self.app_state(now, id, app, goal) {
+            "running" | "healthy" if unknown > 0 => UNKNOWN_STATE,
+            state => state,
+        };
         AppRow {
             id: id.to_string(),
             stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
@@ -115,7 +137,7 @@ impl View {
             restarts: app.restarts.count as usize,
             instances: instances as usize,
             staged: counts.tasks_staged as usize,
-            running: counts.tasks_running as usize,
+            running: (counts.tasks_running as usize).saturating_sub(unknown),
             unhealthy: counts.tasks_unhealthy as usize,
             waiting: waiting as usize + lost,
             since: since.wall.as_secs_f64(),

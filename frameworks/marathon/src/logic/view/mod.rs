@@ -9,6 +9,7 @@ mod progress;
 mod pulls;
 mod queue;
 mod restored;
+mod silent_agents;
 mod tasks;
 mod versions;
 mod volumes;
