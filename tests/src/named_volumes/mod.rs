@@ -118,6 +118,7 @@ impl Cluster {
         // The hosts answer no pings.
         let settings = Settings {
             agent_ping_timeout: Duration::from_secs(86_400),
+            backup_purge_delay: Duration::from_secs(3 * 86_400),
             server_ports: self.is_server.then(Default::default),
             ..master_node::settings(term, term)
         };
