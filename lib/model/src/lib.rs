@@ -23,6 +23,7 @@ pub mod flags;
 pub mod history;
 pub mod ids;
 pub mod image_pull;
+pub mod limits;
 pub mod log_search;
 pub mod named_volumes;
 pub mod networks;
