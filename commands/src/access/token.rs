@@ -8,16 +8,14 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::{connection, print};
 use security::access::{Role, Who};
-use serde_json::json;
 
 use super::{parsed, path_argument, path_of, role_argument, send};
-
-const DEFAULT_VALID: Duration = Duration::from_secs(90 * 24 * 3600);
+use crate::token::api::{ci_token_request, note_if_shortened};
 
 model::flags! {
     pub struct TokenFlags {
         master: connection::MasterFlag,
-        /// How long the token is valid. Default: 90days.
+        /// How long the token is valid. Default: 90days, or until your own login expires.
         valid: Option<Duration>,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
@@ -44,9 +42,9 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let own: TokenFlags = flags.typed();
     let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
-    let (valid, as_json) = (own.valid.get()?.unwrap_or(DEFAULT_VALID), flags.json()?);
-    let request =
-        json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
-    let answer = send(flags, &client::json_request("/access/tokens", &request))?;
+    let valid = own.valid.get()?;
+    let as_json = flags.json()?;
+    let answer = send(flags, &ci_token_request(&name.to_string(), role, &path_of(matches)?, valid))?;
+    note_if_shortened(&answer, valid);
     finish(print::result(as_json, &answer, &view::<NewToken>(&answer).token))
 }

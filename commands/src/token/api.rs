@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use authority::User;
 use authority::messages::{TOKEN_USES_PATH, TokenUse};
 pub use client::tokens::{ISSUED_TOKENS, JOIN_TOKENS, Token};
 use client::tokens::{TokenList, add_last_uses};
@@ -15,6 +16,7 @@ use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, TextTable, utc, visible};
 use http::{Method, StatusCode};
+use model::text::shell_word;
 use sdk::http::HttpRequest;
 use security::access::{Path, Role};
 use serde::de::DeserializeOwned;
@@ -23,6 +25,9 @@ use serde_json::{Value, json};
 
 /// Time in which a change of the master reaches the cluster service.
 const PROPAGATION_TIME: Duration = Duration::from_millis(300);
+
+/// Default lifetime of a CI token.
+const CI_LIFETIME: Duration = Duration::from_secs(90 * authority::DAY);
 
 model::flags! {
     pub struct TokenApiFlags {
@@ -57,12 +62,34 @@ pub fn table(tokens: &[Token]) -> TextTable {
     table.with_whole_last_column()
 }
 
+/// The request for a CI token. Without `valid`, the master may shorten the default lifetime to that of the maker.
+pub fn ci_token_request(name: &str, role: Role, path: &Path, valid: Option<Duration>) -> HttpRequest {
+    let seconds = valid.unwrap_or(CI_LIFETIME).as_secs();
+    let body = json!({ "name": name, "role": role, "path": path, "valid_seconds": seconds });
+    json_request(&format!("{ISSUED_TOKENS}?shorten={}", valid.is_none()), &body)
+}
+
+/// Tells the maker of a CI token if the master has shortened its default lifetime.
+pub fn note_if_shortened(created: &Value, valid: Option<Duration>) {
+    if valid.is_none()
+        && created["valid_seconds"].as_u64().is_some_and(|seconds| seconds < CI_LIFETIME.as_secs())
+        && let Some(until) = created["expires"].as_u64()
+    {
+        print::note(format_args!(
+            "warning: the token expires with your own credentials, at {}; for a longer lifetime, renew those first",
+            utc(until)
+        ));
+    }
+}
+
 /// The tokens that a change has ended.
 #[derive(Default, Serialize)]
 pub struct Ended {
     pub revoked: Vec<Token>,
     /// Those whose maker has lost access.
     pub suspended: Vec<Token>,
+    /// The CI tokens whose own name has lost its role.
+    pub without_role: Vec<Token>,
     /// The logins that came from the lost access. They keep working, but their inviter may have kept them.
     pub invited: Vec<Token>,
 }
@@ -78,6 +105,9 @@ impl Ended {
             };
             if now.is_suspended() && !token.is_suspended() {
                 ended.suspended.push(now.clone());
+            }
+            if now.lacks_role() && !token.lacks_role() {
+                ended.without_role.push(now.clone());
             }
             let is_of_leaver = now.maker.as_deref().is_some_and(|maker| leavers.contains(&maker));
             let has_lost_inviter = token.is_backed == Some(true) || is_of_leaver;
@@ -102,6 +132,13 @@ impl Ended {
                 "to keep the suspended tokens, take them over: tepui token adopt {}",
                 ids.join(" ")
             ));
+        }
+        for token in &self.without_role {
+            let Some(User { name, role: Some(role), path, .. }) = &token.user else { continue };
+            let grant =
+                format!("tepui access grant {} {role} {}", shell_word(name), shell_word(path.as_str()));
+            let event = token.line("has lost its role, so its pipeline will fail");
+            lines.push(format!("{event}; to undo that: {}", visible(&grant)));
         }
         for login in &self.invited {
             let inviter = login.maker.as_deref().unwrap_or_default();
@@ -231,7 +268,7 @@ impl TokenApi {
 
     /// Prints how a change of grants or members has affected the tokens in an earlier list.
     pub async fn note_lost_access(&self, before: &[Token], leavers: &[&str]) {
-        if before.iter().any(|token| token.maker.is_some()) {
+        if before.iter().any(|token| token.maker.is_some() || token.kind == "ci") {
             // Such a change revokes nothing: tokens that are missing have become hidden.
             let ended = Ended { revoked: Vec::new(), ..self.ended_since(before, leavers).await };
             ended.lines().iter().for_each(print::note);

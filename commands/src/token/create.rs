@@ -4,9 +4,8 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use authority::{CiToken, CreatedToken, DAY, JoinToken, NewToken, ServerAddress, TokenKind, User};
+use authority::{CiToken, CreatedToken, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
-use client::json_request;
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, run_async, usage};
@@ -16,15 +15,13 @@ use model::time::format_duration;
 use security::access::{Path, Role};
 use serde_json::{Value, json};
 
-use super::api::{ISSUED_TOKENS, JOIN_TOKENS, TokenApi, TokenApiFlags};
+use super::api::{JOIN_TOKENS, TokenApi, TokenApiFlags, ci_token_request, note_if_shortened};
 use super::holder::review;
-
-/// Default lifetime of a CI token in seconds.
-const CI_LIFETIME: u64 = 90 * DAY;
 
 model::flags! {
     pub struct CreateFlags {
-        /// Time after which the token expires, at most 365days. Default: 24hrs, and 90days for a CI token.
+        /// Time after which the token expires, at most 365days. Default: 24hrs; for a CI token 90days, or until your
+        /// own login expires.
         valid: Option<Duration>,
         /// Number of hosts that can join with the token. Default: any number of agents, or one server.
         uses: Option<u32>,
@@ -153,13 +150,13 @@ fn create_for_ci(flags: &Flags, own: &CreateFlags, servers: Option<Vec<ServerAdd
     let path = own.path.parse(Path::parse)?.unwrap_or_else(Path::root);
     let mut user =
         User { name: own.name.required()?.to_owned(), role: Some(role), is_default_role: false, path };
-    let valid = own.valid.get()?.map_or(CI_LIFETIME, |valid| valid.as_secs());
+    let valid = own.valid.get()?;
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(async {
         Box::pin(review(&api, &mut user, own.path.is_given())).await;
-        let request = json!({ "name": user.name, "role": role, "path": user.path, "valid_seconds": valid });
-        let mut created: Value = api.send(&json_request(ISSUED_TOKENS, &request)).await?;
+        let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, valid)).await?;
+        note_if_shortened(&created, valid);
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();
         created["jwt"] = jwt.clone().into();
         if let Some(cluster) = &api.cluster {

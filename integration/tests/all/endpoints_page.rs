@@ -153,7 +153,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/access/tokens",
-        "GET. POST: `{name, role, path, valid_seconds}`. PATCH: `{revoke: {id}}`, `{revoke_user: {name}}`, `{adopt: {id}}` or `{restored: {keep}}`",
+        "GET. POST: `{name, role, path, valid_seconds}`; `shorten=true` limits it to your own expiry. PATCH: `{revoke: {id}}`, `{revoke_user: {name}}`, `{adopt: {id}}` or `{restored: {keep}}`",
     ),
     ("/audit", "`q`, `state=refused`, `offset`, `limit`; `search=true` with [more filters](audit.md#search)"),
     (

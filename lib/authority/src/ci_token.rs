@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use coordination::HostPort;
 use http_client::HttpClient;
+use security::expiry::Expiry;
 use security::{AuthHeader, ClientTls, jwt};
 
 use crate::client::Servers;
@@ -51,7 +52,9 @@ impl CiToken {
         let remedy = "write it into the token as HOST[:PORT], between @ and /";
         let ca = servers.fetch_ca(&self.fingerprint).await.map_err(|error| error.suggest_address(remedy))?;
         let client = HttpClient::secured(Some(ClientTls::for_any_server_of(&ca)?), Some(header));
-        let (gateway, view) = servers.fetch_view(&client).await.map_err(|error| match error {
+        let expiry = Expiry::of(&self.jwt, false);
+        let found = servers.fetch_view(&client).await;
+        let (gateway, view) = found.map_err(|error| match error.explain_expiry(expiry.as_ref()) {
             ClusterError::Unauthenticated => ClusterError::CiTokenRefused,
             other => other,
         })?;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use coordination::{FencedStoreError, HostPort};
+use security::expiry::Expiry;
 use serde::{Deserialize, Serialize};
 
 use crate::TokenKind;
@@ -22,10 +23,14 @@ pub enum ClusterError {
     )]
     InvalidCiToken,
     #[error(
-        "the cluster refuses this token: it has expired or was revoked, its maker has lost access, or the token key \
-         was rotated; ask an admin to check `tepui token list`"
+        "the cluster refuses this token: it was revoked, its maker has lost access, the token key was rotated, or it \
+         has expired by the server's clock; an admin can see its state in `tepui token list`, unless it was revoked, \
+         and replace it with `tepui token create ci`"
     )]
     CiTokenRefused,
+    /// The text is [`Expiry::failure`].
+    #[error("{0}")]
+    Expired(String),
     #[error("failed to read the join token from {}", .path.display())]
     TokenFile { path: PathBuf, source: std::io::Error },
     #[error("this is a token for `{}`; create one for `{}` with `{}`", .given.redeemer(), .wanted.redeemer(), .wanted.creator())]
@@ -135,6 +140,15 @@ impl ClusterError {
                 ClusterError::NeedsAddress { error: self.into(), remedy: remedy.to_owned() }
             }
             other => other,
+        }
+    }
+
+    /// Explains the refusal of a JWT that has expired.
+    #[must_use]
+    pub fn explain_expiry(self, expiry: Option<&Expiry>) -> ClusterError {
+        match (&self, expiry.and_then(|expiry| expiry.failure(crate::now()))) {
+            (ClusterError::Unauthenticated, Some(failure)) => ClusterError::Expired(failure),
+            _ => self,
         }
     }
 

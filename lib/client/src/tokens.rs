@@ -58,6 +58,11 @@ impl Token {
         self.state.as_deref() == Some("suspended")
     }
 
+    /// Whether its name has lost the role for which it was created.
+    pub fn lacks_role(&self) -> bool {
+        self.state.as_deref() == Some("no-role")
+    }
+
     /// Whether it will never work again.
     pub fn is_dead(&self) -> bool {
         matches!(self.state.as_deref(), Some("expired" | "retired-key"))

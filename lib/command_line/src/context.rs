@@ -1,15 +1,21 @@
 //! Selects the context of a command from its flags and the environment.
 
 use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
 
 use client::context::{ClusterContext, ContextStore, LOCAL, TOKEN_VARIABLE};
 use coordination::HostPort;
+use security::expiry::Expiry;
 
+use crate::connection::ConnectionFlags;
 use crate::flags::Flags;
 use crate::invocation::{CommandError, block_on, failed, usage};
+use crate::print;
 
 /// Flags that name the servers of a cluster. A command that is given one doesn't use the current context.
 const ADDRESS_FLAGS: [&str; 3] = ["master", "marathon", "chronos"];
+/// Size in bytes above which a file has no valid JWT.
+const MAX_TOKEN_FILE: u64 = 16 << 10;
 
 model::flags! {
     pub struct ContextFlag {
@@ -50,6 +56,29 @@ pub fn select_stored(flags: &Flags) -> Result<Option<ClusterContext>, CommandErr
         (None, None) => ContextStore::open().map_or(Ok(None), |store| store.current()).map_err(failed)?,
     };
     name.map(|name| ContextStore::open()?.read(&name)).transpose().map_err(failed)
+}
+
+/// Warns if the credentials that a command uses expire soon.
+pub fn warn_of_expiry(flags: &Flags) {
+    let ConnectionFlags { credential, token_file, .. } = flags.typed();
+    let expiry = match token_file.path() {
+        Some(path) => expiry_in_file(&path),
+        None if credential.is_given() => None,
+        None => flags.context.as_ref().and_then(ClusterContext::expiry),
+    };
+    if let Some(warning) = expiry.and_then(|expiry| expiry.warning(authority::now())) {
+        print::note(print::visible(&format!("warning: {warning}")));
+    }
+}
+
+/// The command reports an unusable file when it connects.
+fn expiry_in_file(path: &Path) -> Option<Expiry> {
+    // A pipe can be read only once.
+    let metadata = path.metadata().ok()?;
+    if !metadata.is_file() || metadata.len() > MAX_TOKEN_FILE {
+        return None;
+    }
+    Expiry::of(std::fs::read_to_string(path).ok()?.trim(), false)
 }
 
 /// The address of a server, from a flag or a variable.

@@ -189,6 +189,9 @@ impl Invocation {
             }
             flags.context = context;
             flags.local_server = LocalServer::find(&flags);
+            if command != "complete" {
+                crate::context::warn_of_expiry(&flags);
+            }
         }
         Ok(flags)
     }

@@ -38,6 +38,7 @@ pub mod cookies;
 pub mod cors;
 pub mod credentials;
 mod csrf;
+pub mod expiry;
 mod file;
 pub mod firewall;
 pub mod flags;

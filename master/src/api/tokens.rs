@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use serving::audit;
 use serving::clock;
 
-use super::{Api, ErrorResponse, HttpRequest, bad_request, is_read, not_allowed, operator};
+use super::{Api, ErrorResponse, HttpRequest, bad_request, is_read, not_allowed, operator, query_of};
 use crate::logic::{GrantsRequest, OperatorAction};
 
 /// Maximum lifetime of a token: ten years.
@@ -96,8 +96,10 @@ pub(super) async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> 
     // The body may arrive much later than the head, so the policy is read again.
     if method == Method::POST {
         let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
+        // Earlier masters refuse unknown fields of the body, but ignore the query.
+        let may_shorten = query_of(request.uri()).get("shorten") == Some("true");
         let new = api.read_json(request, example).await?;
-        Call { policy: api.policy(), ..call }.create(new).await
+        Call { policy: api.policy(), ..call }.create(new, may_shorten).await
     } else if method == Method::PATCH {
         let update = api.read_json(request, r#"{"revoke": {"id": "0123456789"}}"#).await?;
         Call { policy: api.policy(), ..call }.update(update).await
@@ -151,6 +153,8 @@ impl Call<'_> {
                 "retired-key"
             } else if record.limits_of(token, self.now).is_some_and(|limits| limits.is_empty()) {
                 "suspended"
+            } else if record.lacks_role(token) {
+                "no-role"
             } else if record.tokens.is_restored(token) {
                 "restored"
             } else if token.kind == IssuedKind::Ci && token.key.as_ref() != keys.first() {
@@ -183,7 +187,9 @@ impl Call<'_> {
 
     async fn apply(&self, change: TokenChange) -> Result<(), ErrorResponse> {
         let logins = self.api.guard.authenticator().principals();
-        let request = GrantsRequest { change: change.at(self.now), logins, force: false, team: None };
+        // A token's grant goes with it, and no framework that uses the token may prevent its revocation.
+        let force = change.grant().is_none();
+        let request = GrantsRequest { change: change.at(self.now), logins, force, team: None };
         operator::operate(self.api, OperatorAction::Grants(request.into()), self.caller.clone())
             .await
             .map(drop)
@@ -268,9 +274,10 @@ impl Call<'_> {
         )
     }
 
-    /// Grants a role to a name, and returns a token for the name that is limited to this role.
-    async fn create(&self, new: NewToken) -> Result<Value, ErrorResponse> {
-        let NewToken { name: who, role, path, valid_seconds } = new;
+    /// Grants a role to a name, and returns a token for the name that is limited to this role. With
+    /// `may_shorten` it expires with the client's own token at the latest.
+    async fn create(&self, new: NewToken, may_shorten: bool) -> Result<Value, ErrorResponse> {
+        let NewToken { name: who, role, path, mut valid_seconds } = new;
         let random = crate::service::uuid().map_err(|why| conflict(&why.to_string()))?;
         let id: String = random.chars().filter(char::is_ascii_hexdigit).take(ID_LENGTH).collect();
         audit::set_target([format!("grant {who} {role} {path}")]);
@@ -288,17 +295,22 @@ impl Call<'_> {
             Duration::try_from_secs_f64(end).map_or(u64::MAX, |end| end.as_secs()).saturating_sub(self.now)
         });
         if let Some(left) = own_left.filter(|left| valid_seconds > *left) {
-            let why = format!(
-                "A token can't outlive the token that creates it, which expires in {left} seconds. Give a shorter \
-                 --valid, or authenticate with --credential"
-            );
-            return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
+            if !may_shorten || left == 0 {
+                let why = format!(
+                    "A token can't outlive the token that creates it, which expires in {left} seconds. Give a \
+                     shorter --valid, renew your login, or authenticate with --credential"
+                );
+                return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
+            }
+            valid_seconds = left;
         }
         let grant = Grant { who, role, path };
         let until = self.now + valid_seconds;
         self.apply(TokenChange::Create { id: id.clone(), grant, until, maker: self.maker(), key: key.id() })
             .await?;
-        self.sign(&id, &key)
+        let mut created = self.sign(&id, &key)?;
+        created["valid_seconds"] = valid_seconds.into();
+        Ok(created)
     }
 
     /// A token must not act in the name of another person or framework.

@@ -178,7 +178,8 @@ fn changed(
     };
     draft.apply(&request.change).map_err(CallError::Invalid)?;
     draft.update_team_records(state.now.wall);
-    let after = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
+    let now = super::tokens::unix_secs(state);
+    let after = before.grants.commit_at(draft, author, &request.logins, now).map_err(CallError::Invalid)?;
     if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
         policy.role.iter().try_for_each(|role| check_role(state, role))?;
     }

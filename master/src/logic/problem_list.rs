@@ -11,7 +11,7 @@ impl State {
             super::tokens::restored,
             super::tokens::revived_key,
             super::tokens::suspended,
-            super::tokens::expiring,
+            super::tokens::problems,
             super::agent_problems::of_agents,
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use model::problems::{Problem, Subject};
-use model::time::format_millis;
-use security::access::{AccessRecord, TokenChange};
+use model::text::shell_word;
+use security::access::{AccessRecord, EXPIRED_AGE, TokenChange};
+use security::expiry::{MAX_NOTICE, format_time, login_remedy, replace_command};
 
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
@@ -18,10 +19,15 @@ const MAX_NAMED: usize = 10;
 /// How long before its expiry a CI token is reported, in seconds.
 const EXPIRY_NOTICE: u64 = 14 * 86_400;
 
+/// The time by which tokens expire.
+pub(super) fn unix_secs(state: &State) -> u64 {
+    state.now.wall.micros().unsigned_abs() / 1_000_000
+}
+
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
     let before = super::grants::latest(state).grants;
     let Some(mut next) = before.with_removals_of(copy) else { return };
-    revoke_derived(&before, &mut next, state.now.wall.micros().unsigned_abs() / 1_000_000);
+    revoke_derived(&before, &mut next, unix_secs(state));
     tracing::info!("adopted an agent's removals of tokens, grants or members that are newer than the backup");
     let grants = Arc::new(next);
     state.access.unwritten = Some(grants.clone());
@@ -49,7 +55,7 @@ fn revoke_derived(before: &AccessRecord, next: &mut AccessRecord, now: u64) {
 /// A pipeline stops when the maker of its token leaves a team, which is easy to overlook.
 pub(super) fn suspended(state: &State) -> Vec<Problem> {
     let record = &state.policy.grants;
-    let now = state.now.wall.micros().unsigned_abs() / 1_000_000;
+    let now = unix_secs(state);
     let problems = record.tokens.current(now).filter_map(|(id, token)| {
         let (limit, maker) = (token.limit.as_ref()?, &token.maker.as_ref()?.name);
         let left = record.limits_of(token, now).filter(|left| !left.contains(limit))?;
@@ -67,20 +73,58 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
     problems.collect()
 }
 
-pub(super) fn expiring(state: &State) -> Vec<Problem> {
-    expiring_tokens(&state.policy.grants, state.now.wall.micros().unsigned_abs() / 1_000_000)
+/// A pipeline also stops when the name of its token is removed from a team.
+fn tokens_without_role(record: &AccessRecord, now: u64) -> Vec<Problem> {
+    let tokens = record.tokens.current(now).filter(|(_, token)| record.lacks_role(token));
+    let problems = tokens.filter_map(|(id, token)| {
+        let (role, path) = token.limit.as_ref()?;
+        let cause = format!("its name has lost the role {role} at {path}");
+        let remedy = format!(
+            "run `tepui access grant {} {role} {}` or `tepui token revoke {id}`",
+            shell_word(&token.name),
+            shell_word(path.as_str())
+        );
+        Some(
+            Problem::warning("token_without_role", Subject::new("token", &token.name), cause, remedy)
+                .owned_by(path),
+        )
+    });
+    problems.collect()
+}
+
+/// The credentials that are about to stop working or have stopped, and the limits on grants and tokens.
+pub(super) fn problems(state: &State) -> Vec<Problem> {
+    let record = &state.policy.grants;
+    let now = unix_secs(state);
+    let mut problems = expiring_tokens(record, now);
+    problems.extend(expiring_admin_login(record, now));
+    problems.extend(tokens_without_role(record, now));
+    problems.extend(record.limit_problems(now));
+    problems
+}
+
+/// Commands warn only the holder of a login, who may run none for months.
+fn expiring_admin_login(record: &AccessRecord, now: u64) -> Option<Problem> {
+    let login = record.last_admin_login()?;
+    if now + MAX_NOTICE < login.until || login.until.saturating_add(EXPIRED_AGE) <= now {
+        return None;
+    }
+    let event = if now < login.until { "expires" } else { "expired" };
+    let cause = format!("the last login of a cluster admin {event} at {}", format_time(login.until));
+    let subject = Subject::new("user", &login.name);
+    Some(Problem::warning("admin_login_expiring", subject, cause, login_remedy(&login.name)))
 }
 
 fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
     let problems = record.tokens.expiring(now, now + EXPIRY_NOTICE).into_iter().filter_map(|(id, token)| {
         let (role, path) = token.limit.as_ref()?;
         let name = &token.name;
-        let time = format_millis(token.until.cast_signed() * 1000).replace(".000", "");
+        let time = format_time(token.until);
         let (kind, event) =
             if now < token.until { ("token_expiring", "expires") } else { ("token_expired", "expired") };
         let remedy = format!(
-            "replace it with `tepui token create ci --name={name} --role={role} --path={path}`, or run `tepui token \
-             revoke {id}`"
+            "replace it with `{}`, or run `tepui token revoke {id}`",
+            replace_command(name, *role, path)
         );
         let cause = format!("it {event} at {time}");
         Some(Problem::warning(kind, Subject::new("token", name), cause, remedy).owned_by(path))
@@ -102,7 +146,7 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
     if !tokens.needs_review() {
         return Vec::new();
     }
-    let now = state.now.wall.micros().unsigned_abs() / 1_000_000;
+    let now = unix_secs(state);
     let restored = tokens.current(now).filter(|(_, token)| tokens.is_restored(token));
     let mut names: Vec<String> = restored.map(|(id, token)| format!("{} ({id})", token.name)).collect();
     names.sort();
@@ -151,6 +195,22 @@ mod tests {
         assert_eq!([75, 97].map(report), [None, None]);
         assert_eq!(report(76).unwrap(), "token_expiring at /shop: it expires at 1970-04-01T00:00:00Z");
         assert_eq!(report(90).unwrap(), "token_expired at /shop: it expired at 1970-04-01T00:00:00Z");
+    }
+
+    #[test]
+    fn only_the_last_login_of_a_cluster_admin_is_reported() {
+        const DAY: u64 = 86_400;
+        let login =
+            |name, days: u64| json!({"kind": "login", "name": name, "serial": 1, "until": days * DAY});
+        let issued = json!({"1": login("ops", 100), "2": login("olga", 200), "3": login("anna", 900)});
+        let grants = [("ops", "admin"), ("olga", "admin"), ("anna", "edit")]
+            .map(|(who, role)| json!({"who": who, "role": role, "path": "/"}));
+        let record = json!({"version": 2, "grants": grants, "tokens": {"issued": issued}});
+        let record: AccessRecord = serde_json::from_value(record).unwrap();
+        let report = |day| Some(expiring_admin_login(&record, day * DAY)?.to_string());
+        assert_eq!([99, 169, 207].map(report), [None, None, None]);
+        assert!(report(170).unwrap().starts_with("user olga: the last login of a cluster admin expires at"));
+        assert!(report(200).unwrap().contains("expired at 1970-07-20T00:00:00Z; get an invitation"));
     }
 
     #[test]

@@ -1,6 +1,15 @@
 //! Logins and CI tokens within a team: invitations of existing users, what a team's admin sees, expiry, and retired keys.
 
+use integration::{FreshHost, OrFail, needs};
+use serde_json::json;
+
 use super::site::{Site, Size, start_first_server};
+use crate::authentication::token;
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "no '{part}' in: {text}");
+}
 
 /// Lets the context `by` invite a user, and saves the login as the context `machine`.
 fn log_in(site: &Site, by: &str, flags: &str, machine: &str) {
@@ -18,6 +27,7 @@ fn listing(context: &str, name: &str, filter: &str) -> String {
 #[test]
 #[ignore = "needs root"]
 fn a_team_admin_manages_logins_without_changing_roles() {
+    needs!("openssl");
     let site = Site::new();
     let user = &site.user;
     let mut server = site.host(1);
@@ -63,7 +73,7 @@ fn a_team_admin_manages_logins_without_changing_roles() {
     }
 
     user.run("tepui token create ci --name=deploy --role=edit --path=/shop --valid=3days");
-    user.run("tepui token create ci --name=brief --role=edit --path=/shop --valid=1secs");
+    let brief = user.run("tepui token create ci --name=brief --role=edit --path=/shop --valid=1secs");
     user.run("tepui team create bank --members=ben");
     log_in(&site, "default", "--name=ben", "ben");
     for context in ["default", "dora"] {
@@ -75,9 +85,48 @@ fn a_team_admin_manages_logins_without_changing_roles() {
     }
     assert!(site.api(&server, "/ui/cluster").send().text.contains("it expires at"));
     assert!(!user.try_run("tepui status --context=ben").stdout.contains("deploy"));
+    let refusal = user.try_run(&format!("TEPUI_TOKEN={brief} tepui ps")).expect(1).stderr;
+    assert_has(&refusal, "replace it with `tepui token create ci --name=brief --role=edit --path=/shop`");
     user.run("tepui token create ci --name=deploy --role=edit --path=/shop");
     user.run(&format!("tepui token revoke $({})", listing("default", "brief", ".id")));
     site.wait_for("tepui status", |output| output.code == 0 && !output.stdout.contains("it expire"));
+    assert!(!user.run("tepui access list").contains("brief"));
+    check_ci_name(&site);
+    check_last_days(&site, &server);
+}
+
+/// The name `deploy` has CI tokens at /shop.
+fn check_ci_name(site: &Site) {
+    let user = &site.user;
+    let refusal = user.try_run("tepui token create user --name=deploy").expect(1).stderr;
+    assert_has(&refusal, "belongs to a CI token");
+    let removal = user.run("tepui team update shop --remove=deploy 2>&1");
+    assert_has(&removal, "its pipeline will fail (ci token of deploy edit /shop)");
+    site.wait_for("tepui status", |output| {
+        output.stdout.contains("token deploy: its name has lost the role")
+    });
+    user.run("tepui access grant deploy edit /shop");
+    site.wait_for("tepui status", |output| output.code == 0 && !output.stdout.contains("token deploy"));
+}
+
+/// Uses a JWT of the admin that was signed a year ago, and has a day left.
+fn check_last_days(site: &Site, server: &FreshHost) {
+    let user = &site.user;
+    assert_eq!(user.try_run("tepui app list").expect(0).stderr, "");
+    let now: u64 = user.run("date +%s").parse().or_fail("the time");
+    let claims = json!({"sub": "admin", "iat": now - 364 * 86_400, "exp": now + 86_400});
+    let key = server.try_run("cat /var/lib/tepui/server/keys/jwt.key").expect(0).stdout;
+    let jwt = token(r#"{"alg":"HS256"}"#, &claims.to_string(), &key);
+    user.run(&format!("umask 077; echo {jwt} >old.jwt; cp old.jwt ~/.config/tepui/contexts/ben/token"));
+    assert_has(
+        &user.try_run("tepui ps --token_file=old.jwt").expect(0).stderr,
+        "the token of admin expires at",
+    );
+    let create = "tepui token create ci --name=late --role=view --path=/shop --context=ben";
+    let notes = user.try_run(create).expect(0).stderr;
+    assert_has(&notes, "`tepui token create user --name=admin`");
+    assert_has(&notes, "the token expires with your own credentials");
+    assert_has(&user.try_run(&format!("{create} --valid=90days")).expect(1).stderr, "can't outlive");
 }
 
 #[test]

@@ -12,6 +12,7 @@ use authority::rotation::{KEY_CLAIM, Phase, RENEW_LOGIN_PATH, RotatedKey};
 use authority::{CiSession, CiToken, ClusterError, ClusterView, ServerAddress};
 use coordination::HostPort;
 use http_client::HttpClient;
+use security::expiry::Expiry;
 use security::{AuthHeader, ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,11 @@ impl ClusterContext {
             .ok_or_else(|| ContextError::Damaged(self.name.clone()))
     }
 
+    /// The expiry of its own credentials.
+    pub fn expiry(&self) -> Option<Expiry> {
+        Expiry::of(&self.jwt().ok()?, !self.profile.token_id.is_empty())
+    }
+
     /// Stores the CAs in the view, and has the login signed with a new token key.
     async fn follow_rotations(&self, client: Option<&HttpClient>) -> Result<(), ContextError> {
         let keys = &self.profile.view.keys;
@@ -163,7 +169,8 @@ impl ClusterContext {
         let client = self.direct_client(credentials)?;
         let found = authority::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
         let remedy = format!("run `tepui context use {} --server=HOST[:PORT]`", self.name);
-        let found = found.map_err(|error| error.suggest_address(&remedy));
+        let expiry = if has_other_credentials { None } else { self.expiry() };
+        let found = found.map_err(|error| error.suggest_address(&remedy).explain_expiry(expiry.as_ref()));
         let (gateway, view) = found.map_err(|error| ContextError::Refresh {
             name: self.name.clone(),
             has_other_credentials,

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::CollectTree as _;
+use model::limits::Usage;
+use model::problems::{self, Problem};
 
-use super::record::MAX_RECORD;
+use super::record::{MAX_RECORD, json_size};
 use super::{
     AccessChange, AccessPolicy, AccessRecord, Action, Denied, Grant, Object, Path, Role, Subject,
     TokenChange, Who,
@@ -14,6 +16,15 @@ use super::{
 const MAX_TEAM_BYTES: usize = 16 << 10;
 /// The rest of the record is reserved for admins of the cluster.
 const MAX_DELEGATED_BYTES: usize = MAX_RECORD / 4 * 3;
+
+/// A limit that a change would exceed.
+pub(super) struct Full {
+    /// The path whose dead grants can make room.
+    pub path: Path,
+    /// The bytes that are missing.
+    pub excess: usize,
+    pub message: String,
+}
 
 impl AccessPolicy {
     /// Requires that a client may make a change.
@@ -48,27 +59,66 @@ impl AccessPolicy {
 }
 
 impl AccessRecord {
-    /// Applies the limits for a change that no admin of the cluster has made.
-    pub(super) fn check_shares(&self, before: &AccessRecord, total_bytes: usize) -> Result<(), String> {
+    /// Tokens have their own limit, so that a full record never prevents a revocation.
+    fn bytes_without_tokens(&self) -> usize {
+        json_size(self) - self.tokens.bytes()
+    }
+
+    /// Refuses growth beyond a limit. `is_delegated` adds the limits for a change that no cluster admin has made.
+    pub(super) fn check_size(&self, before: &AccessRecord, is_delegated: bool) -> Result<(), Full> {
+        let total = self.bytes_without_tokens();
+        if total > MAX_RECORD && total > before.bytes_without_tokens() {
+            let message = format!(
+                "Grants, teams and policies would exceed {} KiB; grant roles to teams, or at parent paths",
+                MAX_RECORD >> 10
+            );
+            return Err(Full { path: Path::root(), excess: total - MAX_RECORD, message });
+        }
+        if !is_delegated {
+            return Ok(());
+        }
         let earlier = before.shares();
         for (path, bytes) in self.shares() {
             if path.is_root() || earlier.get(&path).is_some_and(|earlier| bytes <= *earlier) {
                 continue;
             }
             if bytes > MAX_TEAM_BYTES {
-                return Err(format!(
+                let message = format!(
                     "The grants and members of {path} would exceed a team's limit of {} KiB; revoke some, or ask an \
                      admin of the cluster to make this change",
                     MAX_TEAM_BYTES >> 10
-                ));
-            }
-            if total_bytes > MAX_DELEGATED_BYTES {
-                return Err(
-                    "The cluster has little room for grants; ask an admin to make this change".to_owned()
                 );
+                return Err(Full { path, excess: bytes - MAX_TEAM_BYTES, message });
+            }
+            if total > MAX_DELEGATED_BYTES {
+                let message =
+                    "The cluster has little room for grants; ask an admin to make this change".to_owned();
+                return Err(Full { path: Path::root(), excess: total - MAX_DELEGATED_BYTES, message });
             }
         }
         Ok(())
+    }
+
+    /// The limits on grants and tokens that are nearly reached at `now`, in seconds since 1970.
+    pub fn limit_problems(&self, now: u64) -> Vec<Problem> {
+        let remedy = "revoke some with `tepui access revoke`, or grant roles to teams or at parent paths";
+        let mut total = self.bytes_without_tokens();
+        let mut shares = self.shares();
+        for grant in self.dead_grants(&Path::root(), now) {
+            total -= json_size(grant);
+            shares.entry(grant.path.top_level()).and_modify(|bytes| *bytes -= json_size(grant));
+        }
+        let limit = if self.team_records.is_empty() { MAX_RECORD } else { MAX_DELEGATED_BYTES };
+        let mut problems = self.token_limit_problems(now);
+        let usage = Usage::bytes("grants, teams and policies", total as u64, limit as u64);
+        problems.extend(usage.problem(problems::Subject::cluster(), remedy));
+        for (path, bytes) in shares {
+            if self.team_id(&path).is_some() {
+                let usage = Usage::bytes("grants and members", bytes as u64, MAX_TEAM_BYTES as u64);
+                problems.extend(usage.problem_at(path, remedy));
+            }
+        }
+        problems
     }
 
     /// The bytes that each top-level path takes in the record.

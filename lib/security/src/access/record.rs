@@ -12,6 +12,10 @@ use super::{
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
 pub(super) const MAX_RECORD: usize = 512 << 10;
 
+pub(super) fn json_size(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
+}
+
 /// All grants, teams and workload policies of a cluster. Dereferences to its [`Grants`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -178,6 +182,7 @@ impl AccessRecord {
             AccessChange::Grant(grant) => {
                 self.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
                 self.rows.push(grant.clone());
+                self.tokens.grants.remove(&(grant.who.clone(), grant.path.clone()));
                 // Repeating a grant of the backup confirms it.
                 if let Some(review) = &mut self.review {
                     review.granted.insert((grant.who.clone(), grant.path.clone()));
@@ -221,33 +226,40 @@ impl AccessRecord {
     /// Checks a changed copy of this record, and returns it as the next version; see [`AccessRecord::change`].
     pub fn commit(
         &self,
-        mut new: AccessRecord,
+        new: AccessRecord,
         author: &Subject,
         logins: &[String],
     ) -> Result<AccessRecord, String> {
-        new.version = self.version + 1;
-        let is_delegated = !self.has_admin(author, &[]);
-        new.update_guests(self, is_delegated);
-        new.update_tokens(self);
-        new.update_review(self);
-        // Tokens have their own limit, so that a full record never prevents a revocation.
-        let bytes = new.to_json().len() - new.tokens.bytes();
-        if bytes > MAX_RECORD && bytes > self.to_json().len() - self.tokens.bytes() {
-            let most = MAX_RECORD >> 10;
-            return Err(format!(
-                "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or at parent \
-                 paths"
-            ));
-        }
-        // Servers redeem the invitations of a team's admins.
-        if is_delegated || author.is_server() {
-            new.check_shares(self, bytes)?;
-        }
+        self.commit_at(new, author, logins, 0)
+    }
+
+    /// Like [`AccessRecord::commit`], but the grants of CI tokens that have expired by `now`, in seconds since 1970, make
+    /// room for the change.
+    pub fn commit_at(
+        &self,
+        mut new: AccessRecord,
+        author: &Subject,
+        logins: &[String],
+        now: u64,
+    ) -> Result<AccessRecord, String> {
         if self.has_admin(author, logins) && !new.has_admin(author, logins) {
             return Err("After this change no user could change permissions; first make one admin: \
                         tepui access grant NAME admin"
                 .to_owned());
         }
-        Ok(new)
+        new.version = self.version + 1;
+        let is_delegated = !self.has_admin(author, &[]);
+        new.update_tokens(self);
+        // This follows the check for an admin, so that a token can always revoke itself.
+        new.remove_unused_grants();
+        loop {
+            new.update_guests(self, is_delegated);
+            new.update_review(self);
+            // Servers redeem the invitations of a team's admins.
+            let Err(full) = new.check_size(self, is_delegated || author.is_server()) else { return Ok(new) };
+            if !new.evict_dead_grants(&full.path, full.excess, now) {
+                return Err(full.message);
+            }
+        }
     }
 }

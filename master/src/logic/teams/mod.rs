@@ -118,7 +118,8 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
         state.policy.require(author, Action::UpdateQuota, &Object::role(name))?;
     }
     draft.update_team_records(state.now.wall);
-    let grants = before.grants.commit(draft, author, &request.logins).map_err(CallError::Invalid)?;
+    let now = super::tokens::unix_secs(state);
+    let grants = before.grants.commit_at(draft, author, &request.logins, now).map_err(CallError::Invalid)?;
     if !request.force {
         require_check(&before.grants, request)?;
         grants::check_frameworks(state, &before, &grants)?;

@@ -12,6 +12,8 @@ use super::tokens::{MAX_VALIDITY, Token};
 use crate::{ClusterError, DAY, HostInfo, HostKind};
 
 pub(super) const MAX_HOSTS: usize = 100_000;
+/// Number of revoked keys below which even expired ones are kept, since the clock may be ahead.
+const MIN_KEPT_REVOCATIONS: usize = 1000;
 /// How long a key stays revoked after its certificate has expired, in seconds, to tolerate clock skew.
 pub(super) const REVOCATION_MARGIN: u64 = DAY;
 
@@ -97,7 +99,9 @@ impl Ledger {
             .then(|| info.certificate_until.max(now + MAX_VALIDITY) + REVOCATION_MARGIN);
         // Drop one old entry at most, so that the change stays small enough to be written atomically.
         let old = self.removed.rows().iter().find(|(_, host)| host.has_expired(now));
-        if let Some(hash) = old.map(|(hash, _)| hash.clone()) {
+        if let Some(hash) = old.map(|(hash, _)| hash.clone())
+            && self.removed.rows().len() >= MIN_KEPT_REVOCATIONS
+        {
             self.removed.remove(&hash);
         }
         self.removed.insert(

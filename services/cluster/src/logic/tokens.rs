@@ -10,9 +10,7 @@ use crate::{DAY, NewToken, Reason, Refusal, TokenInfo, TokenKind};
 
 /// Longest validity of a token in seconds.
 pub(super) const MAX_VALIDITY: u64 = 365 * DAY;
-/// How long an expired token is kept, in seconds, so that using it gets a precise error.
-const EXPIRED_TOKEN_AGE: u64 = 7 * DAY;
-const MAX_TOKENS: usize = 1000;
+pub(crate) const MAX_TOKENS: usize = 1000;
 /// How long a client whose response was lost can repeat its login, in seconds.
 const REPEAT_TIME: u64 = 60;
 
@@ -134,16 +132,20 @@ impl Ledger {
         self.add_token(hash, Token::new(info, version), now)
     }
 
-    /// Adds a token, and drops old ones.
+    /// Adds a token. Unusable ones stay until their room is needed, so that a jump of the clock erases none.
     pub(super) fn add_token(&mut self, hash: String, token: Token, now: u64) -> Result<(), Refusal> {
         // With `tepui ca` each host needs its own token.
         let (limit, command) =
             if token.names.is_some() { (MAX_HOSTS, "ca remove") } else { (MAX_TOKENS, "token revoke") };
-        let is_full = self.tokens.rows().len() >= limit;
-        self.tokens.retain(|token| match is_full {
-            true => token.is_usable(now),
-            false => now < token.info.until + EXPIRED_TOKEN_AGE,
-        });
+        let mut unusable: Vec<(u64, String)> = Vec::new();
+        for (hash, token) in self.tokens.rows().iter().filter(|(_, token)| !token.is_usable(now)) {
+            unusable.push((token.info.until, hash.clone()));
+        }
+        unusable.sort();
+        unusable.truncate((self.tokens.rows().len() + 1).saturating_sub(MAX_TOKENS));
+        for (_, hash) in unusable {
+            self.tokens.remove(&hash);
+        }
         if self.tokens.rows().len() >= limit {
             let why = format!("there are {limit} valid tokens already; revoke some with `tepui {command}`");
             return Err(Reason::Conflict.because(why));

@@ -117,7 +117,7 @@ async fn list(State(handle): State<Handle>, Extension(caller): Extension<Caller>
     let row = |token: TokenInfo| {
         let state = match policy.as_ref().map(|policy| check(&policy.grants, &token)) {
             None | Some(Ok(())) => "valid",
-            Some(Err(Lapse::Maker(_) | Lapse::ForeignName(_))) => "suspended",
+            Some(Err(Lapse::Maker(_) | Lapse::ForeignName(_) | Lapse::ProgramName(_))) => "suspended",
             Some(Err(Lapse::TeamDeleted(_) | Lapse::UserRemoved(_))) => return None,
         };
         let mut row = json!(token);

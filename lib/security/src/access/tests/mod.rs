@@ -3,4 +3,5 @@
 mod acl_files;
 mod admission;
 mod grants;
+mod room;
 mod tokens;

@@ -86,8 +86,6 @@ fn expired_tokens_are_listed_for_a_week_unless_they_are_replaced() {
     let listed = |now| record.tokens.listed(now).map(|(id, _)| id.as_str()).collect::<Vec<_>>();
     assert_eq!(listed(3 * NOW), ["a2", "b"]);
     assert_eq!(listed(2 * NOW + 7 * 86_400), ["a2"]);
-    record.apply(&TokenChange::KeepRestored.at(3 * NOW)).unwrap();
-    assert!(record.tokens.get("a").is_none() && record.tokens.get("b").is_some());
 }
 
 #[test]

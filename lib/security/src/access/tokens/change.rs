@@ -1,21 +1,16 @@
 //! Issues and revokes tracked tokens.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
+use super::room::MAX_BYTES;
 use super::{Cutoff, Invitation, IssuedKind, IssuedToken, MICROS, Maker, Tokens, includes_role};
+use crate::access::record::json_size;
 use crate::access::{AccessChange, AccessRecord, Grant, Path, Role, Subject, Who};
 
-/// Lifetime of a login in seconds. Its row is kept for as long again, since join tokens may refer to it.
-const LOGIN_LIFETIME: u64 = 365 * 86_400;
-/// Maximum size of all tokens as JSON, in bytes: about 2,000.
-const MAX_BYTES: usize = 384 << 10;
-/// The rest is reserved for admins of the cluster.
-const MAX_DELEGATED_BYTES: usize = MAX_BYTES / 4 * 3;
-/// Maximum size of the tokens of one top-level path: about 100.
-const MAX_TEAM_BYTES: usize = 20 << 10;
+/// Lifetime of a login in seconds.
+pub(super) const LOGIN_LIFETIME: u64 = 365 * 86_400;
 /// Number of names per top-level path whose loss of a role is remembered.
 const MAX_DEMOTIONS: usize = 64;
 
@@ -93,10 +88,6 @@ impl TokenChange {
     }
 }
 
-fn json_size(value: &impl Serialize) -> usize {
-    serde_json::to_vec(value).map_or(0, |json| json.len())
-}
-
 impl Tokens {
     /// Adopts the revocations in an agent's copy from before a restore. Returns whether anything has changed.
     pub fn adopt_revocations(&mut self, copy: &Tokens) -> bool {
@@ -119,44 +110,33 @@ impl Tokens {
         }
         *self != before
     }
-
-    /// Their size in the record.
-    pub(in crate::access) fn bytes(&self) -> usize {
-        if self.is_empty() { 0 } else { json_size(self) }
-    }
-
-    fn drop_expired(&mut self, now: u64) {
-        let used: BTreeSet<String> =
-            self.current(now).filter_map(|(_, token)| token.limiting_maker()?.via.clone()).collect_tree();
-        // Reports of expired tokens must not take the room of new ones.
-        let expired = if self.bytes() > MAX_BYTES / 2 { Vec::new() } else { self.expiring(now, now) };
-        let reported: BTreeSet<String> = expired.into_iter().map(|(id, _)| id.clone()).collect_tree();
-        self.issued.retain(|id, token| match token.kind {
-            IssuedKind::Login => now < token.until.saturating_add(LOGIN_LIFETIME) || used.contains(id),
-            IssuedKind::Ci => now < token.until || reported.contains(id),
-        });
-    }
 }
 
 impl AccessRecord {
     pub(in crate::access) fn change_tokens(&mut self, change: &TokenChange, now: u64) -> Result<(), String> {
-        self.tokens.drop_expired(now);
         match change.clone() {
             TokenChange::Redeem(redemption) => self.redeem(redemption, now)?,
             TokenChange::Create { id, grant, until, maker, key } => {
                 let name = grant.who.to_string();
                 self.protect_roles_of_person(&grant, now)?;
                 let limit = Some((grant.role, grant.path.clone()));
+                let grant_key = (grant.who.clone(), grant.path.clone());
+                let is_for_tokens = self.tokens.grants.contains(&grant_key)
+                    || !self.rows.iter().any(|row| row.who == grant.who && row.path == grant.path);
                 let token = IssuedToken {
                     kind: IssuedKind::Ci,
                     name,
                     serial: 0,
+                    created: None,
                     until,
                     limit,
                     maker,
                     key: Some(key),
                 };
                 self.issue(&id, token, Some(grant), now)?;
+                if is_for_tokens {
+                    self.tokens.grants.insert(grant_key);
+                }
                 self.require_backing(&id, now)?;
             }
             TokenChange::Revoke { id } => drop(self.tokens.issued.remove(&id)),
@@ -191,8 +171,9 @@ impl AccessRecord {
             return Err(format!("{name} is not the name of a user"));
         }
         self.tokens.issued.retain(|_, token| token.name != name);
-        let cutoff = Cutoff { time: now, version: self.version };
-        self.tokens.cutoffs.insert(name, cutoff);
+        // A clock that was set back must not undo an earlier revocation.
+        let time = self.tokens.cutoffs.get(&name).map_or(now, |earlier| earlier.time.max(now));
+        self.tokens.cutoffs.insert(name, Cutoff { time, version: self.version });
         Ok(())
     }
 
@@ -236,10 +217,14 @@ impl AccessRecord {
             .check_invitation(&invitation, now)
             .map_err(|lapse| format!("the join token is no longer valid: {lapse}; ask for a new one"))?;
         let grant = self.grant_of_invitation(&invitation);
+        // The person relies on all grants of the name, also on those of former CI tokens.
+        let who = Who::Name(invitation.name.clone());
+        self.tokens.grants.retain(|(holder, _)| *holder != who);
         let token = IssuedToken {
             kind: IssuedKind::Login,
             name: invitation.name,
             serial: 0,
+            created: None,
             until: now + LOGIN_LIFETIME,
             limit,
             maker: invitation.origin.maker,
@@ -263,27 +248,14 @@ impl AccessRecord {
             }
             self.apply(&AccessChange::Grant(grant))?;
         }
-        self.check_room(&token, now)?;
+        self.make_room(&token, now)?;
         let serials = self.tokens.serials;
         token.serial = (now * MICROS).max(serials.map_or(0, |(_, last)| last + 1));
+        if token.created() != now {
+            token.created = Some(now);
+        }
         self.tokens.serials = Some((serials.map_or(token.serial, |(first, _)| first), token.serial));
         self.tokens.issued.insert(id.to_owned(), token);
-        Ok(())
-    }
-
-    fn check_room(&self, new: &IssuedToken, now: u64) -> Result<(), String> {
-        let is_admin =
-            |maker: &Maker| includes_role(&self.maker_roles(maker, now), Role::Admin, &Path::root());
-        let is_delegated = !new.maker.as_ref().is_none_or(is_admin);
-        let path = new.path().top_level();
-        let of_team = self.tokens.current(now).filter(|(_, token)| path.covers(&token.path()));
-        let remedy = "revoke some with `tepui token revoke`";
-        if is_delegated && of_team.map(|row| json_size(&row)).sum::<usize>() > MAX_TEAM_BYTES {
-            return Err(format!("{path} has reached a team's limit of logins and tokens; {remedy}"));
-        }
-        if self.tokens.bytes() > if is_delegated { MAX_DELEGATED_BYTES } else { MAX_BYTES } {
-            return Err(format!("The cluster has reached its limit of logins and tokens; {remedy}"));
-        }
         Ok(())
     }
 

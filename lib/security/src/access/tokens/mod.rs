@@ -7,14 +7,15 @@
 
 mod change;
 mod origin;
+mod room;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{AccessRecord, Path, Role, Subject, TokenScope};
+use super::{AccessRecord, Path, Role, Subject, TokenScope, Who};
 use crate::authenticator::Principal;
 use crate::jwt::BadToken;
 
@@ -23,7 +24,7 @@ pub use origin::{Invitation, Lapse, Maker, Origin};
 
 const MICROS: u64 = 1_000_000;
 /// How long an expired CI token is listed and reported, in seconds.
-const EXPIRED_AGE: u64 = 7 * 86_400;
+pub const EXPIRED_AGE: u64 = 7 * 86_400;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -41,6 +42,9 @@ pub struct IssuedToken {
     pub name: String,
     /// Its creation in microseconds since 1970, raised where necessary to exceed all earlier serials.
     pub serial: u64,
+    /// Its creation in seconds since 1970, if the serial is ahead of that, as after a correction of the clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    created: Option<u64>,
     /// Its expiry in seconds since 1970.
     pub until: u64,
     /// The most that it allows; none for all rights of its name.
@@ -61,7 +65,7 @@ impl IssuedToken {
 
     /// Its creation in seconds since 1970.
     pub fn created(&self) -> u64 {
-        self.serial / MICROS
+        self.created.unwrap_or(self.serial / MICROS)
     }
 
     /// The claims of its JWT.
@@ -96,6 +100,9 @@ struct Cutoff {
 #[serde(default)]
 pub struct Tokens {
     issued: BTreeMap<String, IssuedToken>,
+    /// The holders and paths of the grants that were made only for CI tokens. Each goes with its last token.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) grants: BTreeSet<(Who, Path)>,
     /// The first and last serial that this record has seen. A later JWT is newer than this copy, and an earlier one is
     /// from before a master without tokens rewrote the record. Both count as untracked.
     serials: Option<(u64, u64)>,
@@ -268,6 +275,22 @@ impl AccessRecord {
         Some(match token.limiting_maker() {
             Some(maker) => intersect(&own, &self.maker_roles(maker, now)),
             None => own,
+        })
+    }
+
+    /// Whether the name of a CI token has lost the role for which the token was created.
+    pub fn lacks_role(&self, token: &IssuedToken) -> bool {
+        let (IssuedKind::Ci, Some((role, path))) = (token.kind, &token.limit) else { return false };
+        !includes_role(&self.granted_roles(&Subject::named(&token.name)), *role, path)
+    }
+
+    /// The login of a cluster admin that expires last, even if it has expired.
+    pub fn last_admin_login(&self) -> Option<&IssuedToken> {
+        let mut logins: Vec<&IssuedToken> = self.tokens.issued.values().collect();
+        logins.retain(|token| token.kind == IssuedKind::Login && token.path().is_root());
+        logins.sort_by_key(|token| token.until);
+        logins.into_iter().rfind(|token| {
+            includes_role(&self.granted_roles(&Subject::named(&token.name)), Role::Admin, &Path::root())
         })
     }
 

@@ -70,6 +70,8 @@ pub enum Lapse {
          user, run `tepui team update TEAM --add={0}`"
     )]
     ForeignName(String),
+    #[error("the name '{0}' belongs to a CI token; choose another name, or revoke that token first")]
+    ProgramName(String),
 }
 
 impl AccessRecord {
@@ -145,14 +147,24 @@ impl AccessRecord {
             return Err(Lapse::UserRemoved(name.clone()));
         }
         self.check_maker(origin, path, now)?;
-        if self.check_maker(origin, &Path::root(), now).is_ok() {
-            return Ok(None);
-        }
+        let is_delegated = self.check_maker(origin, &Path::root(), now).is_err();
         // SSO names people by their address.
-        if name.contains('@') || !self.reach_of_name(name, now).iter().all(|at| path.top_level().covers(at)) {
+        let is_foreign = || {
+            name.contains('@') || !self.reach_of_name(name, now).iter().all(|at| path.top_level().covers(at))
+        };
+        if is_delegated && is_foreign() {
             return Err(Lapse::ForeignName(name.clone()));
         }
-        Ok(Some((Role::Admin, path.clone())))
+        if self.is_program(name, now) {
+            return Err(Lapse::ProgramName(name.clone()));
+        }
+        Ok(is_delegated.then(|| (Role::Admin, path.clone())))
+    }
+
+    /// Whether a name has a CI token, and no login.
+    fn is_program(&self, name: &str, now: u64) -> bool {
+        let mut tokens = self.tokens.issued.values().filter(|token| token.name == name);
+        tokens.clone().all(|token| token.kind == IssuedKind::Ci) && tokens.any(|token| now < token.until)
     }
 
     /// The grant that an invitation makes if it is used now.

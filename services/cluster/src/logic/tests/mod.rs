@@ -199,6 +199,32 @@ fn a_dead_server_is_replaced_and_its_key_stays_revoked() {
 }
 
 #[test]
+fn a_jump_of_the_clock_erases_no_token_or_revocation_and_dead_tokens_make_room() {
+    let mut cluster = Cluster::new();
+    let removed = key();
+    cluster.join("agent", 4, HostKind::Agent, &removed).unwrap();
+    cluster.join("agent", 5, HostKind::Agent, &key()).unwrap();
+    cluster.remove(4).unwrap();
+    cluster.now += 5000 * DAY;
+    cluster.token("future", NewToken::agent()).unwrap();
+    cluster.remove(5).unwrap();
+    cluster.now = START;
+    assert!(cluster.is_revoked(&removed));
+    cluster.join("agent", 6, HostKind::Agent, &key()).unwrap();
+
+    let mut ledger = Ledger::new();
+    let mut create = |number: usize, now| {
+        ledger.create_token(format!("{number:064}"), NewToken::agent(), Default::default(), 0, now)
+    };
+    for number in 0..tokens::MAX_TOKENS {
+        create(number, START + number as u64).unwrap();
+    }
+    assert!(create(tokens::MAX_TOKENS, START).is_err());
+    create(tokens::MAX_TOKENS, START + 2 * DAY).unwrap();
+    assert_eq!(ledger.tokens.rows().keys().next(), Some(&format!("{:064}", 1)));
+}
+
+#[test]
 fn user_token_is_single_use() {
     let mut cluster = Cluster::new();
     cluster.token("user", NewToken::user(User::first_admin())).unwrap();
