@@ -1,8 +1,10 @@
 //! Admission checks for a team's workloads: its workload policy, and its share of the store.
 
 use model::docker::{NetworkError, Parameters, resolve_network};
+use model::limits::Usage;
 use model::named_volumes::{NamedVolume, VolumeError, named_source};
 use model::networks::wanted;
+use model::problems::Problem;
 use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation};
 use wire::v1;
 
@@ -78,7 +80,15 @@ pub fn editable_paths(rights: &Rights) -> Vec<Path> {
 /// The path whose limits a client's workload counts against. There are none without a workload policy, and none for
 /// clients that may edit the whole cluster.
 pub fn limited_team(grants: &AccessRecord, rights: &Rights, workload: &Path) -> Option<Path> {
-    let restrictions = grants.restrictions_at(workload).filter(|_| !rights.may_all(&[Action::EditApp]))?;
+    if rights.may_all(&[Action::EditApp]) {
+        return None;
+    }
+    limited_path(grants, workload)
+}
+
+/// The path whose limits a workload counts against, if a member of a team changes it.
+pub fn limited_path(grants: &AccessRecord, workload: &Path) -> Option<Path> {
+    let restrictions = grants.restrictions_at(workload)?;
     Some(if restrictions.path.is_root() { workload.top_level() } else { restrictions.path.clone() })
 }
 
@@ -111,5 +121,17 @@ impl TeamUsage {
             return Ok(());
         };
         Err(TeamLimit { team: team.clone(), limit })
+    }
+
+    /// The limits that are nearly reached.
+    pub fn problems(&self, team: &Path, kinds: &str) -> Vec<Problem> {
+        let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        let stored = format!("stored {kinds}");
+        let usages = [
+            Usage::count(kinds, self.definitions, MAX_TEAM_DEFINITIONS),
+            Usage::bytes(&stored, self.bytes as u64, MAX_TEAM_BYTES as u64),
+            Usage::count("instances", size(self.instances), size(MAX_TEAM_INSTANCES)),
+        ];
+        usages.iter().filter_map(|usage| usage.problem_at(team, "delete some")).collect()
     }
 }

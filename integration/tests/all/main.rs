@@ -48,6 +48,7 @@ mod killed_agent_executors;
 mod launch;
 mod libmesos;
 mod limits;
+mod limits_page;
 mod log_rotation;
 mod lost_ensemble;
 mod lost_master;

@@ -13,6 +13,8 @@ use crate::file_names;
 
 /// The only volume driver.
 pub const DRIVER: &str = "local";
+/// Maximum number of volumes of one top-level path on an agent.
+pub const MAX_VOLUMES_PER_AGENT: usize = 1000;
 /// Maximum length of a name without its directory, in bytes.
 const MAX_NAME_LENGTH: usize = 128;
 /// Maximum number of characters of a user's text that a message repeats.

@@ -31,6 +31,7 @@ mod ids;
 mod images;
 mod invariants;
 mod launch;
+mod limits;
 mod lost_grants;
 mod maintenance;
 mod networks;

@@ -19,6 +19,7 @@ impl State {
             super::claims::shared_names,
             super::agent_problems::of_stranded_workloads,
             super::teams::restrict::problems,
+            super::limits::problems,
         ];
         sources.iter().flat_map(|source| source(self)).collect()
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::history::is_commit;
+use model::limits::Usage;
+use model::problems::Problem;
 use model::stacks::{
     LEASE_TIME, Lease, MAX_HISTORY, NOT_FINISHED, Origin, StackChange, StackRecord, StackRequest,
     StackResult, StackSettings,
@@ -81,15 +83,31 @@ fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
     let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
     siblings().nth(MAX_NESTED_STACKS - 1)?;
     siblings()
-        .filter(|one| {
-            one.lease.is_none()
-                && one.last_result.is_none()
-                && one.settings.volumes.is_empty()
-                && one.settings.hosts.is_empty()
-        })
+        .filter(|record| is_evictable(record))
         // A stack that was deleted a moment ago may be about to return.
         .min_by(|one, other| deletion_time(one).total_cmp(&deletion_time(other)))
         .map(|one| one.name.clone())
+}
+
+fn is_evictable(record: &StackRecord) -> bool {
+    record.lease.is_none()
+        && record.last_result.is_none()
+        && record.settings.volumes.is_empty()
+        && record.settings.hosts.is_empty()
+}
+
+/// The top-level paths that have nearly the maximum number of stacks.
+pub(super) fn limit_problems(table: &StackTable) -> Vec<Problem> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for record in table.values().filter(|record| !is_evictable(record)) {
+        if let Some((top, _)) = record.name.split_once('/') {
+            *counts.entry(top).or_default() += 1;
+        }
+    }
+    let remedy = "delete some with their volumes; `tepui compose ls` lists them";
+    let problem =
+        |(top, count)| Usage::count("stacks", count, MAX_NESTED_STACKS).problem_at(Path::of(top), remedy);
+    counts.into_iter().filter_map(problem).collect()
 }
 
 fn deletion_time(record: &StackRecord) -> f64 {

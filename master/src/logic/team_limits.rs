@@ -22,7 +22,7 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of a team's frameworks. One with several roles counts once for each.
 pub(super) const MAX_FRAMEWORKS: usize = 256;
 /// Maximum number of a team's reserved resources and volumes on one agent.
-const MAX_RESERVATIONS: usize = 400;
+pub(super) const MAX_RESERVATIONS: usize = 400;
 /// Maximum size of their descriptions in bytes.
 const MAX_RESERVATION_BYTES: usize = 400 << 10;
 /// Number of an agent's ports that a team may always have, even if that is more than half of them.

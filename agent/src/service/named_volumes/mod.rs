@@ -36,7 +36,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use images::SnapshotError;
 use model::file_names::{decode, encode};
-use model::named_volumes::{VolumePath, is_volume_id};
+use model::named_volumes::{MAX_VOLUMES_PER_AGENT, VolumePath, is_volume_id};
 use model::volumes::ExpectedVolume;
 use model::{CollectTree as _, ContainerId};
 use rustix::fs::{CWD, RenameFlags};
@@ -57,8 +57,6 @@ pub(crate) use project_records::{PROJECT_RECORDS, project_records};
 pub(crate) use project_source::{ProjectFile, ProjectSource};
 pub(crate) use reports::VolumeReports;
 
-/// Maximum number of volumes of one top-level path on an agent.
-const MAX_VOLUMES: usize = 1000;
 /// Maximum number of deleted volumes whose ids are remembered.
 const MAX_DELETED: usize = 2000;
 const ID_FILE: &str = "id";
@@ -87,8 +85,8 @@ pub(crate) enum NamedVolumeError {
     #[error("The volume {0} is sealed for a move")]
     Sealed(VolumePath),
     #[error(
-        "The volume {0} can't be created: this agent has the maximum of {MAX_VOLUMES} named volumes for its top-level \
-         path; delete some with `tepui volume delete`"
+        "The volume {0} can't be created: this agent has the maximum of {MAX_VOLUMES_PER_AGENT} named volumes for its \
+         top-level path; delete some with `tepui volume delete`"
     )]
     TooMany(VolumePath),
     #[error(
@@ -289,7 +287,7 @@ impl NamedVolumes {
     fn check_count(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
         let is_sibling =
             |other: &&VolumePath| other.role().split('/').next() == path.role().split('/').next();
-        if self.all()?.iter().filter(is_sibling).count() >= MAX_VOLUMES {
+        if self.all()?.iter().filter(is_sibling).count() >= MAX_VOLUMES_PER_AGENT {
             return Err(NamedVolumeError::TooMany(path.clone()));
         }
         Ok(())
@@ -569,7 +567,7 @@ mod tests {
     fn volume_limit_applies_per_top_level_path() {
         let work = tempfile::tempdir().unwrap();
         let volumes = NamedVolumes::new(&Paths::new(work.path()));
-        for number in 0..MAX_VOLUMES {
+        for number in 0..MAX_VOLUMES_PER_AGENT {
             fs::create_dir_all(volumes.directory(&format!("/shop/eu/{number}").parse().unwrap())).unwrap();
         }
         let create = |path: &str| volumes.create(&path.parse().unwrap());

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use model::limits::Usage;
 use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY, retention_flags};
 use model::volumes::transfers::{Backup, Member, Order, SCHEDULED_JOB, VolumeRef};
+use serving::problems::{self, Subject};
 
 use super::catalogue::Snapshot;
 use super::job::Job;
@@ -25,6 +27,11 @@ const PROBE_DELAY: Duration = Duration::from_secs(10);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
 /// Enough to remove the lock of a killed run.
 const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The source of the problem that a volume has nearly the maximum number of manual backups.
+pub(super) fn limit_source(volume: &VolumeRef) -> String {
+    format!("manual backups of {volume}")
+}
 
 /// restic splits tags at commas, and trims them.
 fn tag(key: &str, value: &str) -> String {
@@ -183,14 +190,17 @@ impl Transfers {
         // Without restic, no app needs to pause.
         super::snapshot::program(PROGRAM)?;
         if order.transfer.job != SCHEDULED_JOB
-            && self.team_of(volume).is_some()
-            && restic.list(volume)?.iter().filter(|one| !one.is_scheduled()).count()
-                >= MAX_TEAM_BACKUPS as usize
+            && let Some(team) = self.team_of(volume)
         {
-            return Err(refused(format!(
-                "a team may keep {MAX_TEAM_BACKUPS} manual backups of a volume; delete some with `tepui volume purge \
-                 {volume} --backup=ID`"
-            )));
+            let count = restic.list(volume)?.iter().filter(|backup| !backup.is_scheduled()).count();
+            let limit = MAX_TEAM_BACKUPS as usize;
+            let remedy = format!("delete some with `tepui volume purge {volume} --backup=ID`");
+            let usage = Usage::count("manual backups", (count + 1).min(limit), limit);
+            let problem = usage.problem(Subject::new("volume", volume), &remedy);
+            problems::set(&limit_source(volume), problem.map(|problem| problem.owned_by(team)));
+            if count >= limit {
+                return Err(refused(format!("a team may keep {limit} manual backups of a volume; {remedy}")));
+            }
         }
         let _turn = lock(&self.restic_turn);
         // Only root can show restic the data under the name that a backup has.

@@ -56,6 +56,8 @@ impl Transfers {
             arguments.extend(backups.iter().map(|backup| backup.id.as_str()));
             restic.run(&arguments)?;
         }
+        // The next manual backup counts them again.
+        serving::problems::clear(&super::backups::limit_source(volume));
         restic.measure().map(drop)
     }
 

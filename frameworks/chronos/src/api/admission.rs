@@ -2,12 +2,14 @@
 //!
 //! A job that is older than its policy can still be disabled and deleted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::problems::Problem;
 use model::resources::{Amount, Ranges};
 use model::{AgentId, Resource, TaskId};
 use scheduling::records::encode;
-use scheduling::teams::{TeamUsage, limited_team};
+use scheduling::teams::{TeamUsage, limited_path, limited_team};
 use scheduling::{Agent, LaunchInfo};
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
@@ -118,6 +120,19 @@ impl Admission<'_> {
         restrictions
             .check_role(role)
             .map_err(|why| refuse(format!("{why}. Submit the job again to get that role")))
+    }
+
+    /// The limits of teams that are nearly reached.
+    pub fn limit_problems(&self) -> Vec<Problem> {
+        let mut by_team = BTreeMap::<Path, TeamUsage>::new();
+        for (name, job) in self.view.jobs.iter() {
+            if let Some(team) = limited_path(self.grants, &Path::of(&job.spec.path(name))) {
+                let usage = by_team.entry(team).or_default();
+                usage.definitions += 1;
+                usage.bytes += encode(&*job.spec).len();
+            }
+        }
+        by_team.iter().flat_map(|(team, usage)| usage.problems(team, "jobs")).collect()
     }
 
     fn check_limits(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {

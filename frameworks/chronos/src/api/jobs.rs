@@ -183,7 +183,8 @@ impl ApiRequest {
             Route::Summary => Ok(ok(&view.summary_json())),
             Route::Search => self.search(&view),
             Route::Problems => {
-                Ok(ok(&json!(self.leader.problem_list("chronos", view.problems(self.now), &self.rights))))
+                let problems = [view.problems(self.now), self.admission(&view).limit_problems()].concat();
+                Ok(ok(&json!(self.leader.problem_list("chronos", problems, &self.rights))))
             }
             Route::Overview => {
                 let overview = view.overview(self.now, &ListQuery::new(|name| self.parameters.get(name)));

@@ -111,8 +111,11 @@ fn a_team_cannot_fill_the_store_with_jobs_or_runs() {
     assert!(run(&chronos, "a".repeat(4000)) && !run(&chronos, "a".repeat(5000)));
     (0..100).for_each(|_| drop(chronos.request(Request::Run(job("report"), None))));
     assert!(!run(&chronos, String::new()));
+    assert_eq!(as_member(&chronos, |anna| anna.limit_problems()), []);
     (1..MAX_TEAM_DEFINITIONS).for_each(|i| drop(chronos.put(&format!("j{i}"), json!({"group": "/shop"}))));
     submit(&mut chronos, &report).unwrap();
+    let warnings = as_member(&chronos, |anna| anna.limit_problems());
+    assert_eq!(warnings[0].cause, "the number of jobs is 1000, and the limit is 1000");
     report["name"] = "one-more".into();
     assert!(submit(&mut chronos, &report).map(drop).unwrap_err().contains("more than 1000 jobs"));
 }

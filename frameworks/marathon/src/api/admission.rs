@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 
 use model::CollectTree as _;
+use model::limits::Usage;
+use model::problems::{Problem, Subject};
 use scheduling::records::encode;
-use scheduling::teams::{Forbidden, TeamUsage, limited_team};
+use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team};
 use security::access::{AccessRecord, Action, Object, Path, Rights, Rule};
 
 use super::Refusal;
@@ -57,7 +59,7 @@ impl Admission<'_> {
         }
         let team_of = |id: &PathId| limited_team(self.grants, self.rights, &Path::of(id.as_str()));
         for team in growing.into_iter().filter_map(team_of).collect_tree::<BTreeSet<_>>() {
-            let usage = self.usage_after(&PathId::new(team.as_str()), change);
+            let usage = usage_after(self.view, &PathId::new(team.as_str()), change);
             usage
                 .check(&team, "apps, pods and groups")
                 .map_err(|limit| Refusal::new(403, limit.to_string()))?;
@@ -120,32 +122,50 @@ impl Admission<'_> {
             None => Ok(()),
         }
     }
+}
 
-    fn usage_after(&self, team: &PathId, change: &Change) -> TeamUsage {
-        let is_own = |id: &PathId| team.contains(id);
-        let instances = |count: Count| u64::from(count.number().unwrap_or(1));
-        let mut usage = TeamUsage::default();
-        for (id, app) in self.view.apps.iter().filter(|(id, _)| is_own(id)) {
-            usage.bytes += app.specs.values().map(|spec| spec.stored_size()).sum::<usize>();
-            if let Some(goal) = app.record.desired.as_ref().filter(|_| !change.apps.contains_key(id)) {
-                usage.definitions += 1;
-                usage.instances += instances(goal.count);
-            }
-        }
-        let changed = change.apps.iter().filter(|(id, _)| is_own(id));
-        for target in changed.filter_map(|(_, app)| app.target.as_ref()) {
+fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
+    let is_own = |id: &PathId| team.contains(id);
+    let instances = |count: Count| u64::from(count.number().unwrap_or(1));
+    let mut usage = TeamUsage::default();
+    for (id, app) in view.apps.iter().filter(|(id, _)| is_own(id)) {
+        usage.bytes += app.specs.values().map(|spec| spec.stored_size()).sum::<usize>();
+        if let Some(goal) = app.record.desired.as_ref().filter(|_| !change.apps.contains_key(id)) {
             usage.definitions += 1;
-            usage.instances += instances(target.count);
-            usage.bytes += encode(&target.spec).len();
+            usage.instances += instances(goal.count);
         }
-        let kept = self.view.groups.iter().filter(|(id, _)| !change.groups.contains_key(*id));
-        let changed = change.groups.iter().filter_map(|(id, group)| Some((id, group.as_ref()?)));
-        for (_, group) in kept.map(|(id, group)| (id, &**group)).chain(changed).filter(|(id, _)| is_own(id)) {
-            usage.definitions += 1;
-            usage.bytes += encode(group).len();
-        }
-        usage
     }
+    let changed = change.apps.iter().filter(|(id, _)| is_own(id));
+    for target in changed.filter_map(|(_, app)| app.target.as_ref()) {
+        usage.definitions += 1;
+        usage.instances += instances(target.count);
+        usage.bytes += encode(&target.spec).len();
+    }
+    let kept = view.groups.iter().filter(|(id, _)| !change.groups.contains_key(*id));
+    let changed = change.groups.iter().filter_map(|(id, group)| Some((id, group.as_ref()?)));
+    for (_, group) in kept.map(|(id, group)| (id, &**group)).chain(changed).filter(|(id, _)| is_own(id)) {
+        usage.definitions += 1;
+        usage.bytes += encode(group).len();
+    }
+    usage
+}
+
+/// The limits of teams, and the range of service ports, if they are nearly reached.
+pub fn limit_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
+    let ids = view.apps.keys().chain(view.groups.keys());
+    let teams: BTreeSet<Path> = ids.filter_map(|id| limited_path(grants, &Path::of(id.as_str()))).collect();
+    let mut problems = Vec::new();
+    for team in teams {
+        let usage = usage_after(view, &PathId::new(team.as_str()), &Change::default());
+        problems.extend(usage.problems(&team, "apps, pods and groups"));
+    }
+    let range = &view.settings.service_ports;
+    let goals = view.apps.values().filter_map(|app| app.record.desired.as_ref());
+    let ports: BTreeSet<u16> =
+        goals.flat_map(|goal| goal.spec.service_ports()).filter(|port| range.contains(port)).collect();
+    let usage = Usage::count("service ports", ports.len(), range.clone().count());
+    problems.extend(usage.problem(Subject::cluster(), "delete apps, or raise Marathon's --local_port_max"));
+    problems
 }
 
 /// Checks a definition against the workload policies, on the messages that would launch it.

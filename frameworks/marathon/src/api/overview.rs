@@ -78,6 +78,7 @@ impl ApiRequest {
     /// `GET /overview/problems`
     pub(super) fn problems(&self, mut problems: Vec<Problem>) -> Response {
         problems.extend(self.view().problems(self.now));
+        problems.extend(super::admission::limit_problems(&self.view(), &self.grants));
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use marathon::api::Refusal;
-use marathon::api::admission::Admission;
+use marathon::api::admission::{Admission, limit_problems};
 use marathon::api::change::{self, Update};
 use marathon::api::schema::Cluster;
 use marathon::logic::{Change, Effect, Event, Offer, PathId, Quotas, Request, Spec, View};
@@ -310,6 +310,14 @@ fn a_team_cannot_fill_the_store() {
     assert_refused(fixture.put("/shop/web", &large), "32 MiB");
     fixture.client = "ops";
     fixture.put("/shop/web", &app(json!({"instances": MAX_TEAM_INSTANCES + 1}))).unwrap();
+    let warnings = |fixture: &Fixture| -> Vec<String> {
+        limit_problems(&fixture.scheduler.view(), &fixture.grants).iter().map(ToString::to_string).collect()
+    };
+    assert_eq!(
+        warnings(&fixture),
+        ["path /shop: the number of instances is 10001, and the limit is 10000; delete some"]
+    );
     fixture.client = "anna";
     fixture.put("/shop/web", &json!({"instances": 1})).unwrap();
+    assert_eq!(warnings(&fixture), [""; 0]);
 }

@@ -4,7 +4,9 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::limits::Usage;
 use model::networks::Subnet;
+use model::problems::Problem;
 use model::{CollectTree as _, CowMap, FrameworkId};
 use routing::claims::Claim;
 use security::access::Path;
@@ -197,6 +199,15 @@ impl ClaimTable {
             return Err(Refused::TooMany(owner.clone()));
         }
         Ok(())
+    }
+
+    /// The teams that have nearly the maximum number of rows.
+    pub(in crate::logic) fn limit_problems(&self) -> Vec<Problem> {
+        let problems = self.teams.iter().filter_map(|team| {
+            let usage = Usage::count("claims", **self.counts.get(team)?, MAX_PER_TEAM);
+            usage.problem_at(team, "delete apps, or release names that `tepui claim list` shows")
+        });
+        problems.collect()
     }
 
     /// Adds a row if its owner can have the name.

@@ -23,6 +23,7 @@ pub(super) use feedback::{
     reconcile,
 };
 pub(super) use requests::{of_framework, of_operator, refuse};
+pub(super) use validate::MAX_CHECKPOINTED;
 pub(super) use validate::disk_info;
 pub(crate) use validate::valid_resource;
 

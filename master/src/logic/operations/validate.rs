@@ -28,7 +28,7 @@ const MAX_OPEN_OPERATIONS: usize = 1000;
 /// Maximum size in bytes of all such operations on an agent.
 const MAX_OPEN_BYTES: usize = 16 << 20;
 /// Maximum number of reservations and volumes of an agent.
-const MAX_CHECKPOINTED: usize = 4000;
+pub(in crate::logic) const MAX_CHECKPOINTED: usize = 4000;
 /// Maximum size in bytes of the reservations and volumes of an agent.
 const MAX_CHECKPOINTED_BYTES: usize = 4 << 20;
 

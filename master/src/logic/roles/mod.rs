@@ -16,6 +16,7 @@ pub(crate) use table::apply_role_changes;
 pub use table::{RoleChange, RoleConfig, RoleQuota, RoleTable};
 pub(crate) use usage::{RoleUsage, role_usage};
 pub(crate) use validate::check_stored;
+pub(super) use validate::limit_problem;
 
 use super::call_error::CallError;
 use super::calls::OperatorCall;

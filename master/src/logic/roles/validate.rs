@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use model::limits::Usage;
 use model::overview::NamedAmounts;
+use model::problems::{Problem, Subject};
 use model::{CowMap, Role};
 use wire::v1;
 use wire::v1::quota::{QuotaConfig, QuotaRequest};
@@ -47,6 +49,13 @@ pub(super) fn changes(state: &State, action: RoleAction) -> Result<Vec<RoleChang
         return Err(CallError::Invalid(why));
     }
     Ok(changes)
+}
+
+/// Reports that the record of all quota and weights is nearly full.
+pub(in crate::logic) fn limit_problem(state: &State) -> Option<Problem> {
+    let usage =
+        Usage::bytes("quota and weights", table_bytes(&state.roles.stored) as u64, MAX_TABLE_BYTES as u64);
+    usage.problem(Subject::cluster(), "remove unused ones with `tepui quota delete`")
 }
 
 fn table_bytes(table: &Table) -> usize {

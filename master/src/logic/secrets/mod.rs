@@ -1,6 +1,7 @@
 //! Stored secrets: operators set and delete them, and launches get their values. Events, the state and the registry have
 //! them only encrypted. A value is decrypted only into a message that launches a task or pulls its image.
 
+mod limits;
 mod registry_logins;
 mod resolve;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use model::{CollectTree as _, Timestamp};
 use security::access::{AccessRecord, Path};
 use security::{Caller, Sealed, SecretsKeys};
 
+pub(super) use limits::limit_problems;
 pub(super) use resolve::Resolver;
 
 use super::call_error::CallError;

@@ -46,6 +46,7 @@ pub(super) use launch::{bind, check_launch};
 pub use operations::{AgentJob, Extent, OperationOrder, StepResult, Work};
 pub(super) use problems::problems;
 pub use protection::Coverage;
+pub(super) use protection::limit_problems;
 pub(super) use protection::on_team_created;
 pub(super) use removed_writers::before_removal;
 pub(super) use replacements::replace;

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use model::limits::Usage;
+use model::problems::Problem;
 use model::volumes::backups::{DuePurge, Schedule, Share, ShareLimit};
 use model::volumes::transfers::VolumeRef;
 use model::{CowMap, Role};
@@ -115,6 +117,28 @@ fn check_room(state: &State, path: &Path, kind: &str) -> Result<(), String> {
         return Err(format!("{team} has {MAX_TEAM_RECORDS} {kind}s; remove some"));
     }
     Ok(())
+}
+
+/// The teams whose backups nearly fill their share of the target, or that have nearly the maximum number of schedules.
+pub(in crate::logic) fn limit_problems(state: &State) -> Vec<Problem> {
+    let table = &state.volumes;
+    let mut problems = Vec::new();
+    for (team, share) in table.shares(&state.roles.stored, state.policy.grants.team_records.keys()) {
+        let Some(limit) = share.limit else { continue };
+        let remedy = format!("keep fewer, or have an admin run `tepui volume quota {team} SIZE`");
+        problems.extend(Usage::bytes("backups", share.used, limit).problem_at(Path::of(&team), remedy));
+    }
+    let mut schedules = BTreeMap::<Path, usize>::new();
+    for owner in table.entries_of("schedule").filter_map(BackupEntry::owner) {
+        *schedules.entry(owner.top_level()).or_default() += 1;
+    }
+    for (team, count) in schedules {
+        if state.policy.grants.team_id(&team).is_some() {
+            let usage = Usage::count("backup schedules", count, MAX_TEAM_RECORDS);
+            problems.extend(usage.problem_at(team, "replace some by one schedule at a parent path"));
+        }
+    }
+    problems
 }
 
 pub(super) fn set_coverage(

@@ -10,10 +10,13 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Extension, Router};
 use cluster::{Backup, Handle};
+use commands::backup::archive::MAX_CONTENT;
 use commands::backup::{RECORD_PATH, SNAPSHOT_PATH, snapshot_request};
 use coordination::HostPort;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use model::limits::Usage;
+use model::problems::Subject;
 use security::Caller;
 use serde_json::Value;
 use serving::{ErrorResponse, Json};
@@ -34,7 +37,11 @@ pub(super) async fn fetch_snapshot(handle: &Handle, stores: &Stores) -> anyhow::
     let Some(holder) = embedded.filter(|server| *server != handle.address()) else {
         let snapshot = tokio::time::timeout(READ_TIMEOUT, Snapshot::take(handle, stores)).await;
         let snapshot = snapshot.context("reading the stores timed out; see `tepui status`")??;
-        return Ok(serde_json::to_vec(&snapshot)?.into());
+        let json = serde_json::to_vec(&snapshot)?;
+        let usage = Usage::bytes("backups of the cluster", json.len() as u64, MAX_CONTENT as u64);
+        let problem = usage.problem(Subject::cluster(), "delete unused apps, jobs and secrets");
+        serving::problems::set("size of backups", problem);
+        return Ok(json.into());
     };
     let unreachable =
         || format!("the server {holder}, which has the cluster's state, doesn't answer; start it");

@@ -12,7 +12,7 @@ use crate::{Reason, Refusal};
 
 /// Seconds without a call after which a gateway loses its locks.
 const GATEWAY_TIMEOUT: u64 = 30;
-const MAX_FILES: usize = 10_000;
+pub(super) const MAX_FILES: usize = 10_000;
 
 #[derive(Debug)]
 struct Gateway {

@@ -26,6 +26,8 @@ use std::collections::BTreeMap;
 use authority::PublicKey;
 use authority::rotation::RotatedKey;
 use coordination::RecordChange;
+use model::limits::Usage;
+use model::problems::{Problem, Subject};
 use security::access::{Maker, Origin};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -155,6 +157,18 @@ impl State {
         let mut state = State::empty(view);
         state.add_host(first, None, now);
         state
+    }
+
+    /// The limits that are nearly reached.
+    pub(crate) fn limit_problems(&self) -> Vec<Problem> {
+        let hosts = Usage::count("hosts", self.ledger.hosts.rows().len(), ledger::MAX_HOSTS);
+        let certificates = Usage::count("ACME certificates", self.acme.files.rows().len(), acme::MAX_FILES);
+        let problems = [
+            hosts.problem(Subject::cluster(), "remove lost ones with `tepui agents remove`"),
+            certificates
+                .problem(Subject::cluster(), "use fewer host names; unused certificates go when they expire"),
+        ];
+        problems.into_iter().flatten().collect()
     }
 
     fn empty(view: ClusterView) -> State {

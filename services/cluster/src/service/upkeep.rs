@@ -8,16 +8,19 @@ use background::spawn_blocking;
 use coordination::HostPort;
 use model::error_chain;
 use model::problems::{Problem, Subject};
+use security::expiry::format_time;
 
 use super::Handle;
 use crate::host::{check_in, write_server_certificate};
 use crate::logic::Call;
-use crate::{ClusterError, Reason, host_port};
+use crate::{ClusterError, DAY, KeyFile, Reason, host_port};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of polls without any answer between two checks of this server's membership.
 const POLLS_PER_CHECK: u32 = 10;
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long before its expiry the CA is reported, in seconds. Its rotation also means new CI tokens.
+const CA_NOTICE: u64 = 180 * DAY;
 
 /// Adopts the newest view of any other server, and learns which one leads. This doesn't depend on ZooKeeper, whose
 /// members are in the view.
@@ -84,6 +87,14 @@ pub(super) async fn follow_revocations(handle: Handle) -> ClusterError {
     }
 }
 
+fn expiring_ca(until: u64, now: u64) -> Option<Problem> {
+    if now + CA_NOTICE < until {
+        return None;
+    }
+    let cause = format!("the certificate of the cluster's CA is valid only until {}", format_time(until));
+    Some(Problem::critical("ca_expiring", Subject::cluster(), cause, "run `tepui key rotate ca`"))
+}
+
 /// Renews this server's certificate, and reports its expiry to the leader. The first report marks the server as started.
 pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> ClusterError {
     let dir = handle.layout().tls();
@@ -98,6 +109,9 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
         {
             tracing::error!("failed to renew the certificate of this server: {}", error_chain(&error));
         }
+        let ca = authority::files::read(&handle.layout().key(KeyFile::CaCertificate)).ok();
+        let ca = ca.and_then(|pem| authority::validity(&pem));
+        serving::problems::set("expiry of the CA", ca.and_then(|ca| expiring_ca(ca.until, authority::now())));
         let until = authority::current_validity(&dir).map(|validity| validity.until);
         if let Some(certificate_until) = until.filter(|_| until != reported) {
             match handle.call(Call::ServerStarted { number, certificate_until }).await {
@@ -107,5 +121,16 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
             }
         }
         tokio::time::sleep(if reported.is_some() { CERTIFICATE_CHECK_INTERVAL } else { POLL_INTERVAL }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ca_is_reported_from_half_a_year_before_its_expiry() {
+        let is_reported = |day| expiring_ca(1000 * DAY, day * DAY).is_some();
+        assert_eq!([819, 820, 1001].map(is_reported), [false, true, true]);
     }
 }

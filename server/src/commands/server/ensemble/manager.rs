@@ -5,10 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::ensemble::{Config, Ensemble};
+use ::ensemble::{Config, Ensemble, status_of};
 use background::JoinSet;
 use cluster::{ClusterView, EnsembleMember, Handle, Storage};
 use model::CollectTree as _;
+use model::limits::Usage;
+use model::problems::{Problem, Subject};
+use model::size::parse_bytes;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -16,6 +19,7 @@ use super::access::Shared;
 use super::{Access, EnsembleError, Options, RetryLog, membership, plan};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const SIZE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A member whose server has been unreachable for this long is replaced by a spare server.
 const DEAD_AFTER: Duration = Duration::from_secs(30);
 
@@ -66,14 +70,31 @@ impl Runner {
         let mut views = self.shared.handle.view();
         let mut member_log = RetryLog::default();
         let mut change_log = RetryLog::default();
+        let mut size_checked = Instant::now();
         loop {
             let view = views.borrow_and_update().clone();
+            if size_checked.elapsed() >= SIZE_CHECK_INTERVAL {
+                serving::problems::set("size of ZooKeeper's data", self.check_size(&view).await);
+                size_checked = Instant::now();
+            }
             member_log.record("start ZooKeeper", &self.run_member(&view).await);
             change_log.record("change the ZooKeeper ensemble", &self.change_ensemble(&view).await);
             if let Ok(Err(_closed)) = timeout(CHECK_INTERVAL, views.changed()).await {
                 return;
             }
         }
+    }
+
+    /// Reports if the data nearly fills the heap of this server's member.
+    async fn check_size(&self, view: &ClusterView) -> Option<Problem> {
+        let id = self.member.as_ref()?.id;
+        let Shared { handle, options, tls, .. } = &*self.shared;
+        let status = status_of(&membership(plan::members(&view.storage), handle.ports()), tls).await;
+        let data = status.servers.iter().find(|server| server.id == id)?.data_bytes?;
+        let heap = parse_bytes(::ensemble::Flags::from(&options.member).heap_size.text())?;
+        // ZooKeeper needs the other half for the nodes' metadata, and for requests.
+        let usage = Usage::bytes("the records in ZooKeeper", data, heap / 2);
+        usage.problem(Subject::this_host(), "raise --heap_size, which must be twice as large as they are")
     }
 
     async fn stop_member(&mut self) {

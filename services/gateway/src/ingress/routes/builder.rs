@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use discovery::{Directory, DiscoveryPort, Task, TaskKey};
 use model::FrameworkId;
 use model::endpoints::{EndpointStatus, serving_status};
+use model::limits::Usage;
 use model::resources::Ranges;
 use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
 use security::access::PATH_LABEL;
@@ -133,6 +134,11 @@ impl TableBuilder {
             let own = std::mem::take(&mut instances.present);
             upstreams.push((app.workload.clone(), own.values().cloned().collect()));
             self.instances.extend(own);
+        }
+        for (team, routes) in used {
+            problems.extend(
+                Usage::count("ingress routes", routes, MAX_TEAM_ROUTES).problem_at(team, "remove some"),
+            );
         }
         problems.append(&mut claims.conflicts);
         self.problems = ProblemList::from_iter(problems).problems;
