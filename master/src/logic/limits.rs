@@ -158,14 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_reported_only_where_a_team_is_limited() {
+    fn secrets_are_reported_where_a_team_is_limited_and_old_copies_of_files_do_not_count() {
         let mut state = state();
         let sealed = SecretsKeys::parse(&"a".repeat(32)).unwrap().seal("", b"x").unwrap();
         let secret = Arc::new(StoredSecret { sealed, changed: Timestamp::ZERO, changed_by: String::new() });
-        for number in 0..400 {
+        for number in 0..399 {
             assert_eq!(warnings(&state), [""; 0]);
-            for team in ["shop", "ops"] {
-                let path = format!("/{team}/{number}").parse().unwrap();
+            for prefix in ["/shop/", "/ops/", "/shop/stack-config-"] {
+                let path = format!("{prefix}{number:016}").parse().unwrap();
                 Arc::make_mut(&mut state.secrets.table).insert(path, secret.clone());
             }
         }

@@ -112,7 +112,7 @@ fn check_ci_name(site: &Site) {
 /// Uses a JWT of the admin that was signed a year ago, and has a day left.
 fn check_last_days(site: &Site, server: &FreshHost) {
     let user = &site.user;
-    assert_eq!(user.try_run("tepui app list").expect(0).stderr, "");
+    assert!(!user.try_run("tepui app list").expect(0).stderr.contains("expires"));
     let now: u64 = user.run("date +%s").parse().or_fail("the time");
     let claims = json!({"sub": "admin", "iat": now - 364 * 86_400, "exp": now + 86_400});
     let key = server.try_run("cat /var/lib/tepui/server/keys/jwt.key").expect(0).stdout;

@@ -1,6 +1,7 @@
 //! Secrets of tasks: their paths, references to them, and redaction. Redaction removes the values before a task is shown
 //! or saved. It stays visible that there is a secret.
 
+pub mod copies;
 mod file_mode;
 mod path;
 mod uses;

@@ -1,9 +1,10 @@
 //! Reports the limits on secrets that are nearly reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
+use model::secrets::copies::without_digest;
 use security::access::{Grant, Path, Role};
 
 use super::{MAX_SECRETS, MAX_TEAM_BYTES, MAX_TEAM_SECRETS, MAX_TOTAL_BYTES};
@@ -34,7 +35,12 @@ fn is_limited(grant: &Grant, team: &Path) -> bool {
 pub(in crate::logic) fn limit_problems(state: &State) -> Vec<Problem> {
     let mut total = Stored::default();
     let mut by_team = BTreeMap::<Path, Stored>::new();
+    let mut files = BTreeSet::new();
     for (path, secret) in state.secrets.table.iter() {
+        // Only one copy of a mounted file counts, since those of old versions make room by themselves.
+        if without_digest(path.as_str()).is_some_and(|file| !files.insert(file)) {
+            continue;
+        }
         for stored in [&mut total, by_team.entry(Path::of(path.folder()).top_level()).or_default()] {
             stored.count += 1;
             stored.bytes += secret.sealed.bytes.len();
