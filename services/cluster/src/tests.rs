@@ -110,6 +110,30 @@ async fn hosts_join_through_any_server_and_track_membership() {
 }
 
 #[tokio::test]
+async fn an_agent_renews_a_due_certificate_when_it_connects() {
+    let hosts = Hosts::new(5);
+    let server = hosts.server(1, None).await;
+    let token = server.handle().create_token(NewToken::agent()).await.unwrap();
+    let agent = hosts.agent("a", 4, &token).await.unwrap();
+    let dir = agent.layout.tls();
+    let names = authority::Names::from(hosts.ip(4));
+    let key = authority::HostKey::read(&dir).unwrap().public();
+    let subject = authority::Subject { names: &names, key: &key, is_server: false };
+    let signer = Keys::read(&hosts.layout("server1")).unwrap().signer().unwrap();
+    let old = signer.issue(&subject, authority::now() - 61 * DAY, CERTIFICATE_LIFETIME).unwrap();
+    std::fs::write(dir.join(security::tls::CERT_FILE), old).unwrap();
+    assert!(authority::is_due(&dir));
+
+    let _follower = Follower::start(&agent).unwrap();
+    soon(async {
+        while authority::is_due(&dir) {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn each_failure_of_a_join_names_its_cause() {
     let hosts = Hosts::new(2);
     let server = hosts.server(1, None).await;

@@ -46,6 +46,7 @@ impl Follower {
             view: CachedView::new(member.clone()),
             master: MasterWatch::new(guess, member.view.settings.ports.master),
             has_warned: AtomicBool::new(false),
+            is_connected: AtomicBool::new(false),
         };
         if let Some(server) = member.external.first() {
             let port = member.view.settings.ports.master;
@@ -86,6 +87,8 @@ struct Poller {
     master: MasterWatch,
     /// Whether it was logged that an external address doesn't lead to the master.
     has_warned: AtomicBool,
+    /// Whether a server has answered since the start or the last outage.
+    is_connected: AtomicBool,
 }
 
 impl Poller {
@@ -105,6 +108,7 @@ impl Poller {
                 Ok(()) => generation = self.view.current().generation,
                 Err(error) if error.reason() == Some(Reason::NotMember) => return error,
                 Err(error) => {
+                    self.is_connected.store(false, Ordering::Relaxed);
                     let cause = format!(
                         "failed to follow the cluster, so it can't find a new leader or renew its certificate: {}",
                         error_chain(&error)
@@ -157,6 +161,7 @@ impl Poller {
             let polled = exchange::<Announcement>(&self.client, server, &request).await;
             let Ok(announcement) = polled else { return tag.is_some() };
             problems::clear(PROBLEM_SOURCE);
+            self.renew_after_outage().await;
             tag = Some(announcement.tag());
             // A server that is cut off, or was removed, may still name a former leader.
             if self.view.current().is_newer_than(&announcement.view) {
@@ -171,6 +176,16 @@ impl Poller {
             if is_restored {
                 return true;
             }
+        }
+    }
+
+    /// Renews a due certificate when a server first answers. The periodic renewal waits minutes after a failure.
+    async fn renew_after_outage(&self) {
+        if self.is_connected.swap(true, Ordering::Relaxed) || !authority::is_due(&self.member.layout.tls()) {
+            return;
+        }
+        if let Err(error) = self.check_in().await {
+            tracing::warn!("failed to renew the certificate, will retry: {}", error_chain(&error));
         }
     }
 
