@@ -74,6 +74,8 @@ pub struct Status {
     pub is_agent_gone: bool,
     /// Whether the task has failed without an exit of its program, as after a reboot.
     pub is_interrupted: bool,
+    /// Whether the task was killed because it exceeded its memory limit.
+    pub is_oom_kill: bool,
     /// The result of the agent's health check.
     pub healthy: Option<bool>,
     pub message: String,
@@ -165,6 +167,7 @@ pub fn read_status(status: &v1::TaskStatus) -> Status {
         state: TaskState::from(status.state()),
         is_agent_gone: matches!(status.reason(), Reason::AgentRemoved | Reason::AgentDisconnected),
         is_interrupted: status.reason() == Reason::ExecutorTerminated,
+        is_oom_kill: status.reason() == Reason::ContainerLimitationMemory,
         healthy: status.healthy,
         message: status.message.clone().unwrap_or_default(),
         networks: networks.collect(),

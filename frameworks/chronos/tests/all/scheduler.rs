@@ -198,6 +198,7 @@ impl Scheduler {
             state,
             is_agent_gone,
             is_interrupted: false,
+            is_oom_kill: false,
             facts: None,
             healthy: None,
             message: String::new(),

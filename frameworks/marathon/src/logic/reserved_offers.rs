@@ -217,6 +217,7 @@ impl State {
                 state: TaskState::Gone,
                 is_agent_gone: true,
                 is_interrupted: false,
+                is_oom_kill: false,
                 facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),

@@ -341,6 +341,8 @@ pub struct AppState {
     /// The number of its agents, if it runs on all.
     pub agents: u32,
     pub last_failure: Option<Failure>,
+    /// The last failure of an instance that exceeded its memory limit.
+    pub last_oom_kill: Option<Failure>,
     /// The failures of its current definition.
     pub restarts: Restarts,
     /// Its last terminated instances, newest first.

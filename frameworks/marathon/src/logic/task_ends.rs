@@ -75,6 +75,11 @@ impl State {
             self.note_end(now, id, &instance, &end, false);
         } else {
             self.note_failure(now, id, &instance, end, failed, out);
+            if status.is_oom_kill
+                && let Some(app) = self.apps.get_mut(&id.app)
+            {
+                app.last_oom_kill.clone_from(&app.last_failure);
+            }
         }
         if is_final {
             self.store_last_instance(id, out);

@@ -55,6 +55,33 @@ fn a_reboot_is_not_an_exit_and_a_failed_app_is_a_problem_until_it_is_started() {
 }
 
 #[test]
+fn an_oom_kill_is_a_problem_for_a_day_or_until_the_app_changes() {
+    let kinds = |scheduler: &Scheduler| -> Vec<String> {
+        scheduler.view().problems(scheduler.now).into_iter().map(|problem| problem.kind).collect()
+    };
+    let after_failure = |is_oom_kill| {
+        let mut scheduler = running("always", 1);
+        let status = scheduler.status(&scheduler.instances("/web")[0], Failed);
+        scheduler.step(Event::Status(Status { is_oom_kill, ..status }));
+        scheduler.wait(5);
+        assert_eq!(scheduler.run_all().len(), 1);
+        scheduler
+    };
+    assert!(kinds(&after_failure(false)).is_empty());
+
+    let mut scheduler = after_failure(true);
+    scheduler.wait(23 * 3600);
+    assert_eq!(kinds(&scheduler), ["app_oom_killed"]);
+    scheduler.wait(3600);
+    assert!(kinds(&scheduler).is_empty());
+
+    let mut scheduler = after_failure(true);
+    scheduler.put("/web", json!({"mem": 256}));
+    scheduler.finish_deployment();
+    assert!(kinds(&scheduler).is_empty());
+}
+
+#[test]
 fn an_update_that_exits_stops_none_of_several_instances() {
     let mut scheduler = running("no", 3);
     let mut effects = scheduler.put("/web", json!({"cmd": "run 2"}));

@@ -219,6 +219,7 @@ impl Scheduler {
             state,
             is_agent_gone: false,
             is_interrupted: false,
+            is_oom_kill: false,
             facts: None,
             healthy: None,
             message: "as the test says".to_owned(),

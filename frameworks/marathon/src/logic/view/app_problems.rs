@@ -16,6 +16,8 @@ use crate::logic::state::{AppState, Goal, InstanceState, View};
 const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// A deployment is reported after this time.
 const DEPLOYMENT_TIME: Duration = Duration::from_secs(600);
+/// An OOM kill is reported for this time, unless the app is changed or restarted.
+const OOM_KILL_TIME: Duration = Duration::from_secs(24 * 3600);
 /// Most apps for which each agent is checked, which takes time in a large cluster.
 const MAX_EXPLAINED: usize = 20;
 /// Most agents or instances that a cause names.
@@ -48,6 +50,21 @@ fn rollback_problem(id: &PathId, app: &AppState) -> Option<Problem> {
     let cause = format!("its last update was rolled back: {why}");
     let remedy = "fix or revert the change, and run `tepui apply`";
     Some(Problem::warning("app_rolled_back", Subject::new("app", id), cause, remedy).owned_by(id))
+}
+
+/// The problem of an app that runs again after an OOM kill, which is likely to recur.
+fn oom_problem(now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> Option<Problem> {
+    let kill = app.last_oom_kill.as_ref()?;
+    let is_stopped = goal.count.number() == Some(0);
+    if is_stopped || kill.config != goal.config || now.since(kill.at) > OOM_KILL_TIME {
+        return None;
+    }
+    let why = kill.message.lines().next().unwrap_or("it ran out of memory");
+    let cause = format!("an instance on {} was OOM-killed at {}: {why}", kill.agent.host, kill.at.wall);
+    let remedy =
+        format!("raise its memory limit, or look for a leak; `tepui app restart {id}` clears this warning");
+    let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
+    Some(Problem::warning("app_oom_killed", subject, cause, remedy).owned_by(id))
 }
 
 impl InstanceState {
@@ -134,7 +151,7 @@ impl View {
                 Some(kind) => (kind, ""),
                 None if is_overdue => ("deployment_stuck", "its deployment has not finished in 10 minutes: "),
                 None => {
-                    problems.extend(rollback_problem(id, app));
+                    problems.extend(rollback_problem(id, app).or_else(|| oom_problem(now, id, app, goal)));
                     continue;
                 }
             };

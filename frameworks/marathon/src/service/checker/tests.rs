@@ -41,6 +41,7 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
         state: TaskState::Running,
         is_agent_gone: false,
         is_interrupted: false,
+        is_oom_kill: false,
         facts: None,
         healthy: None,
         message: String::new(),
