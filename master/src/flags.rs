@@ -69,7 +69,7 @@ model::flags! {
         max_operator_event_stream_subscribers: usize = "1000",
         /// Interval between removals of old unreachable and gone agents from the registry.
         registry_gc_interval: Duration = "15mins",
-        /// Age at which unreachable and gone agents are removed from the registry.
+        /// Age at which unreachable and gone agents are removed from the registry. Unreachable agents with named volumes stay.
         registry_max_agent_age: Duration = "2weeks",
         /// Maximum number of unreachable and gone agents to keep in the registry. Beyond that the oldest are removed.
         registry_max_agent_count: usize = "102400",

@@ -159,6 +159,8 @@ pub(super) fn prune(state: &mut State) {
     let in_transition = |agent: &AgentId| state.writes.is_changing(agent);
     let age = |since| state.age_of(since);
     let lost = state.agents.unreachable().iter().map(|(agent, lost)| (lost.since, agent));
+    // A host that is only switched off still has its volumes, so it stays unreachable until an operator removes it.
+    let lost = lost.filter(|(_, agent)| !super::volumes::has_needed_copy(state, agent));
     let unreachable: Vec<AgentId> =
         outdated(lost, age, limits).into_iter().filter(|agent| !in_transition(agent)).collect();
     let gone = outdated(state.agents.gone().iter().map(|(agent, at)| (*at, agent)), age, limits);

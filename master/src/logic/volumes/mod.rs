@@ -27,7 +27,9 @@ use std::time::Duration;
 
 use model::volumes::operations::Part;
 use model::volumes::transfers::VolumeRef;
-use model::volumes::{DISK_FAILED, Demand, Origin, Presence, TERMS_LABEL, VolumeMap, named_in, read_label};
+use model::volumes::{
+    DISK_FAILED, Demand, Origin, Presence, TERMS_LABEL, VolumeMap, VolumeRecord, named_in, read_label,
+};
 use model::{AgentId, Instant, Role};
 use security::access::AccessRecord;
 use wire::link::from_master::Body;
@@ -215,6 +217,19 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
     removed_writers::on_registered(state, agent);
 }
 
+/// Whether a record ends with its agent. An only copy may belong to an older scheduler, which states no terms.
+fn is_disposable(copy: &VolumeRecord, copies: usize) -> bool {
+    copy.origin == Origin::PerHost && copies > 1
+}
+
+/// Whether a named volume would be missing without this agent.
+pub(super) fn has_needed_copy(state: &State, agent: &AgentId) -> bool {
+    state.volume_work.paths_on(agent).into_iter().flatten().any(|path| {
+        let copies = state.volumes.map.copies(path);
+        copies.iter().any(|copy| copy.agent_id == agent.as_str() && !is_disposable(copy, copies.len()))
+    })
+}
+
 /// Marks the volumes of an agent that has left the cluster. They return with any agent that reports their ids.
 pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     state.volumes.awaited.remove(agent);
@@ -226,10 +241,8 @@ pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     state.volumes.unlisted.remove(agent);
     for path in state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default() {
         state.change_volume(&path, |copies| {
-            // An only copy may belong to an older scheduler, which states no terms.
-            if copies.len() > 1 {
-                copies.retain(|copy| copy.agent_id != agent.as_str() || copy.origin != Origin::PerHost);
-            }
+            let count = copies.len();
+            copies.retain(|copy| copy.agent_id != agent.as_str() || !is_disposable(copy, count));
             for copy in copies.iter_mut().filter(|copy| copy.agent_id == agent.as_str()) {
                 copy.state = Presence::Stranded;
                 copy.containers = 0;
