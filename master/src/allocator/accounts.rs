@@ -35,6 +35,8 @@ pub struct AgentState<'a> {
     pub free: Option<Resources>,
     /// Whether the agent is in another region than the master.
     pub is_remote: bool,
+    /// Whether the agent takes only tasks whose volumes it has.
+    pub is_low_on_disk: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +52,7 @@ pub(super) struct Account {
     pub(super) shared: Resources,
     pub(super) has_gpus: bool,
     pub(super) is_remote: bool,
+    pub(super) is_low_on_disk: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -83,7 +86,7 @@ pub(super) fn unreserved_scalars(resources: &Resources) -> Quantities {
 impl Allocator {
     /// Adds an agent or updates its account. The next round looks at it.
     pub fn set_agent(&mut self, state: AgentState<'_>) {
-        let AgentState { id, info, total, free, is_remote } = state;
+        let AgentState { id, info, total, free, is_remote, is_low_on_disk } = state;
         let slot = self.agents.ids.get(id).copied().unwrap_or_else(|| {
             let (total, free, shared, unreserved) = Default::default();
             let described = info.clone();
@@ -96,6 +99,7 @@ impl Allocator {
                 shared,
                 has_gpus: false,
                 is_remote,
+                is_low_on_disk,
             };
             let slot = self.agents.rows.insert(account);
             self.agents.ids.insert(id.clone(), slot);
@@ -105,6 +109,10 @@ impl Allocator {
         let account = &mut self.agents.rows[slot];
         account.described = info;
         account.is_remote = is_remote;
+        if std::mem::replace(&mut account.is_low_on_disk, is_low_on_disk) && !is_low_on_disk {
+            // Frameworks have declined the agent because of its disk.
+            self.filters.forget_agent(slot);
+        }
         account.free = free.unwrap_or_default();
         self.agents.available.subtract(&account.unreserved);
         account.unreserved = unreserved_scalars(&account.free);

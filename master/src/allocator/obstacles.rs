@@ -20,6 +20,8 @@ pub enum Obstacle {
     Gpus,
     /// The agent is in another region, and the framework lacks REGION_AWARE.
     Region,
+    /// The agent is low on disk space, and has no volume for the framework.
+    DiskFull,
     /// Describes a constraint of each group that the agent doesn't meet.
     Constraints(String),
     /// The free resources are reserved for these other roles.
@@ -82,6 +84,7 @@ impl Allocator {
             Refusal::Suppressed => Obstacle::Suppressed,
             Refusal::Gpus => Obstacle::Gpus,
             Refusal::Region => Obstacle::Region,
+            Refusal::DiskFull => Obstacle::DiskFull,
             Refusal::Constraints => {
                 let constraints = row.requirements.as_ref().and_then(|wanted| wanted.constraints.as_ref());
                 let info = self.agents.rows[agent].described.info();

@@ -101,6 +101,8 @@ pub struct Capabilities {
     pub refinement: bool,
     /// Accepts agents in another region than the master's (REGION_AWARE).
     pub regions: bool,
+    /// Places its tasks by the records of named volumes, which also name the agents that are low on disk space.
+    pub named_volumes: bool,
 }
 
 /// Requirements of a framework for offers, from its capabilities, `offer_filters` and `offer_constraints`.

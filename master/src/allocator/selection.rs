@@ -19,6 +19,7 @@ pub(super) enum Refusal {
     Suppressed,
     Gpus,
     Region,
+    DiskFull,
     Constraints,
     /// The resources that the framework may have are less than its minimum.
     TooLittle,
@@ -72,6 +73,10 @@ impl Allocator {
         let is_usable = |resource: &Resource| {
             is_for(resource, role) && missing_capability(resource, capabilities).is_none()
         };
+        let has_persistent_volume = || account.free.volumes().chain(account.shared.volumes()).any(is_usable);
+        if account.is_low_on_disk && !capabilities.named_volumes && !has_persistent_volume() {
+            return Err(Refusal::DiskFull);
+        }
         let is_whole = account.unreserved.fits_in(allowance);
         let exclusive = if is_whole && account.free.iter().all(is_usable) {
             Cow::Borrowed(&account.free)

@@ -66,6 +66,7 @@ impl Cluster {
             total,
             free: Some(free.clone()),
             is_remote: false,
+            is_low_on_disk: false,
         });
     }
 

@@ -31,7 +31,9 @@ impl State {
             return Err(self.maintenance_obstacle(id).unwrap_or("the agent is not connected").into());
         } else if agent.silent_since.is_some() {
             return Err("the agent doesn't answer".into());
-        } else if let Some(problem) = &agent.reported_problem {
+        } else if let Some(problem) = &agent.reported_problem
+            && !self.is_low_on_disk(id)
+        {
             return Err(format!("the agent can't run new tasks: {}", problem.text).into());
         } else if self.writes.is_changing(id) {
             return Err("an update of the agent is being written to the registry".into());
@@ -59,12 +61,14 @@ impl State {
             let Some(agent) = self.agents.get(&id) else { continue };
             let free = self.available_on(&id).ok();
             let is_remote = self.is_remote(agent);
+            let is_low_on_disk = self.is_low_on_disk(&id);
             self.allocator.set_agent(AgentState {
                 id: &id,
                 info: agent.facts.clone(),
                 total: &agent.total,
                 free,
                 is_remote,
+                is_low_on_disk,
             });
         }
     }

@@ -30,7 +30,11 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
         if agent.link.is_none() || agent.silent_since.is_some() {
             return Some(agent_down(state, id, host, &why));
         }
-        let remedy = "it gets no new tasks until that is fixed";
+        let remedy = if state.is_low_on_disk(id) {
+            "it gets no new tasks until that is fixed, except those whose volumes it has"
+        } else {
+            "it gets no new tasks until that is fixed"
+        };
         Some(Problem::critical("agent_not_ready", Subject::new("agent", host), why.text, remedy).on_agent(id))
     });
     let not_back = AgentProblem::disconnected(state.elected.wall);

@@ -204,7 +204,7 @@ impl State {
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
-            Event::HostProblems { link, problems } => _ = self.host_problems.insert(link, problems),
+            Event::HostProblems { link, problems } => problems::on_host_problems(self, link, problems),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
             Event::ToTracker { link, message } => images::tracker::on_message(self, link, *message),
             Event::LinkLost { link } => {

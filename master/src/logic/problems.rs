@@ -1,5 +1,7 @@
 //! Problems of agents, for operators: agents that can't run new tasks, don't respond or are lost.
 
+use model::problems::Problem;
+use model::volumes::DISK_BELOW_MINIMUM;
 use model::{AgentId, Timestamp};
 
 use super::ids::LinkId;
@@ -7,7 +9,25 @@ use super::state::State;
 use super::tables::AgentProblem;
 use super::{endpoints, offers};
 
-/// Stores the reported reason why an agent can't run new tasks. Meanwhile its resources are not offered.
+impl State {
+    /// Whether an agent takes only tasks whose volumes it has, because its disk is below `--min_free_disk`.
+    pub(super) fn is_low_on_disk(&self, agent: &AgentId) -> bool {
+        let Some(row) = self.agents.get(agent).filter(|row| row.reported_problem.is_some()) else {
+            return false;
+        };
+        let problems = row.link.and_then(|link| self.host_problems.get(&link));
+        problems.into_iter().flatten().any(|problem| problem.kind == DISK_BELOW_MINIMUM)
+    }
+}
+
+/// Stores the problems of a link's host.
+pub(super) fn on_host_problems(state: &mut State, link: LinkId, problems: Vec<Problem>) {
+    state.host_problems.insert(link, problems);
+    state.changed_agents.extend(state.agents.on_link(link).cloned());
+}
+
+/// Stores the reported reason why an agent can't run new tasks. Meanwhile its resources are not offered, unless it is
+/// [low on disk](State::is_low_on_disk).
 pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>) {
     let Some(row) = state.agents.get(agent) else { return };
     let before = row.reported_problem.as_ref();
@@ -62,7 +82,8 @@ mod tests {
     use std::time::Duration;
 
     use model::Moment;
-    use model::problems::{Problem, Subject};
+    use model::problems::Subject;
+    use model::volumes::VolumeRecord;
     use wire::v1;
 
     use super::*;
@@ -78,10 +99,19 @@ mod tests {
 
     impl Cluster {
         fn new(problem: Option<&str>) -> Cluster {
+            Cluster::with_labels(problem, None)
+        }
+
+        fn with_labels(problem: Option<&str>, labels: Option<v1::Labels>) -> Cluster {
             let now = Moment::ZERO.after(SECOND);
             let mut cluster = Cluster { state: State::new(fixture::settings(), 1, now), now };
             cluster.give(Event::Elected(Box::default()));
-            let info = v1::FrameworkInfo { user: "u".to_owned(), name: "f".to_owned(), ..Default::default() };
+            let info = v1::FrameworkInfo {
+                user: "u".to_owned(),
+                name: "f".to_owned(),
+                labels,
+                ..Default::default()
+            };
             let subscribe = Event::Subscribe {
                 stream: StreamId(1),
                 stream_token: "t".into(),
@@ -165,6 +195,27 @@ mod tests {
     }
 
     #[test]
+    fn agent_below_min_free_disk_is_offered_only_to_frameworks_that_place_by_volumes() {
+        let watch = v1::Label { key: model::volumes::WATCH_LABEL.to_owned(), value: Some("*".to_owned()) };
+        for (labels, offers) in [(None, 0), (Some(v1::Labels { labels: vec![watch] }), 1)] {
+            let mut cluster = Cluster::with_labels(Some("disk full"), labels);
+            let low = Problem::warning(DISK_BELOW_MINIMUM, Subject::this_host(), "96% full", "free space");
+            assert_eq!(
+                cluster.give(Event::HostProblems { link: LinkId(1), problems: vec![low] }),
+                (offers, 0)
+            );
+            assert_eq!(cluster.state.volumes.map.context.low_on_disk.len(), 1);
+            // The disk has no room at all.
+            assert_eq!(
+                cluster.give(Event::HostProblems { link: LinkId(1), problems: Vec::new() }),
+                (0, offers)
+            );
+            assert!(cluster.state.volumes.map.context.low_on_disk.is_empty());
+            assert_eq!(cluster.pong(None), (1, 0));
+        }
+    }
+
+    #[test]
     fn an_agent_may_register_with_a_problem() {
         let mut cluster = Cluster::new(Some("disk full"));
         assert!(cluster.state.offers.is_empty() && cluster.problem().is_some());
@@ -198,6 +249,25 @@ mod tests {
         cluster.give(Event::LinkLost { link: LinkId(1) });
         assert_eq!(cluster.kinds(), ["agent_down"]);
         assert!(cluster.state.host_problems.is_empty());
+    }
+
+    #[test]
+    fn a_lost_agent_is_forgotten_only_if_it_has_no_named_volume() {
+        for has_volume in [false, true] {
+            let mut cluster = Cluster::new(None);
+            let agent_id = cluster.state.agents.keys().next().unwrap().to_string();
+            if has_volume {
+                let record = VolumeRecord { path: "/data".to_owned(), agent_id, ..VolumeRecord::default() };
+                cluster.state.change_volume("/data", |copies| copies.push(record));
+            }
+            cluster.give(Event::LinkLost { link: LinkId(1) });
+            while cluster.state.agents.unreachable().is_empty() {
+                cluster.tick();
+            }
+            cluster.now = cluster.now.after(cluster.state.settings.registry_max_agent_age * 2);
+            cluster.tick();
+            assert_eq!(cluster.kinds(), if has_volume { vec!["agent_down"] } else { vec![] });
+        }
     }
 
     #[test]

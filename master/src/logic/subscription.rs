@@ -152,6 +152,7 @@ pub(super) fn offer_requirements(framework: &Framework, takes_turns: bool) -> Of
             shared: framework.has(Capability::SharedResources),
             refinement: framework.has(Capability::ReservationRefinement),
             regions: framework.has(Capability::RegionAware),
+            named_volumes: super::volumes::watched_paths(framework).is_some(),
         },
         minimums: minimums(&framework.info).unwrap_or_default(),
         constraints: framework.constraints.as_ref().map(|all| all.by_role.clone()).unwrap_or_default(),

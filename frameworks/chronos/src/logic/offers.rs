@@ -18,6 +18,8 @@ use super::time::Time;
 pub enum Mismatch {
     /// The agent doesn't have the job's named volumes.
     Volumes,
+    /// The agent takes only tasks whose volumes it has.
+    DiskFull,
     /// The agent doesn't meet the constraint with this index.
     Constraint(usize),
     /// The agent is in maintenance.
@@ -114,7 +116,8 @@ impl State {
         let has_volumes =
             |offer: &Offer| placement.as_ref().is_ok_and(|one| one.allows(offer.agent.id.as_str()));
         if !has_volumes(offer) {
-            self.set_mismatch(name, Mismatch::Volumes);
+            let is_full = placement.is_ok_and(|placement| placement.is_disk_full(offer.agent.id.as_str()));
+            self.set_mismatch(name, if is_full { Mismatch::DiskFull } else { Mismatch::Volumes });
             return None;
         }
         let resources = match pick(now, offer, &known.spec.task) {

@@ -10,6 +10,8 @@ pub enum Unfit {
     KeptForGpus,
     /// The app's named volumes are on other hosts.
     LacksVolumes,
+    /// The agent takes only tasks whose volumes it has.
+    DiskFull,
 }
 
 /// Each method is that of [`Mismatch`].
@@ -19,6 +21,7 @@ impl Unfit {
             Unfit::Mismatch(mismatch) => mismatch.name(),
             Unfit::KeptForGpus => KEPT_FOR_GPUS,
             Unfit::LacksVolumes => "UnfulfilledConstraint",
+            Unfit::DiskFull => "InsufficientDisk",
         }
     }
 
@@ -27,6 +30,7 @@ impl Unfit {
             Unfit::Mismatch(mismatch) => mismatch.general_text(),
             Unfit::KeptForGpus => "reserved for GPU apps",
             Unfit::LacksVolumes => "named volumes missing",
+            Unfit::DiskFull => "disk full",
         }
     }
 
@@ -35,6 +39,7 @@ impl Unfit {
             Unfit::Mismatch(mismatch) => mismatch.text(),
             Unfit::KeptForGpus => KEPT_FOR_GPUS_TEXT,
             Unfit::LacksVolumes => "it doesn't have the app's named volumes",
+            Unfit::DiskFull => "its disk is full",
         }
     }
 
@@ -47,6 +52,7 @@ impl Unfit {
             Unfit::LacksVolumes => {
                 "The app stays with its data; see `tepui volume list`. If that is lost for good, `tepui volume restore` gets a backup, and `tepui volume forget` starts over."
             }
+            Unfit::DiskFull => "Free space on the agent; `tepui status` names the disk.",
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The placement rule: a workload runs where its named volumes are, and waits if they are lost.
 //!
 //! Of several copies it takes those that it has used before, else those that other workloads use, else any. It gets a
-//! new copy only while there are fewer than its definition needs.
+//! new copy only while there are fewer than its definition needs. An agent that is low on disk space takes only the
+//! workloads whose volumes it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +11,7 @@ use crate::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::operations::Arrival;
-use super::{Origin, TERMS_LABEL, VolumeMap, VolumeRecord};
+use super::{Origin, Presence, TERMS_LABEL, VolumeMap, VolumeRecord};
 
 /// Maximum number of workloads that a record remembers. Further ones follow these.
 pub const MAX_WORKLOADS: usize = 64;
@@ -124,6 +125,8 @@ pub enum Obstacle {
          start that agent, or remove it with `tepui agents remove`"
     )]
     Unconfirmed { path: String, host: String },
+    #[error("the agent's disk is full, so it takes only tasks whose volumes it has")]
+    DiskFull,
 }
 
 fn backup_hint(copy: &VolumeRecord) -> &'static str {
@@ -135,7 +138,7 @@ fn backup_hint(copy: &VolumeRecord) -> &'static str {
 pub struct Placement {
     /// Their host names by agent id; `None` while any other agent will do, too.
     pub only: Option<BTreeMap<String, String>>,
-    /// The agents that have lost their copy, or whose copy an operation holds.
+    /// The agents that have lost their copy, whose copy an operation holds, or whose disk is full.
     pub except: BTreeMap<String, Obstacle>,
 }
 
@@ -143,6 +146,11 @@ impl Placement {
     /// Whether the workload may run on an agent.
     pub fn allows(&self, agent: &str) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains_key(agent)) && !self.except.contains_key(agent)
+    }
+
+    /// Whether only its full disk rules out an agent.
+    pub fn is_disk_full(&self, agent: &str) -> bool {
+        self.only.is_none() && self.except.get(agent) == Some(&Obstacle::DiskFull)
     }
 }
 
@@ -197,6 +205,11 @@ impl VolumeMap {
                 (Some(_), None) => {}
             }
         }
+        for agent in &self.context.low_on_disk {
+            if !self.has_data_on(demand, agent) {
+                common.except.entry(agent.clone()).or_insert(Obstacle::DiskFull);
+            }
+        }
         let Some(only) = &common.only else { return Ok(common) };
         if only.is_empty() {
             return Err(Obstacle::Scattered(places.join(", ")));
@@ -210,6 +223,12 @@ impl VolumeMap {
             }
             _ => Ok(common),
         }
+    }
+
+    /// Whether one of a workload's volumes exists on an agent.
+    pub fn has_data_on(&self, demand: &Demand, agent: &str) -> bool {
+        let mut copies = demand.mounts.keys().flat_map(|path| self.copies(path));
+        copies.any(|copy| copy.agent_id == agent && copy.state == Presence::Present)
     }
 
     fn find_operation(&self, copy: &VolumeRecord) -> Option<Obstacle> {

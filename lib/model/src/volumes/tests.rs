@@ -67,6 +67,19 @@ fn only_per_host_copies_are_created_while_an_agent_is_unlisted() {
 }
 
 #[test]
+fn an_agent_with_a_full_disk_takes_only_workloads_whose_volumes_it_has() {
+    for (records, is_allowed) in [("/a@h1=/db", true), ("", false), ("/other@h1=/job", false)] {
+        let mut map = map(records);
+        map.context = MapContext { low_on_disk: ["h1".to_owned()].into(), ..MapContext::default() }.into();
+        let placement = map.place(&demand(&map, 1, "")).unwrap();
+        assert_eq!(placement.allows("h1"), is_allowed, "{records}");
+        assert_eq!(placement.is_disk_full("h1"), !is_allowed, "{records}");
+        let stateless = map.place(&Demand::default()).unwrap();
+        assert!(!stateless.allows("h1") && stateless.allows("h2"), "{records}");
+    }
+}
+
+#[test]
 fn a_moved_workload_does_not_return_to_its_stale_copy() {
     let mut map = map("/a@h1=/db /a@h2");
     let mut copies = map.copies("/a").to_vec();

@@ -206,7 +206,7 @@ fn closeness(obstacle: &Obstacle) -> u8 {
     match obstacle {
         Obstacle::Disconnected => 0,
         Obstacle::Suppressed => 1,
-        Obstacle::Gpus | Obstacle::Region | Obstacle::Constraints(_) => 2,
+        Obstacle::Gpus | Obstacle::Region | Obstacle::DiskFull | Obstacle::Constraints(_) => 2,
         Obstacle::NothingFree | Obstacle::Reserved(_) | Obstacle::Capability(_) | Obstacle::Minimum(..) => 3,
         Obstacle::Declined(_) => 4,
         Obstacle::Limit { .. } | Obstacle::Guarantees(..) => 5,
@@ -235,6 +235,7 @@ fn describe(
         Obstacle::Region => {
             ("region", format!("the agent is in another region, and {}", lacks("REGION_AWARE")))
         }
+        Obstacle::DiskFull => ("agent", model::volumes::Obstacle::DiskFull.to_string()),
         Obstacle::Constraints(unmet) => ("constraints", format!("offer constraints of {framework}: {unmet}")),
         Obstacle::Reserved(roles) if !roles.iter().all(|role| request.shows_role(role)) => {
             ("reserved", "the free resources are reserved for other roles".to_owned())

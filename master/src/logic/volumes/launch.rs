@@ -1,9 +1,9 @@
 //! Applies the placement rule to every launch, and names the ids of its volumes for the agent.
 
-use model::named_volumes::VolumePath;
+use model::named_volumes::{NamedVolume, VolumePath};
 use model::volumes::{
-    Demand, ExpectedVolume, ExpectedVolumes, IDS_LABEL, Origin, OwnedVolume, Presence, TERMS_LABEL,
-    VolumeRecord, named_in, read_label,
+    Demand, ExpectedVolume, ExpectedVolumes, IDS_LABEL, Obstacle, Origin, OwnedVolume, Presence, TERMS_LABEL,
+    Terms, VolumeRecord, named_in, read_label,
 };
 use model::{AgentId, TaskState};
 use security::access::{Action, Object, Path};
@@ -23,20 +23,49 @@ pub(in crate::logic) fn check_launch(
     context: LaunchContext<'_>,
     tasks: &[v1::TaskInfo],
 ) -> Result<Vec<Demand>, StatusUpdate> {
-    tasks.iter().map(|task| check_task(context, task)).collect()
+    let demands: Vec<Demand> =
+        tasks.iter().map(|task| check_task(context, task)).collect::<Result<_, _>>()?;
+    if context.state.is_low_on_disk(&context.agent.id)
+        && !tasks.iter().any(|task| has_data_here(context, task))
+    {
+        return Err(refusal(context, &Obstacle::DiskFull.to_string()));
+    }
+    Ok(demands)
+}
+
+/// Whether a task or its executor uses a volume that exists on the agent.
+fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
+    let map = &context.state.volumes.map;
+    let demand = map.demand(
+        context.path_of(task).as_str(),
+        context.offer.role.as_str(),
+        &all_named_volumes(task),
+        Terms::default(),
+    );
+    persistence_ids(task).next().is_some() || map.has_data_on(&demand, context.agent.id.as_str())
+}
+
+/// The ids of the persistent volumes of a task and its executor.
+fn persistence_ids(task: &v1::TaskInfo) -> impl Iterator<Item = &String> {
+    let resources =
+        task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources));
+    resources.filter_map(|resource| Some(&resource.disk.as_ref()?.persistence.as_ref()?.id))
+}
+
+/// The named volumes of a task's executor, and those of the task.
+fn all_named_volumes(task: &v1::TaskInfo) -> Vec<NamedVolume> {
+    let mut all = named_in(task.executor.as_ref().and_then(|executor| executor.container.as_ref()));
+    all.extend(named_in(task.container.as_ref()));
+    all
 }
 
 fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand, StatusUpdate> {
-    let resources =
-        task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources));
-    let mut ids = resources.filter_map(|resource| Some(&resource.disk.as_ref()?.persistence.as_ref()?.id));
-    if let Some(hold) = ids.find_map(|id| context.state.volumes.map.context.held.get(id)) {
+    if let Some(hold) = persistence_ids(task).find_map(|id| context.state.volumes.map.context.held.get(id)) {
         let message = format!("The task's persistent volume waits for {}", hold.operation);
         return Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message));
     }
     let own = named_in(task.container.as_ref());
-    let mut all = named_in(task.executor.as_ref().and_then(|executor| executor.container.as_ref()));
-    all.extend(own.iter().cloned());
+    let all = all_named_volumes(task);
     if all.is_empty() {
         return Ok(Demand::default());
     }
@@ -62,7 +91,8 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
     let demand = map.demand(workload.as_str(), role, &all, read_label(task.labels.as_ref(), TERMS_LABEL));
     let agent = context.agent.id.as_str();
     let why = match map.place(&demand) {
-        Ok(placement) if placement.allows(agent) => {
+        // The disk is checked for all tasks together, since one volume brings back a whole group.
+        Ok(placement) if placement.allows(agent) || placement.is_disk_full(agent) => {
             return Ok(map.demand(workload.as_str(), role, &own, demand.terms));
         }
         Ok(placement) => match placement.except.get(agent) {
@@ -71,9 +101,13 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
         },
         Err(obstacle) => obstacle.to_string(),
     };
+    Err(refusal(context, &why))
+}
+
+fn refusal(context: LaunchContext<'_>, why: &str) -> StatusUpdate {
     // The scheduler's copy of the records may just be behind, so it should try another offer.
     let message = format!("The task can't run on {}: {why}", context.agent.info.hostname);
-    Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message))
+    StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message)
 }
 
 /// Records that a task uses its volumes on an agent, adds the records of new ones, and labels the task with their ids.

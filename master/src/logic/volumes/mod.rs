@@ -55,7 +55,7 @@ pub(super) use replacements::replace;
 pub(super) use reports::on_report;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub(super) use takeovers::on_tasks_reported;
-pub(super) use watchers::on_subscribed;
+pub(super) use watchers::{on_subscribed, watched_paths};
 
 /// Interval at which volumes that no launch has created are looked for.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);

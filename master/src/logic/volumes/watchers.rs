@@ -6,24 +6,29 @@ use std::sync::Arc;
 
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
-use model::{CollectTree as _, FrameworkId};
+use model::{AgentId, CollectTree as _, FrameworkId};
 use security::access::{Action, Object, Path};
 
 use super::operations;
 use crate::logic::effect::{Effect, SchedulerEvent};
 use crate::logic::ids::StreamId;
+use crate::logic::offers;
 use crate::logic::state::State;
+use crate::logic::tables::Framework;
 
 /// Maximum number of volumes in one event.
 const MAX_PATHS_PER_EVENT: usize = 1000;
 
+/// The value of a framework's [`WATCH_LABEL`].
+pub(in crate::logic) fn watched_paths(framework: &Framework) -> Option<&str> {
+    let labels = &framework.info.labels.as_ref()?.labels;
+    labels.iter().find(|label| label.key == WATCH_LABEL).map(|label| label.value())
+}
+
 /// Sends all records to a framework that asks for them.
 pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId, stream: StreamId) {
-    let labels = state.frameworks.get(framework).and_then(|row| row.info.labels.as_ref());
-    let Some(label) = labels.and_then(|all| all.labels.iter().find(|label| label.key == WATCH_LABEL)) else {
-        return;
-    };
-    let paths = (label.value() != "*").then(|| label.value().lines().map(str::to_owned).collect_tree());
+    let Some(watched) = state.frameworks.get(framework).and_then(|row| watched_paths(row)) else { return };
+    let paths = (watched != "*").then(|| watched.lines().map(str::to_owned).collect_tree());
     let watchers = &mut state.volume_work.watchers;
     watchers.retain(|stream, _| state.frameworks.by_stream().contains_key(stream));
     watchers.insert(stream, paths);
@@ -50,7 +55,8 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
         context.has_backups = has_backups;
         context.restricted = restricted;
     }
-    let has_new_context = has_new_context || has_new_orders;
+    let has_new_disks = update_low_disks(state);
+    let has_new_context = has_new_context || has_new_orders || has_new_disks;
     let changed = take(&mut state.volume_work.unpublished);
     if !has_new_context && changed.is_empty() {
         return;
@@ -62,6 +68,23 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
         events.extend(updates(state, *stream, changed.iter().chain(all), has_new_context));
     }
     state.effects.extend(events);
+}
+
+/// Updates the list of agents that are low on disk space. Returns whether it has changed.
+fn update_low_disks(state: &mut State) -> bool {
+    let listed = &state.volumes.map.context.low_on_disk;
+    let has_changed = |agent: &&AgentId| state.is_low_on_disk(agent) != listed.contains(agent.as_str());
+    let changed: Vec<AgentId> = state.changed_agents.iter().filter(has_changed).cloned().collect();
+    for agent in &changed {
+        let listed = &mut Arc::make_mut(&mut state.volumes.map.context).low_on_disk;
+        if !listed.remove(agent.as_str()) {
+            listed.insert(agent.to_string());
+        }
+        // Its offers were made for other tasks than those that it takes now.
+        offers::rescind_of_agent(state, agent);
+        state.allocator.request_round();
+    }
+    !changed.is_empty()
 }
 
 /// Updates the parts of the context that follow from operations and backups. Returns whether they have changed.

@@ -121,6 +121,7 @@ impl Cluster {
             total: &self.total,
             free: Some(free),
             is_remote: false,
+            is_low_on_disk: false,
         });
     }
 

@@ -83,6 +83,7 @@ fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
             None => "no agent with enough resources meets its constraints".to_owned(),
         },
         Mismatch::Volumes => "no agent with enough resources has its named volumes".to_owned(),
+        Mismatch::DiskFull => "the disks of the offered agents are full".to_owned(),
         Mismatch::Maintenance => "agents with enough resources are in maintenance".to_owned(),
         Mismatch::Cpus => format!("no agent has {} CPUs free{quota}", task.cpus),
         Mismatch::Mem => format!("no agent has {} MB of memory free{quota}", task.mem),

@@ -99,8 +99,13 @@ impl View {
                 .or_else(is_avoided)
         };
         let unfit = |last: &LastOffer| {
-            if !places.allows(&last.offer.agent) {
-                return Some(Unfit::LacksVolumes);
+            let agent = &last.offer.agent;
+            if !places.allows(agent) {
+                let is_full = places
+                    .placement
+                    .as_ref()
+                    .is_ok_and(|placement| placement.is_disk_full(agent.id.as_str()));
+                return Some(if is_full { Unfit::DiskFull } else { Unfit::LacksVolumes });
             }
             last.kept_for_gpus(&self.settings, &goal.spec).or_else(|| why(&last.offer).map(Unfit::Mismatch))
         };
