@@ -228,7 +228,7 @@ model::flags! {
         external_log_file: Option<PathBuf>,
         /// Keep sandboxes of finished tasks for at most this long; shorter as the disk fills up.
         gc_delay: Duration = "1weeks",
-        /// Fraction of the disk to keep free by deleting sandboxes of finished tasks before --gc_delay.
+        /// Fraction of the disk's bytes and inodes to keep free by deleting sandboxes of finished tasks before --gc_delay.
         gc_disk_headroom: String = "0.1",
         /// Keep the data of destroyed persistent volumes for this long, for `tepui volume restore`. The oldest is
         /// deleted sooner when its disk gets close to --min_free_disk.
@@ -236,8 +236,7 @@ model::flags! {
         /// Take no new tasks while a disk with --work_dir, --docker_store_dir or --runtime_dir has less free space: a
         /// size, a percentage, or both (the lower one applies). 0 turns this off.
         min_free_disk: String = "5%,1GB",
-        /// Fail an image pull before it takes the disk below --min_free_disk. With --image_gc_config, unused images are
-        /// removed first.
+        /// Fail an image pull before it takes the disk below --min_free_disk. Unused images are removed first.
         pulls_keep_min_free_disk: bool,
         /// Interval between checks of free disk space, for --gc_delay.
         disk_watch_interval: Duration = "1mins",

@@ -112,6 +112,10 @@ pub enum Event {
     DiskUsage {
         used: f64,
     },
+    /// The disk is short of bytes or inodes, so this many of the oldest sandboxes of finished tasks go now.
+    SpaceNeeded {
+        sandboxes: usize,
+    },
     /// A problem that keeps the agent from running new tasks has appeared or gone.
     ProblemChanged {
         /// A sentence for operators.

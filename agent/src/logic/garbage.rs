@@ -21,12 +21,16 @@ impl State {
 
     pub(super) fn collect(&mut self) {
         while self.garbage_due().is_some_and(|due| due <= self.now) {
-            let Some((_, run)) = self.garbage.pop_front() else { return };
-            if run.is_of_client() {
-                self.effects.push(Effect::DeleteSandbox { container: run.container.clone() });
-            } else {
-                self.effects.push(Effect::Collect { run });
-            }
+            self.collect_oldest();
+        }
+    }
+
+    pub(super) fn collect_oldest(&mut self) {
+        let Some((_, run)) = self.garbage.pop_front() else { return };
+        if run.is_of_client() {
+            self.effects.push(Effect::DeleteSandbox { container: run.container.clone() });
+        } else {
+            self.effects.push(Effect::Collect { run });
         }
     }
 }

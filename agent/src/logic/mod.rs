@@ -146,6 +146,7 @@ impl State {
             Event::RemoveContainer { container } => self.remove_container(&container),
             Event::ExitReported { container } => self.exit_reported(&container),
             Event::DiskUsage { used } => self.disk_used = used,
+            Event::SpaceNeeded { sandboxes } => (0..sandboxes).for_each(|_| self.collect_oldest()),
             Event::ProblemChanged { problem } => self.set_problem(problem),
             Event::Collected { removed: true } => self.counts.removals += 1,
             Event::Collected { removed: false } => self.counts.failed_removals += 1,

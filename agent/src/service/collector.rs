@@ -3,21 +3,60 @@
 use std::sync::{Arc, mpsc};
 
 use background::spawn_blocking;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::oneshot;
 
+use super::Handle;
 use super::checkpoint::{CheckpointCommand, remove_run};
 use super::paths::Paths;
 use crate::containerizer::EventSink;
 use crate::logic::{Event, RunId};
 
+/// An entry of the collector's queue.
+pub(crate) enum Job {
+    Delete(Arc<RunId>),
+    /// Reports that all earlier jobs are done.
+    Notify(oneshot::Sender<()>),
+}
+
+/// Has sandboxes deleted before their time.
+pub(super) struct Collector {
+    pub(super) reader: Handle,
+    pub(super) jobs: UnboundedSender<Job>,
+}
+
+impl Collector {
+    /// Deletes up to `count` of the oldest sandboxes, but not the `kept` newest, and waits for that. Returns their number.
+    pub(super) async fn delete_oldest(&self, count: usize, kept: usize) -> usize {
+        let Some(view) = self.reader.view().await else { return 0 };
+        let count = count.min(view.garbage.saturating_sub(kept));
+        if count > 0 {
+            self.reader.send(Event::SpaceNeeded { sandboxes: count }).await;
+            // The event loop answers only after it has queued the event's deletions.
+            self.reader.view().await;
+            let (done, notified) = oneshot::channel();
+            let _ = self.jobs.send(Job::Notify(done));
+            let _ = notified.await;
+        }
+        count
+    }
+}
+
 /// Deletes the sandbox and then the checkpoints of each run. If this is aborted, the agent's next start deletes the rest.
 pub(super) async fn run(
-    mut runs: UnboundedReceiver<Arc<RunId>>,
+    mut jobs: UnboundedReceiver<Job>,
     paths: Paths,
     disk: mpsc::Sender<CheckpointCommand>,
     reports: EventSink,
 ) {
-    while let Some(run) = runs.recv().await {
+    while let Some(job) = jobs.recv().await {
+        let run = match job {
+            Job::Delete(run) => run,
+            Job::Notify(done) => {
+                let _ = done.send(());
+                continue;
+            }
+        };
         tracing::info!(task = %run.task, container = %run.container, "deleting the sandbox");
         let sandbox = paths.sandbox(&run);
         let removal = move || remove_run(&sandbox).inspect_err(|error| tracing::warn!("{}", error.chain()));

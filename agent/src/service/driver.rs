@@ -11,6 +11,7 @@ use serving::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::checkpoint::CheckpointCommand;
+use super::collector::Job;
 use super::executors::{CallRefusal, ExecutorCall, ExecutorStreams};
 use super::master_link::LinkCommand;
 use super::port::Background;
@@ -120,7 +121,7 @@ pub(crate) struct EventLoop {
     pub(crate) registered: watch::Sender<bool>,
     pub(crate) disk_watch_interval: Duration,
     /// The collector's queue of runs to delete.
-    pub(crate) garbage: mpsc::UnboundedSender<Arc<RunId>>,
+    pub(crate) garbage: mpsc::UnboundedSender<Job>,
     /// The collector, and the measurement of disk usage if it is enabled.
     pub(crate) disk_tasks: Vec<Background>,
     /// The last epoch of a master that was logged.
@@ -294,7 +295,7 @@ impl EventLoop {
                 Effect::SetVirtualAddresses(message) => self.with_network(|it| it.update_vips(*message)),
                 Effect::SetServices(message) => self.with_network(|it| it.update_services(*message)),
                 Effect::Isolate(message) => self.with_network(|it| it.update_isolation(*message)),
-                Effect::Collect { run } => drop(self.garbage.send(run)),
+                Effect::Collect { run } => drop(self.garbage.send(Job::Delete(run))),
                 Effect::Warn(text) => tracing::warn!("{text}"),
                 Effect::Exit { clean, why } => return Some(End::Exit { clean, why }),
             }

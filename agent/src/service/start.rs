@@ -16,11 +16,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wire::v1;
 
 use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
-use super::collector;
+use super::collector::{self, Collector};
 use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
 use super::context::AgentContext;
 use super::disk::{
-    DiskUsage, DiskWatch, probe_volumes, pull_reserve, watch_free_space, watch_persistent_volumes,
+    DiskUsage, DiskWatch, Reclaimer, probe_volumes, pull_reserve, watch_free_space, watch_persistent_volumes,
 };
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
@@ -214,14 +214,18 @@ async fn begin(
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
+    let (garbage, garbage_out) = mpsc::unbounded_channel();
+    let relief = prepuller.as_ref().map(|prepuller| {
+        let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
+        Reclaimer::start(&config, collector, prepuller.provisioner())
+    });
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
-    let (problem, space_watch) = watch_free_space(&config, failure);
+    let (problem, space_watch) = watch_free_space(&config, failure, relief);
     let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
     let trash = sweep_trash(&config, &paths);
     let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
-    let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);
     let (link, commands) = mpsc::unbounded_channel();

@@ -104,10 +104,13 @@ impl PullError {
         Self { name: name.to_string(), source: Arc::new(failure) }
     }
 
-    /// Whether a layer would have used the space of [`Limits::reserve`](crate::Limits::reserve).
-    pub fn is_below_reserve(&self) -> bool {
-        let PullFailure::Layer { source, .. } = &*self.source else { return false };
-        matches!(**source, LayerError::BelowReserve { .. })
+    /// Whether the disk is full, or a layer would have used the space of [`Limits::reserve`](crate::Limits::reserve).
+    pub fn is_no_space(&self) -> bool {
+        match &*self.source {
+            PullFailure::Layer { source, .. } => source.is_no_space(),
+            PullFailure::Store(error) => matches!(error, StoreError::NoSpace { .. }),
+            _ => false,
+        }
     }
 
     /// Whether the registry is down or overloaded.
@@ -149,7 +152,7 @@ impl PullError {
 
 impl LayerError {
     pub(super) fn is_no_space(&self) -> bool {
-        matches!(self, Self::NoSpace(_) | Self::BelowReserve { .. })
+        matches!(self, Self::NoSpace(_) | Self::BelowReserve { .. } | Self::Store(StoreError::NoSpace { .. }))
     }
 
     /// Whether the received content is wrong, rather than missing.

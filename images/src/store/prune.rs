@@ -26,10 +26,34 @@ pub struct PrunePolicy {
     /// The share of the file system (0 to 1) that should be free: the least recently used names are removed until it
     /// is. Mesos: `image_disk_headroom`, which removes everything unused at once.
     pub headroom: Option<f64>,
-    /// Names to keep, besides pinned ones. Mesos: `excluded_images`.
+    /// Bytes to free in any case, from cached blobs and then from the least recently used names.
+    pub bytes: u64,
+    /// Names to keep, besides pinned ones. One with a digest also keeps the tags of that image. Mesos: `excluded_images`.
     pub keep: Vec<ImageName>,
+    /// Keep the images from local files, which may be gone by now.
+    pub keeps_local: bool,
+    /// Keep all names but these.
+    pub only: Option<Vec<ImageName>>,
     /// Only report what would be removed.
     pub dry_run: bool,
+}
+
+impl PrunePolicy {
+    fn keeps(&self, record: &ImageRecord) -> bool {
+        let Some(name) = record.image_name() else { return record.pinned || self.only.is_some() };
+        let matches = |wanted: &ImageName| match (wanted, &name) {
+            (ImageName::Registry(wanted), ImageName::Registry(stored)) if wanted.same_repository(stored) => {
+                let digest = wanted.digest.as_ref();
+                wanted == stored || digest == Some(&record.top) || digest == Some(&record.manifest)
+            }
+            (ImageName::Registry(_), _) | (_, ImageName::Registry(_)) => false,
+            _ => wanted.to_string() == record.name,
+        };
+        record.pinned
+            || self.keeps_local && !matches!(name, ImageName::Registry(_))
+            || self.keep.iter().any(matches)
+            || self.only.as_ref().is_some_and(|only| !only.iter().any(matches))
+    }
 }
 
 /// The result of pruning, or of a dry run.
@@ -42,7 +66,7 @@ pub struct PruneReport {
     pub layers: usize,
     /// Bytes of files in them.
     pub bytes: u64,
-    /// Bytes of partial blobs, and of cached blobs that were evicted for the headroom.
+    /// Bytes of partial blobs, and of cached blobs that were evicted to free space.
     pub partial_bytes: u64,
 }
 
@@ -52,11 +76,16 @@ impl StoreState {
         let records = self.image_records()?;
         let missing = self.bytes_to_free(policy.headroom)?;
         // Cached blobs go first: no task on this host needs them.
-        let evicted = self.evict_blobs(missing, policy.dry_run)?;
-        let bytes = missing.saturating_sub(evicted);
-        let input = self.gc_input(&records, &policy.keep)?;
+        let evicted = self.evict_blobs(missing.max(policy.bytes), policy.dry_run)?;
+        let mut bytes = missing.saturating_sub(evicted);
+        let input = self.gc_input(&records, policy)?;
         let unused_for = policy.unused_for.map(|time| time.as_secs());
         let now = ImageRecord::now();
+        if policy.bytes > evicted {
+            // Layers without a name don't count: a pull that has failed for lack of space needs them again.
+            let orphans = collect::choose(&input, GcTarget::default(), now).bytes;
+            bytes = bytes.max(orphans.saturating_add(policy.bytes - evicted));
+        }
         let plan = collect::choose(&input, GcTarget { unused_for, bytes }, now);
         let removes_all = bytes > 0 || unused_for == Some(0);
         let min_age = if removes_all { Duration::ZERO } else { MIN_PARTIAL_AGE };
@@ -92,14 +121,13 @@ impl StoreState {
     }
 
     /// Collects the names and layers in the store, and which layers are in use.
-    fn gc_input(&self, records: &[ImageRecord], keep: &[ImageName]) -> Result<GcInput, StoreError> {
-        let keep: BTreeSet<String> = keep.iter().map(ToString::to_string).collect();
+    fn gc_input(&self, records: &[ImageRecord], policy: &PrunePolicy) -> Result<GcInput, StoreError> {
         let mut input = GcInput::default();
         for record in records {
             input.names.push(GcCandidate {
                 name: record.name.clone(),
                 used_at: self.used_at(record),
-                kept: record.pinned || keep.contains(&record.name),
+                kept: policy.keeps(record),
                 layers: self.diff_ids(record)?,
             });
         }

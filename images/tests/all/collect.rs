@@ -118,6 +118,24 @@ async fn future_last_use_time_is_reset_to_now() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn making_room_takes_the_oldest_image_that_the_policy_allows() {
+    testkit::require_root();
+    let setup = Setup::new().await;
+    let mut names = Vec::new();
+    for (name, hours) in [("a", 3), ("b", 2), ("c", 1)] {
+        let name = setup.add(name, &tiny_image(name)).await;
+        setup.age(&name, HOUR * hours);
+        names.push(name);
+    }
+    let room = PrunePolicy { bytes: 1, ..PrunePolicy::default() };
+    assert!(setup.prune(PrunePolicy { keeps_local: true, ..room.clone() }).await.names.is_empty());
+    let only = Some(names[1..].to_vec());
+    assert_eq!(setup.prune(PrunePolicy { only, ..room.clone() }).await.names, [names[1].to_string()]);
+    assert_eq!(setup.prune(room).await.names, [names[0].to_string()]);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn gc_may_remove_all_unused_images_for_headroom() {
     testkit::require_root();
     let setup = Setup::new().await;

@@ -433,6 +433,26 @@ fn finished_sandboxes_are_deleted_by_age_or_disk_pressure() {
 }
 
 #[test]
+fn needed_space_takes_the_oldest_sandboxes_and_never_a_running_one() {
+    let mut world = World::registered();
+    for id in ["first", "second", "running"] {
+        world.run(&framework("F", true), task(id));
+        world.started();
+        world.acknowledge();
+        world.acknowledge();
+        if id != "running" {
+            world.exited(FINISHED);
+            world.acknowledge();
+        }
+    }
+    world.take_log();
+    world.step(Event::SpaceNeeded { sandboxes: 1 });
+    assert_eq!(world.take_log(), "collect first\n");
+    world.step(Event::SpaceNeeded { sandboxes: 5 });
+    assert_eq!(world.take_log(), "collect second\n");
+}
+
+#[test]
 fn completed_task_history_is_bounded() {
     let mut world = World::registered();
     for n in 0..4 {

@@ -37,7 +37,7 @@ struct Lease {
     image: Image,
 }
 
-/// A lease that only periodic garbage collection respects. An admin's prune and other pulls that need the space don't.
+/// A lease that doesn't keep an image from an admin's prune, nor from an eviction of last resort.
 struct TeamLease {
     since: Instant,
     team: Path,

@@ -13,7 +13,7 @@ use wire::link::{FromAgent, ImageStatus, PullImage};
 use super::fence;
 use super::image::WantedImage;
 use super::outcome::{blocking, failed, invalid};
-use super::provisioner::check_cpu;
+use super::provisioner::{Provisioner, check_cpu};
 use super::pulls::PullProgress;
 use super::steps::Steps;
 use crate::logic::{LaunchFailure, LaunchFailureKind};
@@ -39,6 +39,10 @@ impl Prepuller {
     /// The names of the images that were used last.
     pub(crate) fn held_images(&self) -> watch::Receiver<Vec<String>> {
         self.steps.provisioner.inventory.names()
+    }
+
+    pub(crate) fn provisioner(&self) -> Arc<Provisioner> {
+        self.steps.provisioner.clone()
     }
 
     pub(crate) fn team_disks(&self) -> Arc<TeamDisks> {
@@ -117,7 +121,7 @@ async fn pull(
         return Ok(None);
     };
     if !steps.provisioner.inventory.lease_for_team(image, steps.team_disks.room(&team), team) {
-        steps.provisioner.collect(0.0).await;
+        steps.provisioner.collect().await;
     }
     Ok(None)
 }

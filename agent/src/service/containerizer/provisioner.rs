@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use background::JoinSet;
 use images::{
-    DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullError, PullOptions,
+    DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PruneReport, PullError,
+    PullOptions,
 };
 use model::cluster_images::Repository;
 use model::image_pull::Resolution;
@@ -16,10 +17,12 @@ use model::problems::{Problem, Subject};
 use model::project_files::SINGLE_FILE;
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
-use security::access::Rule;
+use security::access::{self, Rule};
+use wire::v1;
 
 use super::dirs::create_private;
 use super::image::{ImageVolume, WantedImage, WantedImages};
+use super::image_users::{ImageUsers, Workload};
 use super::inventory::Inventory;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
 use super::pulls::{PullProgress, Pulls};
@@ -27,8 +30,9 @@ use super::resolution;
 use super::start::Start;
 use crate::config::{Config, ImageCollection, Images};
 use crate::containerizer::{ImageCache, ImagePull, Pending};
-use crate::logic::{LaunchFailure, LaunchFailureKind};
+use crate::logic::{LaunchFailure, LaunchFailureKind, View};
 use crate::service::Confinement;
+use crate::service::disk::{Reclaimer, bounded_team};
 use crate::service::paths::Paths;
 use crate::sync::lock;
 
@@ -40,9 +44,23 @@ pub(crate) struct Provisioner {
     agent_dirs: Vec<PathBuf>,
     pulls: Pulls,
     pub(super) inventory: Arc<Inventory>,
+    users: Arc<ImageUsers>,
+    /// Set once the agent has recovered its state.
+    reclaimer: OnceLock<Arc<Reclaimer>>,
     metrics: SharedMetrics,
     /// Start of the clock for the pull timer.
     created: Instant,
+}
+
+/// The unused images that may make room. Pinned, excluded and local images never do.
+#[derive(Clone, Copy)]
+pub(crate) enum Eviction<'a> {
+    /// Those that no app or job last started with, and that were not pulled ahead of a launch.
+    Unneeded,
+    /// The unneeded ones that only this team has used.
+    OfTeam(&'a access::Path),
+    /// All but those of workloads whose volumes are on this agent.
+    LastResort,
 }
 
 /// The filesystems of a container's images.
@@ -62,6 +80,8 @@ impl Provisioner {
         Provisioner {
             store,
             settings: config.images.clone(),
+            users: ImageUsers::load(&paths),
+            reclaimer: OnceLock::new(),
             paths,
             agent_dirs: vec![config.work_dir.clone(), config.runtime_dir.clone()],
             pulls: Pulls::default(),
@@ -92,6 +112,9 @@ impl Provisioner {
             let (number, image) =
                 joined.map_err(|error| failed(format!("The pull of an image stopped: {error}")))??;
             pulled.insert(number, image);
+        }
+        if let Some(workload) = self.workload(&start.launch.framework, &start.task) {
+            self.users.note_workload(workload);
         }
         let own = self.clone();
         let container = start.container().clone();
@@ -145,7 +168,12 @@ impl Provisioner {
         let began = Instant::now();
         let image = self.pull_or_make_room(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
-        image.inspect(|_| self.inventory.note_use(&name)).map_err(|error| {
+        if image.is_ok() {
+            self.inventory.note_use(&name);
+            let team = bounded_team(&confinement.path, confinement.restrictions());
+            self.users.note_owner(name.to_string(), team.as_ref());
+        }
+        image.map_err(|error| {
             let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
             let kind = if error.is_unauthorized() {
                 LaunchFailureKind::Unauthorized
@@ -198,26 +226,24 @@ impl Provisioner {
         Ok((name, options))
     }
 
-    /// Pulls an image. If the disk is too full for it, garbage collection runs at once, and the pull is repeated.
+    /// Pulls an image. While the disk is too full for it, history is deleted and the pull is repeated.
     async fn pull_or_make_room(
         &self,
         name: &ImageName,
         options: PullOptions,
         progress: Arc<PullProgress>,
     ) -> Result<Image, PullError> {
-        let mut unused_for = self.settings.collection.as_ref().map(|_| Duration::ZERO);
+        let mut bytes = 0_u64;
         loop {
             let error = match self.store.pull(name, options.clone(), progress.clone()).await {
-                Err(error) if error.is_below_reserve() => error,
+                Err(error) if error.is_no_space() => error,
                 pulled => return pulled,
             };
-            // Without `unused_for`, this only removes the layers that the failed pull has completed.
-            let policy = PrunePolicy {
-                unused_for: unused_for.take(),
-                keep: vec![name.clone()],
-                ..PrunePolicy::default()
-            };
-            if self.prune_with(&[], policy).await.unwrap_or(0) == 0 {
+            // Manifests don't give the unpacked size, so each attempt frees twice as much as the last.
+            let (_, download_bytes) = progress.bytes();
+            bytes = bytes.saturating_mul(2).max(download_bytes).max(1);
+            let Some(reclaimer) = self.reclaimer.get() else { return Err(error) };
+            if !Box::pin(reclaimer.make_room_for_pull(self, name, download_bytes, bytes)).await {
                 return Err(error);
             }
         }
@@ -288,9 +314,74 @@ impl Provisioner {
         })
     }
 
-    /// Removes the images that the policy selects, except the named ones and those that the operator excludes. Returns
-    /// their number.
-    async fn prune_with(&self, excluded: &[String], mut policy: PrunePolicy) -> Result<usize, String> {
+    pub(crate) fn set_reclaimer(&self, reclaimer: Arc<Reclaimer>) {
+        let _ = self.reclaimer.set(reclaimer);
+    }
+
+    fn workload(&self, framework: &v1::FrameworkInfo, task: &v1::TaskInfo) -> Option<Workload> {
+        let wanted = WantedImages::of(task).ok()?;
+        let images = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
+        let names = images.filter_map(|image| Some(self.store.name(&image.name).ok()?.to_string()));
+        Workload::of_task(framework, task, names.collect(), &self.paths)
+    }
+
+    /// Records the images of the tasks that an earlier version has started.
+    pub(crate) fn adopt_workloads(&self, view: &View) {
+        for framework in view.frameworks.values() {
+            for workload in
+                framework.tasks.values().filter_map(|task| self.workload(&framework.info, &task.info))
+            {
+                if !self.users.has_workload(&workload) {
+                    self.users.note_workload(workload);
+                }
+            }
+        }
+    }
+
+    /// Removes the least recently used images until `bytes` are freed, except for one that is being pulled. Returns
+    /// whether that has made progress.
+    pub(crate) async fn evict(&self, eviction: Eviction<'_>, bytes: u64, pulled: Option<&ImageName>) -> bool {
+        let mut policy = PrunePolicy { bytes, ..self.eviction_policy(eviction).await };
+        if policy.only.as_ref().is_some_and(Vec::is_empty) {
+            return false;
+        }
+        policy.keep.extend(pulled.cloned());
+        let pruned = self.prune_with(&[], policy).await;
+        pruned
+            .inspect_err(|why| tracing::warn!("failed to remove unused images: {why}"))
+            .is_ok_and(|report| !report.names.is_empty() || report.partial_bytes >= bytes.max(1))
+    }
+
+    /// The most that an eviction can free.
+    pub(crate) async fn evictable_bytes(&self) -> u64 {
+        let policy = self.eviction_policy(Eviction::LastResort).await;
+        let policy = PrunePolicy { unused_for: Some(Duration::ZERO), dry_run: true, ..policy };
+        self.store.prune(policy).await.map_or(0, |report| report.bytes)
+    }
+
+    async fn eviction_policy(&self, eviction: Eviction<'_>) -> PrunePolicy {
+        let parse = |names: Vec<String>| -> Vec<ImageName> {
+            names.iter().filter_map(|name| self.store.name(name).ok()).collect()
+        };
+        let keep = match eviction {
+            Eviction::Unneeded | Eviction::OfTeam(_) => {
+                [parse(self.users.images_of_workloads()), self.inventory.leased_for_teams()].concat()
+            }
+            Eviction::LastResort => {
+                let users = self.users.clone();
+                let residents = blocking(move || users.images_of_residents()).await;
+                parse(residents.unwrap_or_else(|_| self.users.images_of_workloads()))
+            }
+        };
+        let only = match eviction {
+            Eviction::OfTeam(team) => Some(parse(self.users.images_of_team(team))),
+            Eviction::Unneeded | Eviction::LastResort => None,
+        };
+        PrunePolicy { keep, only, keeps_local: true, ..PrunePolicy::default() }
+    }
+
+    /// Removes the images that the policy selects, except the named ones and those that the operator excludes.
+    async fn prune_with(&self, excluded: &[String], mut policy: PrunePolicy) -> Result<PruneReport, String> {
         let configured = self.settings.collection.iter().flat_map(|collection| &collection.excluded);
         for name in excluded.iter().chain(configured) {
             policy.keep.push(self.store.name(name).map_err(|error| error_chain(&error))?);
@@ -298,6 +389,7 @@ impl Provisioner {
         let report = self.store.prune(policy).await.map_err(|error| error_chain(&error))?;
         if !report.names.is_empty() || report.layers > 0 {
             self.inventory.refresh();
+            self.users.forget(&report.names);
             tracing::info!(
                 images = report.names.len(),
                 layers = report.layers,
@@ -305,7 +397,7 @@ impl Provisioner {
                 "removed images"
             );
         }
-        Ok(report.names.len())
+        Ok(report)
     }
 
     /// Keeps the list of images current, and expires leases; never returns.
@@ -317,18 +409,15 @@ impl Provisioner {
     pub(crate) async fn collect_garbage(self: Arc<Self>, collection: ImageCollection) {
         loop {
             tokio::time::sleep(collection.interval).await;
-            self.collect(0.0).await;
+            self.collect().await;
         }
     }
 
-    /// Runs garbage collection if it is on, with at least this headroom.
-    pub(crate) async fn collect(&self, min_headroom: f64) {
+    /// Runs garbage collection if it is on.
+    pub(crate) async fn collect(&self) {
         let Some(collection) = &self.settings.collection else { return };
-        let policy = PrunePolicy {
-            headroom: Some(collection.headroom.max(min_headroom)),
-            keep: self.inventory.leased_for_teams(),
-            ..PrunePolicy::default()
-        };
+        let policy = self.eviction_policy(Eviction::Unneeded).await;
+        let policy = PrunePolicy { headroom: Some(collection.headroom), ..policy };
         let problem = self.prune_with(&[], policy).await.err().map(|why| {
             let cause = format!("can't remove unused images: {why}");
             let remedy = "repair the image store before its disk fills up; the agent keeps trying";

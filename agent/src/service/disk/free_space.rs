@@ -1,5 +1,5 @@
 //! Monitors the free disk space that tasks need. An agent with a full disk takes no new tasks: each would fail at once,
-//! so the agent would look free and get the next ones.
+//! so the agent would look free and get the next ones. Only tasks whose volumes it has may return while it has any room.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,11 +9,14 @@ use std::time::Duration;
 use background::spawn_blocking;
 use images::DiskReserve;
 use model::size::format_bytes;
+use model::volumes::DISK_BELOW_MINIMUM;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
 
 use super::measure::INODE_BYTES;
+use super::reclaim::Relief;
 use super::teams::Space;
+use super::usage::{NEARLY_FULL, Usage};
 use crate::config::{Config, MinFreeDisk};
 use crate::service::port::Background;
 
@@ -22,6 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the parallel layers of a pull may write between two of their checks.
 const PULL_MARGIN: DiskReserve = DiskReserve { bytes: 2 << 20, files: 128 };
+
+/// What the start of a task needs, if its image is in the store.
+const ROOM_FOR_A_TASK: DiskReserve = DiskReserve { bytes: 512 << 10, files: 64 };
 
 /// A directory of the agent, with the flag that sets it.
 type Directory = (&'static str, PathBuf);
@@ -39,6 +45,7 @@ struct SpaceCheck {
 pub(crate) fn watch_free_space(
     config: &Config,
     failure: watch::Receiver<Option<String>>,
+    relief: Option<Relief>,
 ) -> (watch::Receiver<Option<String>>, Background) {
     let directories = vec![
         ("work_dir", config.work_dir.clone()),
@@ -51,14 +58,19 @@ pub(crate) fn watch_free_space(
     let task = Background::spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Some(relief) = &relief {
+                relief.make_room().await;
+            }
+            let failure = failure.borrow().clone();
             // A network file system may be slow.
             let checked = spawn_blocking(move || {
-                let found = check.find_shortages();
+                let shortages = check.find_shortages();
+                check.report_usage(failure.is_some());
+                let found = failure.or(shortages);
                 (check, found)
             });
             let Ok((same, found)) = checked.await else { return };
             check = same;
-            let found = failure.borrow().clone().or(found);
             problem.send_if_modified(|problem| std::mem::replace(problem, found) != *problem);
         }
     });
@@ -87,6 +99,32 @@ impl SpaceCheck {
         }
         (!found.is_empty()).then(|| found.join("; "))
     }
+
+    /// Lists the disks that are nearly full as problems. Their kind tells the master whether tasks may return to their
+    /// volumes.
+    fn report_usage(&self, has_failed_disk: bool) {
+        let disks: Vec<_> = self.directories.iter().map(|(_, path)| file_system(path).ok()).collect();
+        let can_start_tasks = !has_failed_disk
+            && disks.iter().all(|disk| disk.as_ref().is_some_and(|(_, space)| has_room(space)));
+        let mut seen = Vec::new();
+        let mut problems = Vec::new();
+        for (index, disk) in disks.iter().enumerate() {
+            let Some((device, space)) = disk.as_ref().filter(|(device, _)| !seen.contains(device)) else {
+                continue;
+            };
+            seen.push(*device);
+            let kind =
+                if self.was_short[index] && can_start_tasks { DISK_BELOW_MINIMUM } else { NEARLY_FULL };
+            problems.extend(Usage::new(space, Some(self.limit)).problem(kind, &self.directories[index].1));
+        }
+        serving::problems::set("disk space of the agent", problems);
+    }
+}
+
+fn has_room(space: &StatVfs) -> bool {
+    !space.f_flag.contains(StatVfsMountFlags::RDONLY)
+        && space.f_bavail.saturating_mul(space.f_frsize) >= ROOM_FOR_A_TASK.bytes
+        && (space.f_files == 0 || space.f_favail >= ROOM_FOR_A_TASK.files)
 }
 
 /// Whether the file system of a path is below the limit, or within the hysteresis above it.
@@ -128,7 +166,7 @@ pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
 }
 
 /// The device and free space of the file system that contains a directory, which may not exist yet.
-fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
+pub(super) fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
     let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     match std::fs::metadata(path) {
         Err(error) if missing(&error) && path.parent().is_some() => {

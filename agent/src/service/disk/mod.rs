@@ -7,7 +7,9 @@
 mod free_space;
 mod measure;
 mod missing_volumes;
+mod reclaim;
 mod teams;
+mod usage;
 mod volume_probe;
 
 use std::collections::BTreeMap;
@@ -29,6 +31,7 @@ use measure::MeasureError;
 pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_free_space};
 pub(crate) use measure::{measure, measure_with_inodes};
 pub(crate) use missing_volumes::watch_persistent_volumes;
+pub(crate) use reclaim::Reclaimer;
 pub(crate) use teams::{DISK_REMEDY, TeamDisks, bounded_team};
 pub(crate) use volume_probe::probe_volumes;
 

@@ -17,6 +17,8 @@ use rustix::io::Errno;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::free_space::file_system;
+use super::usage::{NEARLY_FULL, Usage};
 use crate::service::AgentContext;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
@@ -45,6 +47,7 @@ pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<
         let mut probe = spawn_blocking(move || {
             let directories = find_directories(&paths, &total, before);
             let failures = find_failures(&directories);
+            report_usage(&paths, &directories);
             (directories, failures)
         });
         let probed = match timeout(PROBE_TIMEOUT, &mut probe).await {
@@ -77,6 +80,20 @@ fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, Strin
     serving::problems::set("volume disks", failures.iter().take(MAX_REPORTED).map(problem));
     refusal
         .send_replace(failures.first().map(|(_, why)| format!("a disk with volumes fails to write: {why}")));
+}
+
+/// Lists the nearly full disks that have volumes, except for that of the work directory, which has its own check.
+fn report_usage(paths: &Paths, directories: &Directories) {
+    let mut seen: Vec<u64> = fs::metadata(paths.work_dir()).iter().map(fs::Metadata::dev).collect();
+    let mut problems = Vec::new();
+    for directory in directories.values() {
+        let Ok((device, space)) = file_system(directory) else { continue };
+        if !seen.contains(&device) {
+            seen.push(device);
+            problems.extend(Usage::new(&space, None).problem(NEARLY_FULL, directory));
+        }
+    }
+    serving::problems::set("space of volume disks", problems.into_iter().take(MAX_REPORTED));
 }
 
 fn find_directories(paths: &Paths, total: &Resources, before: Directories) -> Directories {

@@ -1,6 +1,5 @@
 //! Decides whether a team uses too much of an agent's disk, and what is stopped for it. Does no I/O.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -75,7 +74,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// `space` is none if `--min_free_disk` is off.
+    /// Garbage is in `items` oldest first. `space` is none if `--min_free_disk` is off.
     pub(super) fn judge(&mut self, items: &[Item], quota: TeamDiskQuota, space: Option<Space>) -> Verdict {
         let mut total: u64 = items.iter().map(|item| item.bytes).sum();
         let used: u64 = items.iter().filter(|item| !item.is_garbage).map(|item| item.bytes).sum();
@@ -89,7 +88,7 @@ impl Budget {
         }
         if let Some(offender) = offender {
             let mut garbage: Vec<&Item> = items.iter().filter(|item| item.is_garbage).collect();
-            garbage.sort_by_key(|item| Reverse(item.bytes));
+            garbage.sort_by_key(|item| item.bytes <= TOLERANCE);
             for item in garbage {
                 // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
                 if total <= allowed.max(used + TOLERANCE) {
@@ -156,9 +155,9 @@ mod tests {
         let quota = TeamDiskQuota { limit: Some(150 * MB), used_elsewhere: 50 * MB };
         let mut budget = Budget::default();
         let mut judge = |sizes: &[(&str, u64)]| budget.judge(&items(sizes), quota, None);
-        assert_eq!(judge(&[("db", 60), ("old", 30), ("older", 5)]).room, Some(5 * MB));
-        let verdict = judge(&[("db", 60), ("old", 30), ("older", 5), ("noisy", 20)]);
-        assert!(verdict.collect == [PathBuf::from("old")] && verdict.stop.is_empty(), "{verdict:?}");
+        assert_eq!(judge(&[("db", 60), ("old log", 1), ("older", 14), ("old", 20)]).room, Some(5 * MB));
+        let verdict = judge(&[("db", 60), ("old log", 1), ("older", 14), ("old", 20), ("noisy", 15)]);
+        assert!(verdict.collect == [PathBuf::from("older")] && verdict.stop.is_empty(), "{verdict:?}");
         assert_eq!(judge(&[("db", 62), ("noisy", 45)]).stop, [ContainerId::new("noisy")]);
         let verdict = judge(&[("db", 62), ("noisy", 45)]);
         assert!(verdict.exceeded.is_some() && verdict.stop.is_empty(), "{verdict:?}");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use model::ContainerId;
 use runtime::Runtime;
@@ -30,6 +30,8 @@ pub(super) struct Sandboxes(BTreeMap<Arc<RunId>, Option<Finished>>);
 struct Finished {
     bytes: u64,
     since: Instant,
+    /// Orders the sandboxes that were finished before the agent started.
+    modified: Option<SystemTime>,
 }
 
 impl Sandboxes {
@@ -41,7 +43,7 @@ impl Sandboxes {
         self.0.values().any(Option::is_none)
     }
 
-    /// Measures the team's sandboxes, volumes and trash.
+    /// Measures the team's sandboxes, volumes and trash. Finished sandboxes are listed oldest first.
     pub(super) fn measure_team(
         &mut self,
         team: &Path,
@@ -51,15 +53,20 @@ impl Sandboxes {
     ) -> Vec<Item> {
         self.0.retain(|run, _| view.is_live(&run.container) || paths.sandbox(run).exists());
         let named = NamedVolumes::new(paths);
+        let now = Instant::now();
         let mut items = Vec::new();
+        let mut old = Vec::new();
         let mut volumes: BTreeMap<PathBuf, Vec<ContainerId>> = BTreeMap::new();
         for (run, finished) in &mut self.0 {
             let directory = paths.sandbox(run);
             if !view.is_live(&run.container) {
-                let Finished { bytes, since } = *finished
-                    .get_or_insert_with(|| Finished { bytes: size(&directory), since: Instant::now() });
+                let Finished { bytes, since, modified } = *finished.get_or_insert_with(|| Finished {
+                    bytes: size(&directory),
+                    since: now,
+                    modified: directory.metadata().and_then(|metadata| metadata.modified()).ok(),
+                });
                 let is_garbage = bytes > TOLERANCE || since.elapsed() > READ_TIME;
-                items.push(Item { directory, bytes, writers: Vec::new(), is_garbage });
+                old.push(((since, modified), Item { directory, bytes, writers: Vec::new(), is_garbage }));
                 continue;
             }
             let mut bytes = size(&directory);
@@ -76,6 +83,8 @@ impl Sandboxes {
             bytes += measure_deleted(processes, &directory);
             items.push(Item { directory, bytes, writers: vec![run.container.clone()], is_garbage: false });
         }
+        old.sort_by_key(|(finished, _)| *finished);
+        items.extend(old.into_iter().map(|(_, item)| item));
         let is_own = |role: &str| team.covers(&Path::of(role));
         for volume in named.all().unwrap_or_default().iter().filter(|volume| is_own(volume.role())) {
             volumes.entry(named.directory(volume)).or_default();

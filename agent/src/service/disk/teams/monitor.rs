@@ -16,6 +16,7 @@ use super::items::Sandboxes;
 use crate::logic::Event;
 use crate::service::AgentContext;
 use crate::service::checkpoint::remove_run;
+use crate::service::containerizer::Eviction;
 use crate::sync::lock;
 
 /// The fastest writing that polls of the free space are timed for, in bytes per millisecond.
@@ -66,9 +67,12 @@ impl Monitor {
             if std::mem::replace(&mut was_empty, items.is_empty()) && was_empty && self.retire() {
                 return Some(());
             }
-            let verdict =
+            let mut verdict =
                 self.budget.judge(&items, self.quota, space.filter(|_| !self.disks.min_free.is_off()));
             let cost = began.elapsed();
+            if self.enlarge_share(&verdict).await {
+                verdict.stop.clear();
+            }
             self.apply(&verdict).await;
             self.wait(&verdict, space, cost, &changed).await;
         }
@@ -112,9 +116,16 @@ impl Monitor {
                 tracing::warn!("{}", error.chain());
             }
         }
-        if !verdict.stop.is_empty() && matches!(verdict.exceeded, Some(Limit::Share(_))) {
-            self.disks.provisioner.collect(1.0).await;
-        }
+    }
+
+    /// Evicts the team's own unneeded images before a task is stopped for its share of the disk. Returns whether there
+    /// were any.
+    async fn enlarge_share(&self, verdict: &Verdict) -> bool {
+        let Some(Limit::Share(share)) = verdict.exceeded else { return false };
+        // The share grows by half of what is freed.
+        let bytes = verdict.used.saturating_sub(share).saturating_mul(2);
+        !verdict.stop.is_empty()
+            && self.disks.provisioner.evict(Eviction::OfTeam(&self.team), bytes, None).await
     }
 
     /// Waits until the next measurement is due. The last one has taken `cost`.

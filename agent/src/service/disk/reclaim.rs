@@ -1,0 +1,206 @@
+//! Deletes history to make room, before the agent refuses a task or fails a pull.
+//!
+//! What is cheapest to lose goes first, and within each step the oldest:
+//!
+//! 1. images that can be pulled again, and that no app or job last started with;
+//! 2. sandboxes of finished tasks, with their logs;
+//! 3. only if something would be refused otherwise: the images of apps and jobs that don't run here and have no volume
+//!    here. Some of those were deleted long ago.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use background::spawn_blocking;
+use images::ImageName;
+use rustix::fs::StatVfsMountFlags;
+use tokio::sync::{mpsc, oneshot};
+
+use super::free_space::{file_system, is_short_of_space};
+use super::measure::measure_with_inodes;
+use super::usage::Usage;
+use crate::config::{Config, MinFreeDisk};
+use crate::service::collector::Collector;
+use crate::service::containerizer::{Eviction, Provisioner};
+use crate::service::paths::Paths;
+use crate::service::port::Background;
+use crate::sync::lock;
+
+/// The newest sandboxes stay until the disk is below `--min_free_disk`: clients may still be reading their output.
+const RECENT_SANDBOXES: usize = 10;
+/// Maximum number of sandboxes that are deleted between two measurements.
+const MAX_BATCH: usize = 64;
+/// Pause after a search for images that found too few, since each search reads the whole store.
+const IMAGE_PAUSE: Duration = Duration::from_secs(10);
+/// Time for which a check of the free space waits for deletions.
+const RELIEF_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The task that makes room for new tasks. It stops when this is dropped.
+pub(crate) struct Relief {
+    requests: mpsc::Sender<oneshot::Sender<()>>,
+    _task: Background,
+}
+
+impl Relief {
+    /// Has room made if a disk needs it. Long deletions continue in the background.
+    pub(super) async fn make_room(&self) {
+        let (done, finished) = oneshot::channel();
+        if self.requests.try_send(done).is_ok() {
+            let _ = tokio::time::timeout(RELIEF_TIMEOUT, finished).await;
+        }
+    }
+}
+
+/// The state of a disk.
+#[derive(Clone, Copy)]
+struct Measurement {
+    device: u64,
+    usage: Usage,
+    is_below_minimum: bool,
+}
+
+pub(crate) struct Reclaimer {
+    collector: Collector,
+    paths: Paths,
+    image_dir: PathBuf,
+    limit: MinFreeDisk,
+    sandbox_headroom: f64,
+    image_headroom: f64,
+    /// When the last search for images failed, and whether the disk was below the minimum then.
+    failed_search: Mutex<Option<(Instant, bool)>>,
+}
+
+impl Reclaimer {
+    /// Makes room for the pulls of `images` from now on, and for tasks whenever the result is asked to.
+    pub(in crate::service) fn start(
+        config: &Config,
+        collector: Collector,
+        images: Arc<Provisioner>,
+    ) -> Relief {
+        // Without --image_gc_config, images stay until the disk is close to the minimum.
+        let image_headroom = config.images.collection.as_ref().map_or(0.0, |collection| collection.headroom);
+        let reclaimer = Arc::new(Reclaimer {
+            collector,
+            paths: Paths::new(&config.work_dir),
+            image_dir: config.image_dir(),
+            limit: config.min_free_disk,
+            sandbox_headroom: config.gc_disk_headroom,
+            image_headroom: image_headroom.min(config.gc_disk_headroom),
+            failed_search: Mutex::default(),
+        });
+        images.set_reclaimer(reclaimer.clone());
+        let (requests, mut requested) = mpsc::channel::<oneshot::Sender<()>>(1);
+        let task = Background::spawn(async move {
+            let Some(view) = reclaimer.collector.reader.view().await else { return };
+            images.adopt_workloads(&view);
+            drop(view);
+            while let Some(done) = requested.recv().await {
+                reclaimer.relieve(&images).await;
+                let _ = done.send(());
+            }
+        });
+        Relief { requests, _task: task }
+    }
+
+    /// Brings the disks of sandboxes and images back below their marks, as far as history allows.
+    async fn relieve(&self, images: &Provisioner) {
+        let Some(store) = self.measure(&self.image_dir).await else { return };
+        let is_paused = lock(&self.failed_search).is_some_and(|(at, was_below_minimum)| {
+            at.elapsed() < IMAGE_PAUSE && was_below_minimum == store.is_below_minimum
+        });
+        let unneeded = |disk: Measurement| disk.usage.shortfall(self.image_headroom);
+        if !is_paused && !self.evict_images(images, Eviction::Unneeded, &unneeded).await {
+            *lock(&self.failed_search) = Some((Instant::now(), store.is_below_minimum));
+        }
+        self.delete_sandboxes(RECENT_SANDBOXES, &|disk| {
+            disk.usage.shortfall(self.sandbox_headroom).is_some()
+        })
+        .await;
+        if !is_paused && store.is_below_minimum {
+            self.evict_images(images, Eviction::LastResort, &|disk| disk.is_below_minimum.then_some(1)).await;
+        }
+        self.delete_sandboxes(0, &|disk| disk.is_below_minimum).await;
+    }
+
+    /// Frees about `bytes` for a pull that has run out of space, whose download has `download_bytes`. Returns whether
+    /// another attempt is worthwhile.
+    pub(in crate::service) async fn make_room_for_pull(
+        &self,
+        images: &Provisioner,
+        name: &ImageName,
+        download_bytes: u64,
+        bytes: u64,
+    ) -> bool {
+        if images.evict(Eviction::Unneeded, bytes, Some(name)).await {
+            return true;
+        }
+        let Some(store) = self.measure(&self.image_dir).await else { return false };
+        let sandbox_bytes = self.measure_sandboxes_on(store.device).await;
+        let free = store.usage.free();
+        // Logs and needed images aren't given up for an image that can't fit anyway.
+        if free.saturating_add(sandbox_bytes).saturating_add(images.evictable_bytes().await) < download_bytes
+        {
+            return false;
+        }
+        let are_sandboxes_large = sandbox_bytes > store.usage.size() / 100;
+        let is_lacking = |disk: Measurement| disk.usage.free() < free.saturating_add(bytes);
+        if are_sandboxes_large && self.delete_sandboxes(RECENT_SANDBOXES, &is_lacking).await {
+            return true;
+        }
+        images.evict(Eviction::LastResort, bytes, Some(name)).await
+    }
+
+    /// Evicts images while `shortfall` returns a number of bytes. Returns false if there are too few.
+    async fn evict_images(
+        &self,
+        images: &Provisioner,
+        eviction: Eviction<'_>,
+        shortfall: &(dyn Fn(Measurement) -> Option<u64> + Sync),
+    ) -> bool {
+        while let Some(bytes) = self.measure(&self.image_dir).await.and_then(shortfall) {
+            if !images.evict(eviction, bytes, None).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Deletes the oldest sandboxes while space is lacking, except for the `kept` newest. Returns whether there were any.
+    async fn delete_sandboxes(&self, kept: usize, is_lacking: &(dyn Fn(Measurement) -> bool + Sync)) -> bool {
+        let mut deleted = 0;
+        while self.measure(self.paths.work_dir()).await.is_some_and(is_lacking) {
+            let count = self.collector.delete_oldest((deleted / 4).clamp(1, MAX_BATCH), kept).await;
+            if count == 0 {
+                break;
+            }
+            deleted += count;
+        }
+        deleted > 0
+    }
+
+    /// The size of all sandboxes, if they are on this device.
+    async fn measure_sandboxes_on(&self, device: u64) -> u64 {
+        if self.measure(self.paths.work_dir()).await.is_none_or(|disk| disk.device != device) {
+            return 0;
+        }
+        let directory = self.paths.sandboxes();
+        // A tree that is too deep to measure may have any size.
+        let measuring = spawn_blocking(move || measure_with_inodes(&directory).unwrap_or(u64::MAX));
+        measuring.await.unwrap_or(0)
+    }
+
+    /// `None` if nothing can be deleted there.
+    async fn measure(&self, directory: &Path) -> Option<Measurement> {
+        let directory = directory.to_owned();
+        let limit = self.limit;
+        let measuring = spawn_blocking(move || {
+            let (device, space) = file_system(&directory).ok()?;
+            if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
+                return None;
+            }
+            let is_below_minimum = !limit.is_off() && is_short_of_space(limit, &directory);
+            Some(Measurement { device, usage: Usage::new(&space, Some(limit)), is_below_minimum })
+        });
+        measuring.await.ok()?
+    }
+}
