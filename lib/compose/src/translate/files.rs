@@ -1,10 +1,13 @@
 //! Reads the files of a project that its services mount, within the limits of the secret store.
+//!
+//! The secret store has no symlinks, so a link in a mounted directory is replaced by its content. That content must be
+//! in the same mount: a link in a web root would otherwise publish any file of the deployer.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use model::project_files::{Owner, Owners, keeps_access};
 
@@ -16,6 +19,8 @@ const MAX_FILE_BYTES: usize = 256 << 10;
 const MAX_SERVICE_BYTES: usize = 512 << 10;
 /// Maximum number of files and directories of a service, since each file is a mount. It also ends loops of symlinks.
 const MAX_ENTRIES: usize = 256;
+/// Maximum length of a chain of symlinks, as in Linux.
+const MAX_LINKS: usize = 40;
 
 /// Why a file or directory can't be mounted.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +51,13 @@ pub(super) fn uid_of(path: &Path) -> u32 {
     fs::metadata(path).map_or(0, |about| about.uid())
 }
 
+/// A mounted file or directory.
+struct Root<'a> {
+    /// Canonical, since the mount's own source may be a symlink.
+    source: PathBuf,
+    target: &'a str,
+}
+
 /// Reads the files of one service.
 #[derive(Default)]
 pub(super) struct Reader {
@@ -57,6 +69,8 @@ pub(super) struct Reader {
     pub empty: BTreeSet<String>,
     /// The directories that were read and keep their mode and owner. A failed read leaves only its top one.
     pub directories: Owners,
+    /// The symlinks that were left out, relative to their mount.
+    pub skipped_links: BTreeSet<PathBuf>,
     project_uid: u32,
 }
 
@@ -87,18 +101,66 @@ impl Reader {
 
     /// Reads a file, or all files below a directory. A failure uses up nothing of the limits.
     pub fn read(&mut self, source: &Path, target: &str) -> Result<Vec<Content>, FileError> {
+        let root = Root { source: source.canonicalize()?, target };
+        self.collect(&root, &root.source, target)
+    }
+
+    /// Reads one entry of a mounted directory.
+    pub fn read_entry(
+        &mut self,
+        source: &Path,
+        target: &str,
+        entry: &Path,
+    ) -> Result<Vec<Content>, FileError> {
+        let root = Root { source: source.canonicalize()?, target };
+        match self.resolve(&root, &root.source.join(entry)) {
+            Some(path) => self.collect(&root, &path, &Path::new(target).join(entry).to_string_lossy()),
+            None => {
+                self.skipped_links.insert(entry.to_owned());
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn collect(&mut self, root: &Root<'_>, source: &Path, target: &str) -> Result<Vec<Content>, FileError> {
         let bytes = self.bytes;
         let entries = self.entries;
         let mut files = Vec::new();
-        self.visit(source, target, &mut files).inspect_err(|_| {
+        self.visit(root, source, target, &mut files).inspect_err(|_| {
             self.directories.retain(|path, _| path == target);
+            self.skipped_links.clear();
             self.bytes = bytes;
             self.entries = entries;
         })?;
         Ok(files)
     }
 
-    fn visit(&mut self, source: &Path, target: &str, files: &mut Vec<Content>) -> Result<(), FileError> {
+    /// The canonical path of an entry's content. `None` if a symlink dangles, leaves the mount, or leads to something that
+    /// another mount hides.
+    fn resolve(&self, root: &Root<'_>, entry: &Path) -> Option<PathBuf> {
+        let mut path = entry.to_owned();
+        for _ in 0..MAX_LINKS {
+            let Ok(link) = fs::read_link(&path) else { break };
+            // A link may be written for the container, such as one to /etc/nginx/sites-available/shop.
+            path = match link.strip_prefix(root.target).map(|rest| root.source.join(rest)) {
+                Ok(inside) if inside.symlink_metadata().is_ok() => inside,
+                _ => path.parent()?.join(link),
+            };
+        }
+        let path = path.canonicalize().ok()?;
+        let in_container = Path::new(root.target).join(path.strip_prefix(&root.source).ok()?);
+        let mut inner = in_container.ancestors().take_while(|parent| *parent != Path::new(root.target));
+        let is_hidden = inner.any(|parent| self.targets.contains(&*parent.to_string_lossy()));
+        if is_hidden { None } else { Some(path) }
+    }
+
+    fn visit(
+        &mut self,
+        root: &Root<'_>,
+        source: &Path,
+        target: &str,
+        files: &mut Vec<Content>,
+    ) -> Result<(), FileError> {
         let metadata = fs::metadata(source)?;
         if metadata.is_file() {
             let mut bytes = Vec::new();
@@ -121,11 +183,25 @@ impl Reader {
         self.empty.extend(entries.peek().is_none().then(|| target.to_owned()));
         for entry in entries {
             let entry = entry?;
-            let path = entry.path();
+            let mut path = entry.path();
             let below = format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());
-            // Sockets and dangling symlinks, such as the lock files of editors, have no content.
-            if !self.targets.contains(&below) && (path.is_file() || path.is_dir()) {
-                self.visit(&path, &below, files)?;
+            if self.targets.contains(&below) {
+                continue;
+            }
+            if entry.file_type()?.is_symlink() {
+                let Some(content) = self.resolve(root, &path) else {
+                    // The lock files of Emacs are dangling symlinks.
+                    if !entry.file_name().as_encoded_bytes().starts_with(b".#") {
+                        self.skipped_links
+                            .insert(path.strip_prefix(&root.source).unwrap_or(&path).to_owned());
+                    }
+                    continue;
+                };
+                path = content;
+            }
+            // Sockets and FIFOs have no content.
+            if path.is_file() || path.is_dir() {
+                self.visit(root, &path, &below, files)?;
             }
         }
         Ok(())

@@ -12,6 +12,8 @@ mod health;
 mod keys;
 mod large_directory;
 mod lifecycle;
+#[cfg(test)]
+mod link_tests;
 mod mounts;
 mod network;
 #[cfg(test)]

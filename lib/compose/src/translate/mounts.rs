@@ -418,8 +418,7 @@ impl Builder<'_> {
         let covered = below(&self.targets, mount.target);
         for file in large_directory::secrets_in(service, source) {
             if !covered.iter().any(|other| file.starts_with(other)) {
-                let target = Path::new(mount.target).join(&file);
-                let content = self.reader.read(&source.join(&file), &target.to_string_lossy());
+                let content = self.reader.read_entry(source, mount.target, &file);
                 self.add_files(mount.node, shown, content, Access::default());
             }
         }

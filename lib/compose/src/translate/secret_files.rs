@@ -13,6 +13,8 @@ use crate::stack::{Reference, SecretEntry};
 
 /// Maximum length of a file's name in that of its secret entry.
 const MAX_ENTRY_NAME: usize = 64;
+/// Maximum number of symlinks that a warning names.
+const MAX_NAMED_LINKS: usize = 5;
 
 /// What an item of `secrets` or `configs` says about its files.
 #[derive(Clone, Copy, Default)]
@@ -86,6 +88,24 @@ impl Builder<'_> {
         self.add_files(item, key, content.map(|content| vec![content]), access);
     }
 
+    fn warn_of_skipped_links(&mut self, node: &Node, shown: &str) {
+        let links = std::mem::take(&mut self.reader.skipped_links);
+        if links.is_empty() {
+            return;
+        }
+        let mut names: Vec<String> =
+            links.iter().take(MAX_NAMED_LINKS).map(|link| quoted(&link.to_string_lossy())).collect();
+        if links.len() > MAX_NAMED_LINKS {
+            names.push(format!("and {} more", links.len() - MAX_NAMED_LINKS));
+        }
+        let message = format!(
+            "symlinks that lead to no file of the mount {shown} are left out: {}; if the service needs one, mount its \
+             target at the link's path",
+            names.join(", ")
+        );
+        self.service.warn(node, &message);
+    }
+
     pub fn add_files(
         &mut self,
         node: &Node,
@@ -97,6 +117,7 @@ impl Builder<'_> {
             Ok(files) => files,
             Err(why) => return self.service.refuse(node, &format!("failed to mount {shown}: {why}")),
         };
+        self.warn_of_skipped_links(node, shown);
         files.sort_by(|a, b| a.target.cmp(&b.target));
         for Content { target, bytes, is_executable, own_access } in files {
             let name = target

@@ -12,7 +12,7 @@ use crate::Problems;
 use crate::stack::{Kind, Stack};
 
 /// The directory of the project `shop`.
-pub(super) struct Shop(TempDir);
+pub(super) struct Shop(pub TempDir);
 
 impl Shop {
     pub(super) fn with(files: &[(&str, &str)]) -> Shop {
