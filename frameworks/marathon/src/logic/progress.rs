@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::labels::STARTED_LABEL;
+use api::labels::{STARTED_LABEL, STOPPED_LABEL};
 use api::{DeploymentId, PathId, Version};
 use model::Moment;
 
@@ -243,10 +243,16 @@ impl State {
         self.release(app, false, out);
     }
 
-    /// An unfinished app or group of the same deployment that this app depends on. Deleted apps depend on nothing.
+    /// An unfinished app or group of the same deployment that this app depends on. Deleted apps and stopped
+    /// services depend on nothing.
     fn missing_dependency(&self, id: DeploymentId, app: &PathId) -> Option<PathId> {
         let unfinished = &self.deployments.get(&id)?.unfinished;
-        let started = self.desired(app)?.spec.labels.get(STARTED_LABEL);
+        let goal = self.desired(app)?;
+        // A stack stops its dependents first, so one that waited here would keep the whole stack running.
+        if goal.count == Count::Number(0) && goal.spec.labels.contains_key(STOPPED_LABEL) {
+            return None;
+        }
+        let started = goal.spec.labels.get(STARTED_LABEL);
         let needs_health =
             |path: &PathId| started.is_none_or(|ids| ids.split(',').all(|id| id != path.as_str()));
         let is_missing = |path: &PathId| {
