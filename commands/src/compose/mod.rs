@@ -20,6 +20,7 @@ mod restart;
 mod run;
 mod services;
 mod start;
+mod start_order;
 mod stop;
 mod top;
 mod up;

@@ -30,6 +30,8 @@ pub(crate) struct Scope {
     names: BTreeMap<String, String>,
     /// The `depends_on` of each service. Apps record only their dependencies on other apps.
     dependencies: BTreeMap<String, Vec<String>>,
+    /// Those of them with the condition `service_healthy`.
+    awaited_health: BTreeMap<String, Vec<String>>,
     /// The number of instances, or `"all"`, that the files give each service.
     pub counts: BTreeMap<String, Value>,
     /// `None` if the stack was named instead of its files.
@@ -71,6 +73,9 @@ impl Scope {
             scope
                 .dependencies
                 .insert(name.clone(), node.map("depends_on").map(|(name, _)| name.to_owned()).collect());
+            let awaited =
+                node.map("depends_on").filter(|(_, how)| how.text("condition") == Some("service_healthy"));
+            scope.awaited_health.insert(name.clone(), awaited.map(|(name, _)| name.to_owned()).collect());
         }
         Ok(scope)
     }
@@ -134,6 +139,14 @@ impl Scope {
             }
         }
         found
+    }
+
+    /// The ids of the apps that must be healthy before a service starts, according to the files.
+    pub(super) fn awaited_health(&self, service: &str) -> impl Iterator<Item = String> {
+        self.awaited_health.get(service).into_iter().flatten().map(|name| {
+            let [app, _] = ids(&self.stack, name);
+            app
+        })
     }
 
     pub(super) fn has(&self, service: &str) -> bool {

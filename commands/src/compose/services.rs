@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use api::definition::AppDefinition;
+use api::labels::STARTED_LABEL;
 use api::{JobName, PathId};
 use client::stack_apps::{StackApps, change_pod, scale_change, start_change, stop_change};
 use client::{Accepted, App, Marathon, Permissions, WithJson, app_path, escape, pod_path};
@@ -12,12 +13,14 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::stack::LABEL;
+use compose::translate::ids;
 use http::Method;
 use model::CollectTree as _;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
 
 use super::project::Scope;
+use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
 use crate::stack::record::Lease;
 use crate::stack::watch::{self, Target, Wait};
@@ -83,15 +86,37 @@ impl Services {
         let ids = self.apps.iter().map(|app| app.id.as_str()).chain(self.jobs.iter().map(job_name));
         ids.map(|id| scope.name_of(id)).collect_tree()
     }
+
+    /// The selected apps that must be healthy before this one starts.
+    fn awaited_health(&self, scope: &Scope, app: &WithJson<App>) -> BTreeSet<String> {
+        let started = app.labels.get(STARTED_LABEL).and_then(Value::as_str).unwrap_or_default();
+        let mut awaited = BTreeSet::new();
+        // The typed app also has the indirect dependencies from the files.
+        for id in app.json["dependencies"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            if !started.split(',').any(|other| other == id) {
+                awaited.insert(id.to_owned());
+            }
+        }
+        // A job isn't run again, so its dependents take over its conditions.
+        for job in &self.jobs {
+            let service = scope.name_of(job_name(job));
+            let [id, _] = ids(&scope.stack, &service);
+            if app.dependencies.contains(&id) {
+                awaited.extend(scope.awaited_health(&service));
+            }
+        }
+        awaited.retain(|id| self.apps.iter().any(|other| other.id == *id));
+        awaited
+    }
 }
 
 /// Groups apps so that each comes after its dependencies.
-fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&App>> {
-    let mut left: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
+fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
+    let mut left: Vec<&WithJson<App>> = apps.iter().collect();
     let mut tiers = Vec::new();
     while !left.is_empty() {
         let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect_tree();
-        let tier: Vec<&App> =
+        let tier: Vec<_> =
             left.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
         tiers.push(if tier.is_empty() { std::mem::take(&mut left) } else { tier });
     }
@@ -207,6 +232,92 @@ fn scale_up(scope: &Scope, app: &App) -> Option<Value> {
     Some(scale_change(app, count, None))
 }
 
+/// How an app gets new instances.
+enum Launch {
+    Change(Value),
+    Restart,
+}
+
+/// `None` if the app stays as it is. See [`start`] for `edited`.
+fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>) -> Option<Launch> {
+    let restarts = edited.is_some();
+    if let Some(change) = edited.and_then(|all| all.get(&app.id).cloned()).or_else(|| start_change(app)) {
+        return Some(Launch::Change(change));
+    }
+    if stop_change(app).is_some() {
+        return (app.instances > 0 && (restarts || app.tasks.is_empty())).then_some(Launch::Restart);
+    }
+    if (!restarts || !scope.selected.is_empty())
+        && let Some(change) = scale_up(scope, app)
+    {
+        return Some(Launch::Change(change));
+    }
+    let name = scope.name_of(&app.id);
+    print::note(visible(&format!("{}: stays scaled to 0; `tepui compose start {name}` starts it", app.id)));
+    None
+}
+
+/// A failed health check holds back only the apps that depend on it.
+async fn launch_in_order(
+    marathon: &Marathon,
+    scope: &Scope,
+    services: &Services,
+    mut order: StartOrder<'_>,
+    launches: BTreeMap<&str, Launch>,
+) -> anyhow::Result<()> {
+    let mut versions: BTreeMap<String, String> = BTreeMap::new();
+    let target = |id: &str, version: Option<String>| {
+        let app = services.apps.iter().find(|app| app.id == id);
+        let is_early =
+            app.is_some_and(|app| services.apps.iter().any(|other| app.dependencies.contains(&other.id)));
+        (id.to_owned(), Target::new(version, is_early))
+    };
+    let mut errors = Vec::new();
+    while let Some(step) = order.next_step() {
+        match step {
+            Step::Start(apps) => {
+                let mut targets = BTreeMap::new();
+                for app in apps {
+                    let accepted = match launches.get(app.id.as_str()) {
+                        None => continue,
+                        Some(Launch::Change(change)) => put(marathon, app, change).await?,
+                        Some(Launch::Restart) => {
+                            let path = format!("{}/restart?force=true", app_path(&PathId::new(&app.id)));
+                            marathon.send(Method::POST, &path, None).await?
+                        }
+                    };
+                    versions.insert(app.id.clone(), accepted.version.clone());
+                    targets.extend([target(&app.id, Some(accepted.version))]);
+                }
+                let started: Vec<String> = targets.keys().cloned().collect();
+                Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Running)).await?;
+                for id in started {
+                    print::note(format_args!("{}: started", visible(&id)));
+                }
+            }
+            Step::AwaitHealth(id) => {
+                let targets = BTreeMap::from([target(&id, versions.get(&id).cloned())]);
+                let Err(error) = Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Healthy)).await
+                else {
+                    order.on_healthy(&id);
+                    continue;
+                };
+                errors.push(format!("{error:#}"));
+                for dependent in order.on_unhealthy(&id) {
+                    if launches.contains_key(dependent.id.as_str()) {
+                        errors.push(visible(&format!(
+                            "{}: left as it was, since it waits for {id}",
+                            dependent.id
+                        )));
+                    }
+                }
+            }
+        }
+    }
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(())
+}
+
 /// Starts the services that are stopped or have finished, and with `edited` replaces the instances of the others, with
 /// the changes in it. A job runs again only if it is named.
 async fn start(
@@ -227,40 +338,17 @@ async fn start(
     for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
         Box::pin(crate::stack::capacity::check_restart(clients, app)).await?;
     }
-    for tier in tiers(&services.apps) {
-        let mut sent = Vec::new();
-        for app in tier {
-            if let Some(change) =
-                edited.and_then(|all| all.get(&app.id).cloned()).or_else(|| start_change(app))
-            {
-                sent.push((put(marathon, app, &change).await?, app));
-            } else if stop_change(app).is_none() {
-                match scale_up(scope, app).filter(|_| !restarts || !scope.selected.is_empty()) {
-                    Some(change) => sent.push((put(marathon, app, &change).await?, app)),
-                    None => print::note(visible(&format!(
-                        "{}: stays scaled to 0; `tepui compose start {}` starts it",
-                        app.id,
-                        scope.name_of(&app.id)
-                    ))),
-                }
-            } else if app.instances > 0 && (restarts || app.tasks.is_empty()) {
-                let path = format!("{}/restart?force=true", app_path(&PathId::new(&app.id)));
-                sent.push((marathon.send(Method::POST, &path, None).await?, app));
-            }
+    let mut launches = BTreeMap::new();
+    let mut order = StartOrder::default();
+    for app in tiers(&services.apps).concat() {
+        let mut awaited = BTreeSet::new();
+        if let Some(launch) = launch_of(scope, app, edited) {
+            launches.insert(app.id.as_str(), launch);
+            awaited = services.awaited_health(scope, app);
         }
-        // Dependents start once their dependencies are healthy.
-        let has_dependents = |id: &String| services.apps.iter().any(|app| app.dependencies.contains(id));
-        let wait =
-            if sent.iter().any(|(_, app)| has_dependents(&app.id)) { Wait::Healthy } else { Wait::Running };
-        let targets = sent.iter().map(|(change, app)| {
-            let is_early = services.apps.iter().any(|other| app.dependencies.contains(&other.id));
-            (app.id.clone(), Target::new(Some(change.version.clone()), is_early))
-        });
-        Box::pin(watch::apps(marathon, &scope.stack, targets.collect_tree(), wait)).await?;
-        for (_, app) in sent {
-            print::note(format_args!("{}: started", visible(&app.id)));
-        }
+        order.add(&app.typed, awaited);
     }
+    Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
     for job in services.jobs.iter().filter(|_| !scope.selected.is_empty()) {
         let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
         run_once(&clients.chronos, &name, true).await?;
@@ -293,7 +381,7 @@ mod tests {
             {"id": "/db"},
             {"id": "/web", "dependencies": ["/api", "/db"]},
         ]));
-        let ids = |tier: Vec<&App>| tier.iter().map(|app| app.id.as_str()).collect::<String>();
+        let ids = |tier: Vec<&WithJson<App>>| tier.iter().map(|app| app.id.as_str()).collect::<String>();
         assert_eq!(tiers(&apps).into_iter().map(ids).collect::<Vec<_>>(), ["/cache/db", "/api", "/web"]);
     }
 }

@@ -81,7 +81,11 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     let early = early_starters(plan);
     let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect_tree();
     let mut started = BTreeMap::new();
-    let target = |id: &String, sent| (id.clone(), Target::new(sent, early.contains(&PathId::new(id))));
+    let awaited: BTreeSet<&String> = plan.stack.awaited_health.values().flatten().collect();
+    let target = |id: &String, sent| {
+        let target = Target::new(sent, early.contains(&PathId::new(id)));
+        (id.clone(), target.ignoring_health(!awaited.contains(id)))
+    };
     for &phase in &phases {
         let own = deploy(marathon, plan, phase, reruns).await?;
         let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);

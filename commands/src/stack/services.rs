@@ -90,6 +90,7 @@ impl ServiceSelection {
             if !selected.contains(name) {
                 plan.skipped.insert(object.id.clone());
                 plan.actions[index] = Action::Keep;
+                plan.stack.awaited_health.remove(&index);
                 continue;
             }
             let other_kind = other_kind(&plan.stack, name, index);

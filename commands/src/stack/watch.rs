@@ -41,7 +41,7 @@ const MAX_FAILURES: usize = 3;
 pub enum Wait {
     /// The instances have been started.
     Running,
-    /// They pass their health checks.
+    /// They pass their health checks, unless their [`Target`] ignores those.
     Healthy,
     /// They have also outlasted Marathon's watch for failures.
     #[default]
@@ -132,6 +132,8 @@ pub(crate) struct Target {
     sent: Option<String>,
     /// It may start before a dependency accepts connections, and exit until then.
     is_early: bool,
+    /// Nothing waits for its health, so only [`Wait::Works`] does.
+    ignores_health: bool,
     /// Its config, and the time after which failures count, from its first status.
     config: Option<String>,
     since: String,
@@ -150,6 +152,10 @@ enum Verdict {
 impl Target {
     pub fn new(sent: Option<String>, is_early: bool) -> Target {
         Target { sent, is_early, ..Target::default() }
+    }
+
+    pub fn ignoring_health(self, ignores_health: bool) -> Target {
+        Target { ignores_health, ..self }
     }
 
     fn has_stalled(&mut self, limit: Duration) -> bool {
@@ -203,7 +209,8 @@ impl Target {
             return Verdict::Failed("it has exited with 0, so nothing serves its ports".to_owned());
         }
         let is_checked = !app.health_checks.is_empty();
-        let is_healthy = !is_checked || app.new_instances().all(|task| task.is_healthy() == Some(true));
+        let needs_health = is_checked && (wait == Wait::Works || !self.ignores_health);
+        let is_healthy = !needs_health || app.new_instances().all(|task| task.is_healthy() == Some(true));
         if is_complete && is_healthy && (wait == Wait::Healthy || !is_deploying && progress.watch_millis == 0)
         {
             return Verdict::Done;

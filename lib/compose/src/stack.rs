@@ -20,6 +20,8 @@ pub struct Stack {
     pub name: String,
     /// The definitions.
     pub objects: Vec<Object>,
+    /// By the index of a service, the ids of the apps that must be healthy before it starts.
+    pub awaited_health: BTreeMap<usize, Vec<String>>,
     /// The workloads that must be [pinned](Stack::pin) to an agent.
     pub placement_sets: Vec<PlacementSet>,
     /// Indexes of the single instances that rely on their host, and so belong on the stack's home agent.

@@ -120,6 +120,7 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
             one_shot: service.is_job && workload.replicas.count() > 0,
             location: service.node.at.clone(),
         });
+        stack.awaited_health.insert(index, order::awaited_health(service));
         stack.large_directories.extend_from_slice(&workload.mounts.large);
         let fixed = workload.ports.fixed();
         stack.fixed_host_ports.extend(fixed.map(|(port, at)| FixedHostPort {

@@ -123,3 +123,15 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
     }
     apps
 }
+
+/// The ids of the apps on which a service depends with `service_healthy`.
+pub(super) fn awaited_health(service: &Service<'_>) -> Vec<String> {
+    let mut apps = Vec::new();
+    for (name, how) in service.node.map("depends_on") {
+        if how.text("condition") == Some("service_healthy") {
+            let [id, _] = ids(&service.context.stack, name);
+            apps.push(id);
+        }
+    }
+    apps
+}

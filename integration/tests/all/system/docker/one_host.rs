@@ -202,15 +202,33 @@ fn file_that_replicas_change_on_two_agents_shows_in_the_status() {
 
 #[test]
 #[ignore = "needs root"]
-fn restart_names_the_dependency_that_fails() {
+fn failing_health_check_holds_back_only_the_services_that_wait_for_it() {
     needs!();
     let file = "services:
   db: {image: IMAGE, command: sleep 1000, healthcheck: {test: 'false', interval: 1s, retries: 1}}
   web: {image: IMAGE, command: sleep 1000, depends_on: {db: {condition: service_healthy}}}
+  seed: {image: IMAGE, command: 'true', depends_on: [db]}
+  admin: {image: IMAGE, command: sleep 1000, depends_on: {seed: {condition: service_completed_successfully}}}
+  proxy: {image: IMAGE, command: sleep 1000, depends_on: [db]}
 ";
     let cluster = Comparison::with_project(file);
-    for command in ["up -d", "restart web"] {
+    let compose = |command: &str| cluster.in_project(&format!("tepui compose {command}"));
+    let running = || compose("ps --services --status=running");
+    for command in ["up -d", "restart web", "run -T web true"] {
         let output = cluster.in_project(&format!("! tepui compose {command}"));
         assert_contains(&output, &["/shop/db: it is unhealthy"]);
     }
+
+    compose("stop");
+    // The second time, `db` runs already. Without the files, the conditions come from the deployed apps.
+    for command in ["start", "-p shop start"] {
+        let output = cluster.in_project(&format!("! tepui compose {command}"));
+        assert_contains(&output, &["/shop/db: it is unhealthy", "/shop/web: left as it was"]);
+        assert_eq!(running(), "db\nproxy");
+    }
+
+    for command in ["down web", "up -d admin proxy", "stop", "start", "restart", "run -T proxy true"] {
+        compose(command);
+    }
+    assert_eq!(running(), "admin\ndb\nproxy");
 }
