@@ -24,6 +24,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: deploy_moving_stack, check: check_volume_move },
     Feature { set_up: |_| {}, check: check_operations },
     Feature { set_up: |_| {}, check: check_history },
+    Feature { set_up: deploy_and_delete_blog, check: check_host_names },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -43,15 +44,11 @@ fn check_apply(cluster: &Cluster<'_>) {
     assert_eq!(cluster.run("tepui apply -f ledger"), "ledger: up to date");
 }
 
-/// The history and the audit search include what the release has recorded.
+/// The history and the audit search include what both versions have recorded: the first apply, and one for each step.
 fn check_history(cluster: &Cluster<'_>) {
-    if cluster.step != LAST_STEP {
-        return;
-    }
     let results = cluster
         .run("tepui compose -p ledger history --format=json | jq -r '.[] | .Author + \" \" + .Result'");
-    let results: Vec<&str> = results.lines().collect();
-    assert!(results.len() > AGENTS && results.iter().all(|one| *one == "admin up to date"), "{results:?}");
+    assert_eq!(results, "admin up to date\n".repeat(cluster.step) + "admin applied");
     assert_eq!(cluster.run("tepui app history /ledger/db --json | jq -r '.versions[].result'"), "deployed");
     let found =
         cluster.run("tepui audit --user=admin --path=/ledger/db --json | jq -c '[.entries != [], .missing]'");
@@ -72,15 +69,19 @@ fn check_jobs(cluster: &Cluster<'_>) {
 
 fn set_backup_target(cluster: &Cluster<'_>) {
     // All hosts see the user's directory.
-    cluster.run("mkdir target && echo passphrase-of-volumes >volumes.pass");
-    cluster.run("tepui volume target set $PWD/target --passphrase_file=volumes.pass");
+    cluster.run("mkdir target && echo passphrase-of-volumes >volumes.pass && echo passphrase-of-cluster >cluster.pass");
+    cluster.run("tepui volume target set $PWD/target --passphrase_file=volumes.pass --cluster_passphrase_file=cluster.pass");
 }
 
-/// Backs up the volume under its writer, and restores that on the other agent.
+/// Backs up the volume under its writer, and restores that on the other agent. The cluster's state follows it into
+/// the target.
 fn check_volume_backup(cluster: &Cluster<'_>) {
     let count_lines = |command: &str| cluster.run(command).lines().count();
     let before = count_lines("tepui exec /ledger/db cat /data/lines");
+    let list_states = "ls target/cluster/snapshots";
+    let states = cluster.site.user.try_run(list_states).stdout;
     cluster.run(&format!("tepui volume backup {VOLUME}"));
+    cluster.site.wait_for(list_states, |output| output.stdout.lines().any(|id| !states.contains(id)));
     let copy = format!("/copies/step-{}", cluster.step);
     cluster.run(&format!("tepui volume restore {VOLUME} --as={copy} --to=a1"));
     let restored = count_lines(&format!("tepui volume export {copy} | tar -xO ./lines"));
@@ -99,11 +100,11 @@ fn deploy_moving_stack(cluster: &Cluster<'_>) {
     apply_stack(cluster, "moving", compose_file);
 }
 
-/// Moves a volume there and back: the release through the backup target and through its CLI. Its app adds a line before each move.
+/// Moves a volume there and back. Its app adds a line before each move.
 fn check_volume_move(cluster: &Cluster<'_>) {
-    for (number, (agent, flags)) in [("a1", ""), ("a0", "--direct")].into_iter().enumerate() {
+    for (number, agent) in ["a1", "a0"].into_iter().enumerate() {
         cluster.run("tepui exec /moving/app sh -c 'echo line >>/data/lines'");
-        cluster.run(&format!("tepui volume move /moving/data {agent} {flags}"));
+        cluster.run(&format!("tepui volume move /moving/data {agent}"));
         let in_use = r#".volumes[] | select(.volume == "/moving/data" and .state == "in use") | .host"#;
         cluster.site.wait_for(&format!("tepui volume list --json | jq -r '{in_use}'"), |output| {
             output.stdout.trim() == agent
@@ -114,18 +115,33 @@ fn check_volume_move(cluster: &Cluster<'_>) {
     assert_eq!(cluster.run("tepui apply -f moving"), "moving: up to date");
 }
 
-/// Once all servers are upgraded, they move and restore volumes between agents of either version.
+/// This version's CLI moves a volume and the user's CLI restores it, whichever versions the hosts run.
 fn check_operations(cluster: &Cluster<'_>) {
-    if !(1 + SERVERS..LAST_STEP).contains(&cluster.step) {
-        return;
-    }
     let tepui = integration::cluster::binary().display().to_string();
     let read = || cluster.run("tepui exec /moving/app cat /data/lines");
     let lines = read();
     cluster.run(&format!("{tepui} volume move /moving/data a1 && {tepui} volume backup /moving/data"));
     assert_eq!(read(), lines);
     cluster.run("tepui exec /moving/app sh -c 'echo lost >>/data/lines'");
-    cluster.run(&format!("{tepui} volume restore /moving/data --to=a0 --yes"));
+    cluster.run("tepui volume restore /moving/data --to=a0 --yes");
     assert_eq!(read(), lines);
     cluster.site.wait_for(&format!("{tepui} status --strict"), |output| output.code == 0);
+}
+
+fn deploy_and_delete_blog(cluster: &Cluster<'_>) {
+    let compose_file = "services: {web: {image: 'IMAGE', scale: 0, expose: [80],\n  \
+                        labels: {traefik.http.routers.blog.rule: Host(`blog.example`)}}}";
+    cluster.run("tepui team create blog --quota=cpus:1,mem:1GiB");
+    cluster.run("tepui token create ci --name=staging --role=edit --path=/blog/staging >staging.token");
+    apply_stack(cluster, "blog", compose_file);
+    cluster.run("tepui compose -f blog down");
+}
+
+/// A stack that is down keeps its host name.
+fn check_host_names(cluster: &Cluster<'_>) {
+    let refusal = cluster.run(
+        "! TEPUI_TOKEN=$(cat staging.token) tepui app create --id=/blog/staging/web --image=busybox \
+         --instances=0 --ports=0:80 --expose=blog.example 2>&1",
+    );
+    assert!(refusal.contains("belongs to the stack /blog"), "{refusal}");
 }

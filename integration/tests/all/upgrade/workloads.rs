@@ -15,7 +15,7 @@ pub const IMAGE: &str = "tepui.internal/ledger:1";
 /// The volume to which the steady client writes.
 pub const VOLUME: &str = "/ledger/data";
 /// Prefix of the ids of the tasks that must keep running. Features have their own tasks at other paths.
-const STEADY_TASKS: [&str; 2] = ["ledger_", "shop_"];
+const STEADY_TASKS: [&str; 3] = ["earlier_", "ledger_", "shop_"];
 const COMPOSE_FILE: &str = "services:
   db:
     image: IMAGE
@@ -33,7 +33,7 @@ const COMPOSE_FILE: &str = "services:
 volumes:
   data:
 ";
-/// A service to which this version would give other files, an address, a home agent and another health check.
+/// A service whose files, address, home agent and health check depend on the rules of the translation.
 const EARLIER_FILE: &str = "services:
   tool:
     image: IMAGE
@@ -96,7 +96,7 @@ impl<'a> Workloads<'a> {
             }
         }
         let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
-        assert_eq!(tasks.len(), 3, "{tasks:?}");
+        assert_eq!(tasks.len(), 4, "{tasks:?}");
         Workloads { shop, tasks, writes: 0 }
     }
 
@@ -136,13 +136,15 @@ impl<'a> Workloads<'a> {
         let seen = || cluster.run("tepui exec /earlier/tool sh -c 'stat -c %a /key; hostname -i'");
         let before = host();
         cluster.run("tepui diff -f ledger && tepui diff -f earlier && tepui apply -f earlier");
-        assert!(seen().starts_with("444\n10."), "an unchanged service keeps its behaviour");
+        assert_eq!(steady_tasks(&cluster.run("tepui ps --quiet")), self.tasks, "a task has restarted");
+        assert_eq!(seen(), "600\n172.28.0.9");
         cluster.run("EDIT=0 tepui apply -f earlier");
-        assert_eq!((seen(), host()), ("600\n172.28.0.9".to_owned(), before));
+        assert_eq!(seen(), "600\n172.28.0.9");
+        assert_eq!(host(), before);
 
         cluster.run("tepui compose -f ledger restart");
         let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
-        assert_eq!(tasks.difference(&self.tasks).count(), 2, "{tasks:?}");
+        assert_eq!(tasks.difference(&self.tasks).count(), 3, "{tasks:?}");
         self.assert_has_all_writes(cluster);
         self.shop.assert_restarts_with_its_data(&cluster.servers[0]);
     }
