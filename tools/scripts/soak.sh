@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs for hours: 100,000 seeds of the simulation and its largest cluster, the long form of every test, 10,000 real tasks,
-# 20 seeds of the whole-system test, long fuzzing, and an hour in which the leader of 5,000 agents is killed again and again.
-# Usage: soak.sh [seeds|tests|system|fuzz|kills]…     all of them if none is named
+# 20 seeds of the whole-system test, a compressed year, long fuzzing, and an hour in which the leader of 5,000 agents is killed
+# again and again.
+# Usage: soak.sh [seeds|tests|system|year|fuzz|kills]…     all of them if none is named
 #   SIM_SEEDS=100000   seeds of the simulation; SIM_FIRST=0 is the first
 #   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
 #   SIM_OPERATIONS=400 seeds with operations on reservations and volumes
@@ -11,6 +12,8 @@
 #   TASKS=10000        tasks through one agent
 #   TERMS=50           leaders that lose their sessions, one after another
 #   SYSTEM_SEEDS=20    seeds of the whole-system test
+#   YEAR_DEPLOYS=1000  deploys of the compressed year, at least 60; its disks and its length shrink with them
+#   YEAR_RUNS          its job runs, ten for each deploy
 #   FUZZ_SECONDS=300   for each fuzz target
 #   KILLS=180          leaders killed under 5,000 agents, one every 20 s
 set -euo pipefail
@@ -50,7 +53,7 @@ tests() {
     step "every test in its long form, ${TASKS:=10000} tasks through one agent"
     share_ensemble
     SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" tools/scripts/nextest.sh soak \
-        'not test(/^large::|^election::|^system::whole_system::/) and not test(/^seeds::(single_master|no_task_is_lost|no_operation)|^(marathon|chronos)::seeds::/)'
+        'not test(/^large::|^election::|^system::whole_system::|^year::/) and not test(/^seeds::(single_master|no_task_is_lost|no_operation)|^(marathon|chronos)::seeds::/)'
 }
 
 system() {
@@ -60,6 +63,12 @@ system() {
         step "the whole system: seeds $seed and $((seed + 1))"
         SOAK=1 SYSTEM_SEED="$seed" tools/scripts/nextest.sh soak 'test(/^system::whole_system::/)'
     done
+}
+
+year() {
+    build_with_lints
+    step "a compressed year: ${YEAR_DEPLOYS:-1000} deploys on small disks"
+    tools/scripts/nextest.sh soak 'package(integration) and test(/^year::/)'
 }
 
 fuzz() {
@@ -75,12 +84,12 @@ kills() {
 }
 
 tools/scripts/deps.sh test
-if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
+if [ $# -eq 0 ]; then set -- seeds tests system year fuzz kills; fi
 for part in "$@"; do
     # In a subshell, so that its build settings and its ensemble end with it.
     case "$part" in
-    seeds | tests | system | fuzz | kills) ("$part") ;;
-    *) die "use: $0 [seeds|tests|system|fuzz|kills]…" ;;
+    seeds | tests | system | year | fuzz | kills) ("$part") ;;
+    *) die "use: $0 [seeds|tests|system|year|fuzz|kills]…" ;;
     esac
 done
 step "all passed"

@@ -100,3 +100,4 @@ mod unreachable;
 mod upgrade;
 mod virtual_addresses;
 mod volumes;
+mod year;

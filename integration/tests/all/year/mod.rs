@@ -1,0 +1,192 @@
+//! A year of a cluster that nobody tends, compressed. `tools/scripts/soak.sh year` runs it, and CI doesn't.
+//!
+//! A server and an agent have disks that the year's history would fill several times. Each round moves the wall clock,
+//! deploys a new image and new files, and runs jobs. Nothing may be refused, and nothing may keep growing.
+
+mod usage;
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::time::Duration;
+
+use integration::images::{Layer, busybox};
+use integration::{FreshHost, HostClock, OrFail, needs, within};
+
+use self::usage::Usage;
+use crate::server::site::{Site, Size, start_first_server};
+
+/// The deploys of a whole year. With fewer, the disks and the limits of history shrink, and less than a year passes.
+const FULL_DEPLOYS: usize = 1000;
+/// With fewer, the 25 stored versions of an app would still grow at half time.
+const MIN_DEPLOYS: usize = 60;
+const YEAR_SECONDS: usize = 365 * 86_400;
+const JOBS: usize = 4;
+/// The size of each image's new layer, and of each new asset. The latter is too large for the secret store.
+const NEW_BYTES: u64 = 300 << 10;
+/// The number of rounds between two checks of `tepui status`.
+const STATUS_ROUNDS: usize = 20;
+/// Hosts check every five minutes whether to renew their certificates, so the clock has to wait for them.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(400);
+const COMPOSE_FILE: &str = "services:
+  web:
+    image: tepui.internal/shop/web@${DIGEST}
+    command: httpd -f -h /www
+    expose: [80]
+    labels: {traefik.http.routers.web.rule: Host(`shop.example`)}
+    volumes: ['./config:/www/config:ro', './assets:/www/assets:ro']
+    deploy: {update_config: {monitor: 0s}}
+";
+
+struct Year {
+    deploys: usize,
+    runs: usize,
+    clock: HostClock,
+    server: FreshHost,
+    agent: FreshHost,
+    site: Site,
+}
+
+fn number_from_env(name: &str, default: usize) -> usize {
+    std::env::var(name).map_or(default, |text| text.parse().or_fail(name))
+}
+
+fn random_bytes() -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let source = File::open("/dev/urandom").or_fail("/dev/urandom");
+    source.take(NEW_BYTES).read_to_end(&mut bytes).or_fail("/dev/urandom");
+    bytes
+}
+
+impl Year {
+    fn start() -> Year {
+        let deploys = number_from_env("YEAR_DEPLOYS", FULL_DEPLOYS);
+        let runs = number_from_env("YEAR_RUNS", 10 * deploys);
+        assert!(deploys >= MIN_DEPLOYS, "YEAR_DEPLOYS must be at least {MIN_DEPLOYS}");
+        let site = Site::new();
+        let clock = HostClock::new(site.user.path("clock"));
+        let preload = site.user.path("clock/etc/ld.so.preload");
+        site.user.run(&format!("cp {} /etc/", preload.display()));
+        let boot = |number: usize, megabytes: usize, inodes: usize| {
+            let host = site.host(number);
+            host.run(&format!(
+                "cp {} /etc/ && ip route replace default dev eth0 && \
+                 mount -t tmpfs -o size={megabytes}m,nr_inodes={inodes},mode=755 disk /var/lib/tepui",
+                preload.display()
+            ));
+            host
+        };
+        // A deploy brings 0.6 MB, and a task leaves about 20 inodes.
+        let mut server = boot(1, 128 + deploys / 4, 2000 + 2 * deploys);
+        let mut agent = boot(2, 32 + deploys / 8, 1500 + 3 * (runs + deploys));
+        let scaled = |default: usize| default * deploys.min(FULL_DEPLOYS) / FULL_DEPLOYS;
+        let printed = start_first_server(
+            &mut server,
+            &format!(
+                "echo $$ >pid; exec tepui server --audit_log_max_size=4MB --max_completed_tasks_per_framework={}",
+                scaled(1000)
+            ),
+        );
+        agent.start(&format!(
+            "echo $$ >pid; exec {} --resources='cpus:8;mem:4096;disk:4096' \
+             --max_completed_executors_per_framework={}",
+            printed.agent,
+            scaled(150)
+        ));
+        site.user.run(&printed.login);
+        site.wait_until_healthy(Size { servers: 1, agents: 1 });
+        Year { deploys, runs, clock, server, agent, site }
+    }
+
+    /// From here on the commands are root's on the server, since a login would expire with the year.
+    fn create_workloads(&self) {
+        let server = &self.server;
+        server.run("mkdir -p shop/assets");
+        fs::write(server.path("shop/compose.yaml"), COMPOSE_FILE).or_fail("compose.yaml");
+        server.run(&format!("tepui image quota /shop {}MB", 8 + self.deploys / 10));
+        busybox().write(&server.path("image"));
+        server.run("tepui image push oci:image tepui.internal/tools:1");
+        let create = |name: &str, schedule: &str| {
+            server.run(&format!(
+                "tepui job create --name={name} --schedule={schedule} --retries=0 --cpus=0.1 --mem=32 \
+                 --image=tepui.internal/tools:1 --command='date +%s'"
+            ));
+        };
+        for job in 0..JOBS {
+            create(&format!("job-{job}"), "R/2099-01-01T00:00:00Z/P1D");
+        }
+        create("daily", "R//P1D --epsilon=PT23H");
+    }
+
+    fn deploy(&self, round: usize) {
+        let server = &self.server;
+        let version = format!("{round}\n");
+        server.run("rm -r image");
+        let layer = Layer::new().dir("www").file("www/image", &version).file("program", random_bytes());
+        busybox().layer(layer).write(&server.path("image"));
+        for (name, content) in [
+            ("shop/config", version.clone().into_bytes()),
+            ("shop/assets/version", version.clone().into_bytes()),
+            ("shop/assets/bundle", random_bytes()),
+        ] {
+            fs::write(server.path(name), content).or_fail(name);
+        }
+        let digest = server.run("tepui image push oci:image tepui.internal/shop/web:latest");
+        server.run(&format!("DIGEST={digest} tepui apply -f shop"));
+        let pages = format!("http://{}/{{image,config,assets/version}}", server.network.ip);
+        self.site.wait_for(&format!("curl -sS --max-time 10 -H Host:shop.example '{pages}'"), |output| {
+            output.stdout == version.repeat(3)
+        });
+    }
+
+    fn run_round(&self, round: usize) {
+        self.clock.jump(i64::try_from(round * YEAR_SECONDS / FULL_DEPLOYS).or_fail("the clock's offset"));
+        let due = self.runs * (round - 1) / self.deploys..self.runs * round / self.deploys;
+        let mut commands = Vec::new();
+        for job in 0..JOBS {
+            let count = due.clone().filter(|run| run % JOBS == job).count();
+            commands.push(
+                self.server
+                    .spawn(&format!("for _ in $(seq {count}); do tepui job run job-{job} || exit; done")),
+            );
+        }
+        self.deploy(round);
+        for command in commands {
+            command.wait().expect(0);
+        }
+    }
+
+    fn assert_healthy(&self) {
+        within(RENEWAL_TIMEOUT, "the hosts have renewed their certificates", || {
+            (!self.server.try_run("tepui status").stdout.contains("certificate")).then_some(())
+        });
+        let output = self.server.try_run("tepui status");
+        assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+    }
+
+    /// The schedule has followed the clock. Runs that the clock has passed are skipped, so only the last one is checked.
+    fn assert_daily_job_has_run(&self) {
+        let age = r#"$(date +%s) - $(date +%s -d "$(tepui job show daily --json | jq -r '.. | .lastSuccess? // empty')")"#;
+        within(RENEWAL_TIMEOUT, "the daily job has run in the last two days", || {
+            (self.server.try_run(&format!("test $(({age})) -lt 172800")).code == 0).then_some(())
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_year_on_small_disks_refuses_nothing_and_stops_growing() {
+    needs!("cc");
+    let year = Year::start();
+    year.create_workloads();
+    let mut usage = Usage::default();
+    for round in 1..=year.deploys {
+        year.run_round(round);
+        usage.measure(&year.server, &year.agent);
+        if round % STATUS_ROUNDS == 0 || round == year.deploys {
+            println!("after {round} deploys: {}", usage.describe_last());
+            year.assert_healthy();
+        }
+    }
+    year.assert_daily_job_has_run();
+    usage.assert_growth_has_stopped();
+}
