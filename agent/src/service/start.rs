@@ -215,10 +215,8 @@ async fn begin(
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
     let (garbage, garbage_out) = mpsc::unbounded_channel();
-    let relief = prepuller.as_ref().map(|prepuller| {
-        let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
-        Reclaimer::start(&config, collector, prepuller.provisioner())
-    });
+    let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
+    let relief = prepuller.as_ref().map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner()));
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
     let (problem, space_watch) = watch_free_space(&config, failure, relief);
     let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));

@@ -137,8 +137,9 @@ fn the_oldest_sandboxes_go_before_inodes_run_out() {
         assert_works(&mut scheduler, &format!("run-{run}"));
     }
     let framework = cluster.state("/frameworks")["frameworks"][0]["id"].clone();
-    let is_kept =
-        |task: &str| cluster.disk().host_path(&cluster.sandbox(framework.as_str().unwrap(), task)).exists();
+    let is_kept = |task: &str| {
+        cluster.disk().host_path(&cluster.sandbox(framework.as_str().unwrap(), task)).is_symlink()
+    };
     // About 270 are in use, so this is between a tenth and the minimum.
     cluster.disk().leave_files(22);
     eventually("the oldest sandbox is deleted", || (!is_kept("run-0")).then_some(()));
@@ -154,8 +155,9 @@ fn a_filling_disk_is_reported_and_then_takes_only_tasks_whose_volumes_it_has() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
     let options = Options { disk_mb: Some(64), ..Options::default() };
-    let cluster =
-        Cluster::start_with(options.agent("--min_free_disk=5%").agent("--pulls_keep_min_free_disk"));
+    let cluster = Cluster::start_with(
+        options.agent("--min_free_disk=5%").agent("--image_blob_cache=0").agent("--pulls_keep_min_free_disk"),
+    );
     let marathon = Marathon::start(&cluster, &[]);
     let image = push(&registry, "db", 1);
     let named = json!({"containerPath": "/data", "mode": "RW", "external": {"name": "data"}});
