@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use images::Digest;
 use model::CollectTree as _;
@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::blobs::{PARTIAL_PREFIX, create_private};
 use crate::uploads::WRITE_BYTES;
-use crate::{CATALOG_FILE, Catalog, DAY, HOUR, Registry, SECOND, now};
+use crate::{CATALOG_FILE, Catalog, Registry, now};
 
 /// Runs restic on a repository of the target, in a directory, and returns its output. Blocks.
 pub type Restic = fn(&Target, &str, &Path, &[&str]) -> io::Result<String>;
@@ -28,7 +28,12 @@ const REPOSITORY: &str = "images";
 const PROBLEM_SOURCE: &str = "image backup";
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a failure, and between two checks for lost blobs.
-const PAUSE: i64 = 30 * SECOND;
+const PAUSE: Duration = Duration::from_secs(30);
+/// Old snapshots are deleted after this delay, and then at this interval.
+const FIRST_EXPIRY_DELAY: Duration = Duration::from_secs(3600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// How often the target is searched for a blob that it lacks.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// Number of blobs that are restored at once.
 const BATCH: usize = 200;
 
@@ -61,9 +66,9 @@ struct Backups {
     /// The catalog of the last backup.
     saved: Arc<Catalog>,
     /// The blobs that the target lacks too, each with the time of the search.
-    searched: BTreeMap<String, i64>,
-    expired: i64,
-    paused_until: i64,
+    searched: BTreeMap<String, Instant>,
+    next_expiry: Instant,
+    paused_until: Instant,
     has_failed: bool,
 }
 
@@ -89,8 +94,8 @@ impl Registry {
                     is_open: false,
                     saved: Arc::default(),
                     searched: BTreeMap::new(),
-                    expired: now() - DAY + HOUR,
-                    paused_until: 0,
+                    next_expiry: Instant::now() + FIRST_EXPIRY_DELAY,
+                    paused_until: Instant::now(),
                     has_failed: false,
                 });
             }
@@ -101,13 +106,13 @@ impl Registry {
             backups.has_failed = failure.is_some();
             let has_images = self.has_images();
             if failure.is_some() || has_images {
-                backups.paused_until = now() + if has_images { PAUSE } else { 20 * PAUSE };
+                backups.paused_until = Instant::now() + if has_images { PAUSE } else { 20 * PAUSE };
             }
             problems::set(PROBLEM_SOURCE, failure.filter(|_| has_images).map(|error| describe(&error)));
         }
     }
 
-    fn has_images(&self) -> bool {
+    pub(crate) fn has_images(&self) -> bool {
         self.catalog().repositories.values().any(|records| records.live().next().is_some())
     }
 }
@@ -120,7 +125,7 @@ fn describe(error: &io::Error) -> Problem {
 
 impl Backups {
     fn is_due(&self) -> bool {
-        self.paused_until <= now()
+        self.paused_until <= Instant::now()
             || !self.has_failed && self.registry.catalog().repositories != self.saved.repositories
     }
 
@@ -156,7 +161,7 @@ impl Backups {
         // The repository may have been deleted.
         self.is_open = saved.is_ok();
         restored.and(saved)?;
-        if !is_restored && now() - self.expired > DAY {
+        if !is_restored && Instant::now() >= self.next_expiry {
             self.run(&[
                 "forget",
                 &self.host,
@@ -166,7 +171,7 @@ impl Backups {
                 "--prune",
             ])
             .await?;
-            self.expired = now();
+            self.next_expiry = Instant::now() + EXPIRY_INTERVAL;
         }
         Ok(())
     }
@@ -228,7 +233,7 @@ impl Backups {
     }
 
     async fn restore(&mut self) -> io::Result<()> {
-        self.searched.retain(|_, time| now() - *time < HOUR);
+        self.searched.retain(|_, time| time.elapsed() < SEARCH_INTERVAL);
         let lost = self.lost_blobs().await;
         let paths: Vec<&str> = lost.keys().map(String::as_str).collect();
         let staging = self.registry.dir.join("restoring");
@@ -254,7 +259,7 @@ impl Backups {
                     restored?;
                 }
             }
-            self.searched.extend(left.into_iter().map(|path| (path.to_owned(), now())));
+            self.searched.extend(left.into_iter().map(|path| (path.to_owned(), Instant::now())));
         }
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! The blobs on a server's disk. Each path has its own directory, so a digest gives no access to another path's content.
 //! A file's modification time is that of the last push that needed it. All functions block.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::body::{Body, Bytes};
 use futures_util::stream;
@@ -21,14 +23,42 @@ use crate::{lock, micros};
 pub(crate) const PARTIAL_PREFIX: &str = "partial-";
 const READ_BYTES: u64 = 256 << 10;
 /// What the smallest file counts for, which bounds the number of files.
-const MIN_FILE_BYTES: u64 = 16 << 10;
+pub(crate) const MIN_FILE_BYTES: u64 = 16 << 10;
 /// The room that is left for the cluster's state; a quarter of a small disk.
 const MIN_FREE_BYTES: u64 = 2 << 30;
+/// How long a push may take from one of its blobs to its manifest, before the blob can make room for others.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 pub(crate) struct Blobs {
     root: PathBuf,
     /// Held while a file is renewed, or deleted for its age.
     ages: Mutex<()>,
+    /// The files that a push has uploaded or found, until its image is listed.
+    awaited: Mutex<BTreeMap<PathBuf, Instant>>,
+    /// Whether a blob was refused for lack of disk space.
+    has_refused: AtomicBool,
+}
+
+/// The disk, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct Space {
+    pub free: u64,
+    /// What must stay free.
+    pub reserve: u64,
+}
+
+impl Space {
+    /// The bytes that must be freed before so many can be written.
+    pub fn shortage(self, bytes: u64) -> u64 {
+        self.reserve.saturating_add(bytes).saturating_sub(self.free)
+    }
+}
+
+/// What decides whether a blob without an image is deleted.
+#[derive(Clone, Copy)]
+pub(crate) struct BlobState {
+    pub modified: i64,
+    pub is_awaited: bool,
 }
 
 /// A blob that is being written. Dropping it deletes its file.
@@ -74,7 +104,8 @@ pub(crate) fn modified(metadata: &Metadata) -> i64 {
 
 impl Blobs {
     pub fn open(root: PathBuf) -> io::Result<Blobs> {
-        let blobs = Blobs { root, ages: Mutex::default() };
+        let blobs =
+            Blobs { root, ages: Mutex::default(), awaited: Mutex::default(), has_refused: false.into() };
         blobs.files(None)?.into_iter().filter(|file| is_partial(file)).try_for_each(fs::remove_file)?;
         Ok(blobs)
     }
@@ -111,12 +142,25 @@ impl Blobs {
         Ok(files.filter(|file| counts(modified(file))).map(|file| file.len().max(MIN_FILE_BYTES)).sum())
     }
 
-    pub fn require_room(&self, bytes: u64) -> Result<()> {
+    pub fn space(&self) -> io::Result<Space> {
         create_private(&self.root)?;
-        let disk = rustix::fs::statvfs(&self.root).map_err(io::Error::from)?;
-        let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 4).min(MIN_FREE_BYTES);
-        let left = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(bytes);
-        if left < reserve || serving::full_disk::is_full() { Err(Error::DiskLow) } else { Ok(()) }
+        let disk = rustix::fs::statvfs(&self.root)?;
+        Ok(Space {
+            free: disk.f_bavail.saturating_mul(disk.f_frsize),
+            reserve: (disk.f_blocks.saturating_mul(disk.f_frsize) / 4).min(MIN_FREE_BYTES),
+        })
+    }
+
+    pub fn require_room(&self, bytes: u64) -> Result<()> {
+        if self.space()?.shortage(bytes) > 0 || serving::full_disk::is_full() {
+            self.has_refused.store(true, Ordering::Relaxed);
+            return Err(Error::DiskLow);
+        }
+        Ok(())
+    }
+
+    pub fn has_refused(&self) -> bool {
+        self.has_refused.load(Ordering::Relaxed)
     }
 
     pub fn begin(&self, repository: Repository) -> io::Result<Partial> {
@@ -153,6 +197,28 @@ impl Blobs {
         Some(file.metadata().ok()?.len())
     }
 
+    /// Keeps a blob for the image that is being pushed.
+    pub fn mark_awaited(&self, repository: &Repository, digest: &Digest) {
+        let _ages = lock(&self.ages);
+        lock(&self.awaited).insert(self.path(repository, digest), Instant::now());
+    }
+
+    pub fn is_awaited(&self, repository: &Repository, digest: &Digest) -> bool {
+        lock(&self.awaited).contains_key(&self.path(repository, digest))
+    }
+
+    pub fn release<'a>(&self, repository: &Repository, digests: impl Iterator<Item = &'a Digest>) {
+        let mut awaited = lock(&self.awaited);
+        for digest in digests {
+            awaited.remove(&self.path(repository, digest));
+        }
+    }
+
+    /// Gives up the pushes that have sent no manifest in time.
+    pub fn expire_pushes(&self, now: Instant) {
+        lock(&self.awaited).retain(|_, since| now.duration_since(*since) < PUSH_TIMEOUT);
+    }
+
     pub fn has(&self, repository: &Repository, digest: &Digest, size: u64) -> bool {
         self.path(repository, digest).metadata().is_ok_and(|file| file.len() == size)
     }
@@ -163,12 +229,23 @@ impl Blobs {
         Path::new(&directory.to_string_lossy().replace('+', "/")).starts_with(path)
     }
 
-    /// Deletes each blob that is older than the time that `limit` gives for it.
-    pub fn sweep(&self, limit: impl Fn(&Path) -> Option<i64>) -> io::Result<()> {
-        for file in self.files(None)?.into_iter().filter(|file| !is_partial(file)) {
-            let Some(limit) = limit(&file) else { continue };
+    /// The path whose quota a blob's file counts for.
+    pub fn top_level(file: &Path) -> String {
+        let directory = file.parent().and_then(Path::file_name).unwrap_or_default();
+        format!("/{}", directory.to_string_lossy().split('+').nth(1).unwrap_or_default())
+    }
+
+    /// Deletes each blob that is not `listed`, and for which `is_expired` holds.
+    pub fn sweep(
+        &self,
+        listed: &BTreeSet<PathBuf>,
+        is_expired: impl Fn(&Path, BlobState) -> bool,
+    ) -> io::Result<()> {
+        for file in self.files(None)?.into_iter().filter(|file| !is_partial(file) && !listed.contains(file)) {
             let _ages = lock(&self.ages);
-            if file.metadata().is_ok_and(|about| modified(&about) <= limit) {
+            let Ok(metadata) = file.metadata() else { continue };
+            let is_awaited = lock(&self.awaited).contains_key(&file);
+            if is_expired(&file, BlobState { modified: modified(&metadata), is_awaited }) {
                 fs::remove_file(file)?;
             }
         }

@@ -45,6 +45,23 @@ pub(crate) struct Image {
     pub media_type: String,
     /// The sizes of all its parts, including itself. After a user's removal, these may be deleted at once.
     pub blobs: BTreeMap<Digest, u64>,
+    /// The registry's uptime at its last push.
+    #[serde(default)]
+    pub uptime: i64,
+}
+
+impl Entry<Image> {
+    /// Orders images by their last push, even if the wall clock has stepped back.
+    pub fn push_order(&self) -> (i64, i64) {
+        (self.value.uptime, self.stamp)
+    }
+}
+
+/// The running time since a restore. Of two, the greater one wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct Pause {
+    pub restored: i64,
+    pub elapsed: i64,
 }
 
 /// The entries of one repository.
@@ -84,6 +101,10 @@ pub struct Catalog {
     pub(crate) restored: i64,
     /// The stamp of the newest image in the last backup.
     pub(crate) backed_up: i64,
+    /// How long servers have run with this catalog.
+    pub(crate) uptime: i64,
+    /// None if an earlier release has made the last restore.
+    pub(crate) pause: Option<Pause>,
 }
 
 fn merge<K: Ord, T: Ord>(own: &mut BTreeMap<K, Entry<T>>, other: BTreeMap<K, Entry<T>>) {
@@ -107,6 +128,8 @@ impl Catalog {
     pub(crate) fn merge(&mut self, other: Catalog, now: i64) {
         self.restored = self.restored.max(other.restored);
         self.backed_up = self.backed_up.max(other.backed_up);
+        self.uptime = self.uptime.max(other.uptime);
+        self.pause = self.pause.max(other.pause);
         merge(&mut self.quotas, other.quotas);
         for (repository, records) in other.repositories {
             let own = self.repositories.entry(repository).or_default();
@@ -136,7 +159,16 @@ impl Catalog {
 
     /// Restored schedulers don't know the versions that came after their backup.
     pub(crate) fn is_paused(&self, now: i64) -> bool {
-        now - self.restored < WEEK
+        match self.pause {
+            Some(pause) if pause.restored == self.restored => pause.elapsed < WEEK,
+            _ => self.restored > 0 && now - self.restored < WEEK,
+        }
+    }
+
+    /// Begins the pause after a restore.
+    pub(crate) fn mark_restored(&mut self, now: i64) {
+        self.restored = now.max(self.restored + 1);
+        self.pause = Some(Pause { restored: self.restored, elapsed: 0 });
     }
 
     /// The change that removes the images which are old, unused, and without a tag of a living team.
@@ -153,7 +185,9 @@ impl Catalog {
                 }
             }
             let roots = records.live().filter(|&(digest, entry)| {
-                now - entry.stamp < WEEK || tagged.contains(digest) || uses.has_digest(digest)
+                // Both clocks must agree: the wall clock may have jumped, and earlier releases record no uptime.
+                let is_young = now - entry.stamp < WEEK || self.uptime - entry.value.uptime < WEEK;
+                is_young || tagged.contains(digest) || uses.has_digest(digest)
             });
             let kept: BTreeSet<&Digest> =
                 roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect_tree();

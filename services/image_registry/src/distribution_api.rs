@@ -214,6 +214,9 @@ impl Call {
             let listed = own.listed_size(&repository, &wanted);
             let size =
                 own.claim(&repository, &wanted).filter(|size| listed.is_none_or(|listed| listed == *size));
+            if size.is_some() {
+                own.blobs.mark_awaited(&repository, &wanted);
+            }
             size.ok_or(Error::NoBlob(wanted))
         };
         let size = self.registry.blocking(claim).await?;

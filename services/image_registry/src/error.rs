@@ -31,8 +31,9 @@ pub(crate) enum Error {
     #[error("the manifest needs {0}, which was not uploaded with that size; push again")]
     Incomplete(Digest),
     #[error(
-        "the images of {path} would exceed their quota of {}; `tepui image prune --cluster {path}` deletes those of \
-         earlier versions, and an admin can raise the quota with `tepui image quota {path} SIZE`",
+        "the images of {path} would exceed their quota of {}, even without those that may be evicted; `tepui image \
+         prune --cluster {path} --all` deletes all that are not in use, and an admin can raise the quota with `tepui \
+         image quota {path} SIZE`",
         model::size::format_bytes(*.limit)
     )]
     Quota { path: String, limit: u64 },

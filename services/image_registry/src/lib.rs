@@ -18,14 +18,18 @@ mod buffer;
 mod catalog;
 mod distribution_api;
 mod error;
+mod eviction;
 mod manifests;
 mod peers;
 mod removal;
+mod room;
 #[cfg(test)]
 mod tests;
 mod upkeep;
 mod uploads;
+mod uptime;
 mod uses;
+mod warnings;
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -83,6 +87,9 @@ pub struct Registry {
     writing: Mutex<()>,
     /// Held from the check of a quota until the room is taken.
     admitting: Mutex<()>,
+    /// Held while room is made.
+    evicting: tokio::sync::Mutex<()>,
+    stopwatch: Mutex<uptime::Stopwatch>,
     uploads: uploads::Sessions,
     fetches: peers::Fetches,
 }
@@ -97,9 +104,11 @@ impl Registry {
             cluster,
             dir: dir.to_owned(),
             blobs,
+            stopwatch: Mutex::new(uptime::Stopwatch::starting_at(catalog.uptime)),
             stored: Mutex::new((Arc::new(catalog), digest)),
             writing: Mutex::default(),
             admitting: Mutex::default(),
+            evicting: tokio::sync::Mutex::default(),
             uploads: Mutex::default(),
             fetches: Mutex::default(),
         }))
@@ -109,6 +118,18 @@ impl Registry {
     /// certificate instead, so no gateway may forward them.
     pub fn routes(self: &Arc<Self>) -> Router {
         distribution_api::routes().merge(admin_api::routes()).merge(peers::routes()).with_state(self.clone())
+    }
+
+    /// Whether a majority of the servers has no image with this tag or digest. False if that is unknown.
+    pub fn lacks<'a>(
+        self: &'a Arc<Self>,
+        repository: &'a Repository,
+        target: &'a str,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            // This server may have missed an eviction.
+            self.refresh().await.is_ok() && self.known_image(repository, target).is_none()
+        })
     }
 
     fn catalog(&self) -> Arc<Catalog> {
@@ -126,11 +147,24 @@ impl Registry {
                 let json = serde_json::to_vec(&catalog).map_err(io::Error::from)?;
                 blobs::create_private(&own.dir)?;
                 atomic_file::write(&own.dir.join(CATALOG_FILE), &json)?;
-                *lock(&own.stored) = (Arc::new(catalog), Digest::of(Algorithm::Sha256, &json));
+                let catalog = Arc::new(catalog);
+                *lock(&own.stored) = (catalog.clone(), Digest::of(Algorithm::Sha256, &json));
+                own.end_pushes(&before, &catalog);
             }
             Ok(())
         })
         .await
+    }
+
+    /// The blobs of newly listed images are no longer awaited.
+    fn end_pushes(&self, before: &Catalog, after: &Catalog) {
+        for (repository, records) in &after.repositories {
+            for (digest, entry) in records.live() {
+                if before.records(repository).images.get(digest) != Some(entry) {
+                    self.blobs.release(repository, entry.value.blobs.keys());
+                }
+            }
+        }
     }
 
     async fn blocking<T: Send + 'static>(
@@ -194,14 +228,17 @@ pub fn read_catalog(dir: &Path) -> io::Result<Catalog> {
             "{} is damaged: {error}; images that no other server lists must be pushed again",
             file.display()
         );
-        Catalog { restored: now(), ..Catalog::default() }
+        let mut catalog = Catalog::default();
+        catalog.mark_restored(now());
+        catalog
     }))
 }
 
 /// Adds the catalog of a backup to the directory of a stopped registry, and pauses the collection. Blocks.
 pub fn restore(dir: &Path, saved: Catalog) -> io::Result<()> {
     let mut catalog = read_catalog(dir)?;
-    catalog.merge(Catalog { restored: now(), ..saved }, now());
+    catalog.merge(saved, now());
+    catalog.mark_restored(now());
     blobs::create_private(dir)?;
     atomic_file::write(&dir.join(CATALOG_FILE), serde_json::to_vec(&catalog)?)
 }

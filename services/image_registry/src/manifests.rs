@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use crate::catalog::{Catalog, Entry, Image, Records};
 use crate::error::{Error, Result, invalid};
+use crate::eviction::Room;
 use crate::{Registry, now};
 
 const MANIFESTS: [&str; 2] =
@@ -19,7 +20,7 @@ const INDEXES: [&str; 2] =
 /// Maximum number of blobs of an image, with all its platforms.
 const MAX_BLOBS: usize = 512;
 /// Maximum number of manifests of a top-level path, and of its tags.
-const MAX_IMAGES: usize = 1000;
+pub(crate) const MAX_IMAGES: usize = 1000;
 /// Maximum number of digests in the entries of a top-level path, including removed ones. It bounds the catalog.
 const MAX_DIGESTS: usize = 100_000;
 
@@ -65,7 +66,7 @@ fn parse(bytes: &[u8], content_type: &str, records: &Records) -> Result<Image> {
     if blobs.len() > MAX_BLOBS {
         return Err(Error::BadManifest(format!("it has more than {MAX_BLOBS} blobs")));
     }
-    Ok(Image { media_type, blobs })
+    Ok(Image { media_type, blobs, uptime: 0 })
 }
 
 /// Requires room for one more manifest and tag.
@@ -118,8 +119,12 @@ impl Registry {
         let visible = self.visible(&catalog, repository);
         let mut image = parse(&bytes, content_type, &visible)?;
         // An unchanged image can be pushed again with a full quota.
-        if visible.find(target).is_none_or(|(known, _)| *known != digest) {
-            check_counts(self, &catalog, &repository.top_level())?;
+        let path = repository.top_level();
+        if visible.find(target).is_none_or(|(known, _)| *known != digest)
+            && check_counts(self, &catalog, &path).is_err()
+        {
+            Box::pin(self.make_room(&path, Room { bytes: 0, images: 1 })).await?;
+            check_counts(self, &self.catalog(), &path)?;
         }
         let size = bytes.len() as u64;
         self.claim_all(repository.clone(), image.blobs.clone()).await?;
@@ -149,15 +154,18 @@ impl Registry {
     ) -> Result<()> {
         let catalog = self.catalog();
         let mut change = Records::default();
+        let uptime = self.uptime();
         // The entries of an index become young with it, so that a concurrent collection can't take them.
         for (part, entry) in self.visible(&catalog, repository).live() {
             if image.blobs.contains_key(part) {
-                change.images.insert(part.clone(), Entry::after(Some(entry), entry.value.clone(), now()));
+                let renewed = Image { uptime, ..entry.value.clone() };
+                change.images.insert(part.clone(), Entry::after(Some(entry), renewed, now()));
             }
         }
-        let entry = Entry::after(catalog.records(repository).images.get(digest), image.clone(), now());
+        let before = catalog.records(repository).images.get(digest);
+        let entry = Entry::after(before, Image { uptime, ..image.clone() }, now());
         let is_new = change.images.insert(digest.clone(), entry.clone()).is_none();
-        self.commit(Catalog::of(repository, change)).await?;
+        self.commit(Catalog { uptime, ..Catalog::of(repository, change) }).await?;
         let checked = self.check_entry(repository, image, is_new).await;
         if checked.is_err() && is_new {
             let change =
@@ -176,11 +184,10 @@ impl Registry {
         self.refresh().await?;
         let path = repository.top_level();
         let limit = self.limit(&path);
-        let since = self.owned_since(&path);
-        if is_new
-            && self.catalog().bytes(|other, entry| other.top_level() == path && entry.stamp >= since) > limit
-        {
-            return Err(Error::Quota { path, limit });
+        let mut attempt = 0;
+        while is_new && self.listed_bytes(&path) > limit {
+            self.recover(Error::Quota { path: path.clone(), limit }, &path, 0, attempt).await?;
+            attempt += 1;
         }
         // Until the entry existed, a user's deletion could take its blobs.
         self.claim_all(repository.clone(), image.blobs.clone()).await?;
@@ -196,7 +203,7 @@ impl Registry {
         .await
     }
 
-    fn known_image(&self, repository: &Repository, target: &str) -> Option<(Digest, Image)> {
+    pub(crate) fn known_image(&self, repository: &Repository, target: &str) -> Option<(Digest, Image)> {
         let catalog = self.catalog();
         self.visible(&catalog, repository)
             .find(target)

@@ -83,7 +83,13 @@ async fn merge(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> 
 
 async fn copy(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
     let (repository, image): (Repository, Image) = read(body).await?;
-    registry.complete(&repository, &image).await?;
+    for attempt in 0.. {
+        let Err(error) = registry.complete(&repository, &image).await else { break };
+        let missing =
+            image.blobs.iter().filter(|(digest, size)| !registry.blobs.has(&repository, digest, **size));
+        let bytes = missing.map(|(_, size)| size).sum();
+        registry.recover(error, &repository.top_level(), bytes, attempt).await?;
+    }
     let renew = move |own: &Registry| {
         let missing = image.blobs.into_keys().find(|digest| own.blobs.renew(&repository, digest).is_none());
         missing.map_or(Ok(()), |digest| Err(Error::NoBlob(digest)))
@@ -249,8 +255,14 @@ impl Registry {
             .records(&partial.repository)
             .live()
             .filter(|(_, entry)| entry.value.blobs.contains_key(&digest));
-        let pushed = users.map(|(_, entry)| entry.stamp).max().unwrap_or_else(now);
-        self.blocking(move |own| own.blobs.finish(partial, digest, pushed)).await
+        let pushed = users.map(|(_, entry)| entry.stamp).max();
+        self.blocking(move |registry| {
+            if pushed.is_none() {
+                registry.blobs.mark_awaited(&partial.repository, &digest);
+            }
+            registry.blobs.finish(partial, digest, pushed.unwrap_or_else(now))
+        })
+        .await
     }
 
     /// None if the other server stops sending.

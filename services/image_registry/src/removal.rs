@@ -14,7 +14,7 @@ use crate::manifests::full_name;
 use crate::{HOUR, Registry, Scope, Uses, now};
 
 /// The change that removes a repository's unused images; with `all`, the tagged ones too.
-fn unused(repository: &Repository, records: &Records, uses: &Uses, all: bool) -> Records {
+fn unused(repository: &Repository, records: &Records, uses: &Uses, uptime: i64, all: bool) -> Records {
     let is_used = |digest: &Digest| {
         let mut targets = records.tags_of(digest).into_iter().chain([digest.to_string()]);
         targets.any(|target| uses.user(repository, &target).is_some())
@@ -24,11 +24,11 @@ fn unused(repository: &Repository, records: &Records, uses: &Uses, all: bool) ->
         let signed = tag.trim_end_matches(".sig").replacen('-', ":", 1).parse::<Digest>();
         signed.is_ok_and(|signed| is_used(&signed))
     };
-    let newest = records.live().map(|(_, entry)| entry.stamp).max();
+    let newest = records.live().map(|(_, entry)| entry.push_order()).max();
     let roots = records.live().filter(|&(digest, entry)| {
         let tags = records.tags_of(digest);
         // Its `tepui apply` may be about to deploy it.
-        let is_pending = Some(entry.stamp) == newest && now() - entry.stamp < HOUR;
+        let is_pending = Some(entry.push_order()) == newest && uptime - entry.value.uptime < HOUR;
         is_used(digest) || if all { tags.iter().any(signs_used) } else { is_pending || !tags.is_empty() }
     });
     let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect_tree();
@@ -54,7 +54,8 @@ impl Registry {
         let mut names = Vec::new();
         for repository in catalog.repositories.keys() {
             if Path::new(&repository.directory()).starts_with(&request.path) {
-                let removed = unused(repository, &self.visible(&catalog, repository), &uses, request.all);
+                let visible = self.visible(&catalog, repository);
+                let removed = unused(repository, &visible, &uses, self.uptime(), request.all);
                 names.extend(removed.images.keys().map(|digest| full_name(repository, &digest.to_string())));
                 change.repositories.insert(repository.clone(), removed);
             }

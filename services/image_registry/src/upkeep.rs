@@ -1,21 +1,23 @@
 //! The background work of each server: catches up with the others, reports missing images, and collects unused ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use images::Digest;
 use model::cluster_images::{Repository, split};
 use serving::problems::{self, Problem, Subject};
 
-use crate::blobs::Blobs;
+use crate::blobs::{BlobState, Blobs};
 use crate::catalog::{Catalog, Image};
 use crate::error::{Error, Result};
 use crate::manifests::full_name;
-use crate::{DAY, Registry, Scope, Uses, now};
+use crate::warnings::{QuotaWatch, disk_problem};
+use crate::{DAY, Registry, Scope, Uses, lock, now};
 
 const INTERVAL: Duration = Duration::from_secs(10);
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of images that a problem names.
 const MAX_NAMED: usize = 3;
 /// The images that no server had are looked for again in every so many rounds.
@@ -34,17 +36,23 @@ pub(crate) struct Gap {
 impl Registry {
     /// Never returns.
     pub async fn keep(self: Arc<Self>) {
-        let mut collected = 0;
+        let mut next_collection = Instant::now();
+        let mut pause = None;
+        let mut quotas = QuotaWatch::default();
         let mut left = Vec::new();
         let mut is_current = false;
         let mut rounds = tokio::time::interval(INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for round in 0_u64.. {
             rounds.tick().await;
+            if let Err(error) = self.store_uptime(&mut pause).await {
+                tracing::warn!("failed to store the uptime of the image registry: {error}");
+            }
+            problems::set("image disk", self.check_disk().await);
+            self.expire_uploads(Instant::now());
             if is_current && self.catalog().repositories.is_empty() && !round.is_multiple_of(IDLE_ROUNDS) {
                 continue;
             }
-            self.expire_uploads(now());
             is_current = self.refresh().await.is_ok();
             if round.is_multiple_of(RETRY_ROUNDS) || self.gaps().await != left {
                 let failure = self.repair().await;
@@ -56,13 +64,23 @@ impl Registry {
                     failure.map(|why| describe(&missing, &why)).unwrap_or_default(),
                 );
             }
-            if is_current && now() - collected > DAY && self.collect(now()).await {
-                collected = now();
+            if is_current && Instant::now() >= next_collection && self.collect(now()).await {
+                next_collection = Instant::now() + COLLECTION_INTERVAL;
             }
             if is_current && let Err(error) = self.sweep(now(), None).await {
                 tracing::warn!("failed to delete unused blobs: {error}");
             }
+            quotas.update(&self, round).await;
+            problems::set("image quotas", quotas.problems.values().cloned());
         }
+    }
+
+    /// The disk doesn't matter to a cluster that pushes no images.
+    async fn check_disk(self: &Arc<Self>) -> Option<Problem> {
+        if !self.has_images() && !self.blobs.has_refused() {
+            return None;
+        }
+        disk_problem(self.blocking(|registry| Ok(registry.blobs.space()?)).await.ok()?)
     }
 
     pub(crate) async fn gaps(self: &Arc<Self>) -> Vec<Gap> {
@@ -116,33 +134,47 @@ impl Registry {
         if garbage(&Uses::default()) == Catalog::default() {
             return true;
         }
-        let Some(uses) = self.cluster.uses(Scope::Stored).await else { return false };
+        let Some(uses) = self.stored_uses().await else { return false };
         self.commit(garbage(&uses)).await.is_ok()
     }
 
-    /// Deletes the blobs of no image: those that no push has needed for a day, or since a user has removed their image.
-    /// Below the path `pruned` their age doesn't matter; a push that needs one fails, and the client repeats it.
+    /// The files of all images.
+    pub(crate) fn listed_files(&self, catalog: &Catalog) -> BTreeSet<PathBuf> {
+        let mut files = BTreeSet::new();
+        for (repository, records) in &catalog.repositories {
+            let blobs = records.live().flat_map(|(_, entry)| entry.value.blobs.keys());
+            files.extend(blobs.map(|digest| self.blobs.path(repository, digest)));
+        }
+        files
+    }
+
+    /// Deletes the blobs of no image: those that no push has needed for a day, or since their image was deleted or
+    /// evicted. Below the path `pruned` their age doesn't matter; a push that needs one fails, and the client repeats it.
     pub(crate) async fn sweep(self: &Arc<Self>, now: i64, pruned: Option<String>) -> Result<()> {
-        self.blocking(move |own| {
-            let catalog = own.catalog();
-            let expiry = (!catalog.is_paused(now)).then_some(now - DAY);
-            // None for the blobs that stay.
-            let mut limits: BTreeMap<PathBuf, Option<i64>> = BTreeMap::new();
+        self.blocking(move |registry| {
+            // An image that is listed meanwhile would be missed, while its blobs are no longer awaited.
+            let _writing = lock(&registry.writing);
+            let catalog = registry.catalog();
+            let mut removals: BTreeMap<PathBuf, Option<i64>> = BTreeMap::new();
             for (repository, records) in &catalog.repositories {
-                for entry in records.images.values() {
+                for entry in records.images.values().filter(|entry| !entry.is_live()) {
                     for digest in entry.value.blobs.keys() {
-                        let limit =
-                            limits.entry(own.blobs.path(repository, digest)).or_insert(expiry.or(Some(0)));
-                        *limit = limit.zip(entry.removed).map(|(limit, removed)| limit.max(removed));
+                        let last = removals.entry(registry.blobs.path(repository, digest)).or_default();
+                        *last = entry.removed.max(*last);
                     }
                 }
             }
-            let is_pruned = |file: &Path| pruned.as_ref().is_some_and(|path| Blobs::is_below(file, path));
-            Ok(own.blobs.sweep(|file| match limits.get(file) {
-                Some(None) => None,
-                _ if is_pruned(file) => Some(now),
-                limit => limit.copied().unwrap_or(expiry),
-            })?)
+            let is_expired = |file: &Path, BlobState { modified, is_awaited }| {
+                if pruned.as_ref().is_some_and(|path| Blobs::is_below(file, path)) {
+                    return modified <= now;
+                }
+                let is_removed = removals.get(file).copied().flatten().is_some_and(|removed| {
+                    // After the wall clock has stepped back, the two times can't be compared.
+                    if removed.max(modified) > crate::now() { !is_awaited } else { modified <= removed }
+                });
+                is_removed || !is_awaited && !catalog.is_paused(now) && modified <= now - DAY
+            };
+            Ok(registry.blobs.sweep(&registry.listed_files(&catalog), is_expired)?)
         })
         .await
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use futures_util::StreamExt as _;
@@ -11,7 +12,7 @@ use model::cluster_images::{QuotaUse, Repository};
 use crate::blobs::{Partial, modified};
 use crate::buffer::{Buffer, FOR_WRITES};
 use crate::error::{Error, Result};
-use crate::{HOUR, Registry, SECOND, lock, now};
+use crate::{Registry, lock, now};
 
 const DEFAULT_QUOTA: u64 = 10 << 30;
 /// Data is written, and the quota checked, in pieces of this size.
@@ -19,10 +20,12 @@ pub(crate) const WRITE_BYTES: usize = 4 << 20;
 /// Maximum number of waiting uploads of a top-level path. The oldest gives way.
 const MAX_WAITING: usize = 64;
 /// An upload that has waited this long gives way when the quota is full. It is usually an interrupted attempt.
-const MAX_IDLE: i64 = 5 * SECOND;
+const MAX_IDLE: Duration = Duration::from_secs(5);
+/// How long an upload waits for its next request.
+pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The uploads that wait for their next request, by id, each with the time of its last one.
-pub(crate) type Sessions = Mutex<BTreeMap<String, (i64, Partial)>>;
+pub(crate) type Sessions = Mutex<BTreeMap<String, (Instant, Partial)>>;
 
 impl Registry {
     pub(crate) fn limit(&self, path: &str) -> u64 {
@@ -43,7 +46,7 @@ impl Registry {
         let QuotaUse { mut used, limit } = self.quota(&path)?;
         if used.saturating_add(bytes) > limit {
             lock(&self.uploads)
-                .retain(|_, (time, other)| now() - *time < MAX_IDLE || other.repository.top_level() != path);
+                .retain(|_, (time, other)| time.elapsed() < MAX_IDLE || other.repository.top_level() != path);
             used = self.quota(&path)?.used;
         }
         if used.saturating_add(bytes) > limit {
@@ -68,11 +71,14 @@ impl Registry {
         repository: Repository,
         expected: u64,
     ) -> Result<Partial> {
-        self.blocking(move |own| {
-            own.admit(&repository, expected)?;
-            Ok(own.blobs.begin(repository)?)
-        })
-        .await
+        for attempt in 0.. {
+            let target = repository.clone();
+            match self.blocking(move |registry| registry.admit(&target, expected)).await {
+                Ok(()) => break,
+                Err(error) => self.recover(error, &repository.top_level(), expected, attempt).await?,
+            }
+        }
+        self.blocking(move |registry| Ok(registry.blobs.begin(repository)?)).await
     }
 
     pub(crate) async fn receive(self: &Arc<Self>, mut partial: Partial, body: Body) -> Result<Partial> {
@@ -88,21 +94,35 @@ impl Registry {
         if buffer.bytes.is_empty() { Ok(partial) } else { self.append(partial, buffer).await }
     }
 
-    async fn append(self: &Arc<Self>, mut partial: Partial, buffer: Buffer) -> Result<Partial> {
-        self.blocking(move |own| {
-            let bytes = &buffer.bytes;
-            let admitting = lock(&own.admitting);
-            own.admit(&partial.repository, bytes.len() as u64)?;
-            partial.reserve(bytes.len() as u64)?;
-            drop(admitting);
-            partial.write(bytes)?;
-            Ok(partial)
-        })
-        .await
+    /// Blocks.
+    fn write_piece(&self, partial: &mut Partial, bytes: &[u8]) -> Result<()> {
+        let admitting = lock(&self.admitting);
+        self.admit(&partial.repository, bytes.len() as u64)?;
+        partial.reserve(bytes.len() as u64)?;
+        drop(admitting);
+        Ok(partial.write(bytes)?)
+    }
+
+    async fn append(self: &Arc<Self>, mut partial: Partial, mut buffer: Buffer) -> Result<Partial> {
+        for attempt in 0.. {
+            let write = move |registry: &Registry| {
+                let written = registry.write_piece(&mut partial, &buffer.bytes);
+                Ok((partial, buffer, written))
+            };
+            let written;
+            (partial, buffer, written) = self.blocking(write).await?;
+            let Err(error) = written else { break };
+            self.recover(error, &partial.repository.top_level(), buffer.bytes.len() as u64, attempt).await?;
+        }
+        Ok(partial)
     }
 
     pub(crate) async fn finish_upload(self: &Arc<Self>, partial: Partial, digest: Digest) -> Result<()> {
-        self.blocking(move |own| own.blobs.finish(partial, digest, now())).await
+        self.blocking(move |registry| {
+            registry.blobs.mark_awaited(&partial.repository, &digest);
+            registry.blobs.finish(partial, digest, now())
+        })
+        .await
     }
 
     /// Keeps an upload until its next request.
@@ -110,11 +130,11 @@ impl Registry {
         let path = partial.repository.top_level();
         let mut all = lock(&self.uploads);
         let own = all.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
-        let own: Vec<(i64, String)> = own.map(|(id, (time, _))| (*time, id.clone())).collect();
+        let own: Vec<(Instant, String)> = own.map(|(id, (time, _))| (*time, id.clone())).collect();
         if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= MAX_WAITING) {
             all.remove(oldest);
         }
-        all.insert(partial.id(), (now(), partial));
+        all.insert(partial.id(), (Instant::now(), partial));
     }
 
     pub(crate) fn resume(&self, repository: &Repository, id: &str) -> Result<Partial> {
@@ -125,7 +145,8 @@ impl Registry {
         all.remove(id).map(|(_, partial)| partial).ok_or(Error::NoUpload)
     }
 
-    pub(crate) fn expire_uploads(&self, now: i64) {
-        lock(&self.uploads).retain(|_, (time, _)| now - *time < HOUR);
+    pub(crate) fn expire_uploads(&self, now: Instant) {
+        lock(&self.uploads).retain(|_, (time, _)| now.duration_since(*time) < UPLOAD_TIMEOUT);
+        self.blobs.expire_pushes(now);
     }
 }

@@ -1,6 +1,7 @@
 //! Finds the images that workloads use. It searches their JSON as text, so no field and no later format can hide one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use images::Digest;
 use model::cluster_images::{HOST, Repository, split};
@@ -22,23 +23,35 @@ pub enum Scope {
 pub struct Uses {
     /// A user of each repository with a digest or a tag.
     names: BTreeMap<(String, String), String>,
+    /// The digests that are needed.
     digests: BTreeSet<String>,
+    /// The digests in history, each with the last version that has it.
+    history: BTreeMap<String, i64>,
+    /// The paths of the stacks that are being applied.
+    applies: BTreeSet<String>,
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-/:@".contains(c))
+}
+
+fn hex_digest(word: &str) -> Option<String> {
+    Some(word.split_once("sha256:")?.1.get(..64)?.to_owned())
 }
 
 impl Uses {
-    /// `user` describes the record, such as "the app /shop/web".
+    /// Adds a record whose images must stay. `user` describes it, such as "the app /shop/web".
     pub fn scan(&mut self, user: &str, record: &[u8]) {
         let text = String::from_utf8_lossy(record);
         let mut names = Vec::new();
         let mut pins = Vec::new();
-        for word in text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-/:@".contains(c)) {
+        for word in words(&text) {
             names.extend(split(&word[word.find(HOST).unwrap_or(0)..]));
             // Marathon stores the digest of a tag apart from its name.
             if word.starts_with("sha256:") && pins.len() < MAX_PINS {
                 pins.push(word);
             }
-            self.digests
-                .extend(word.split_once("sha256:").and_then(|(_, hex)| hex.get(..64)).map(str::to_owned));
+            self.digests.extend(hex_digest(word));
         }
         for (repository, target) in names {
             for target in pins.iter().copied().chain([target]) {
@@ -49,11 +62,41 @@ impl Uses {
         }
     }
 
+    /// Adds an earlier version, whose images may make room. Those of lower versions go first.
+    pub fn scan_history(&mut self, version: i64, record: &[u8]) {
+        for digest in words(&String::from_utf8_lossy(record)).filter_map(hex_digest) {
+            let last = self.history.entry(digest).or_insert(version);
+            *last = version.max(*last);
+        }
+    }
+
+    /// Adds a stack that is being applied, such as `/shop`.
+    pub fn add_apply(&mut self, stack: &str) {
+        self.applies.insert(stack.to_owned());
+    }
+
+    /// Whether an apply may be pushing to this directory.
+    pub(crate) fn is_applying(&self, directory: &str) -> bool {
+        self.applies.iter().any(|stack| Path::new(directory).starts_with(stack))
+    }
+
+    pub(crate) fn is_applying_below(&self, path: &str) -> bool {
+        self.applies.iter().any(|stack| Path::new(stack).starts_with(path))
+    }
+
     pub(crate) fn user(&self, repository: &Repository, target: &str) -> Option<&str> {
         self.names.get(&(repository.to_string(), target.to_owned())).map(String::as_str)
     }
 
-    pub(crate) fn has_digest(&self, digest: &Digest) -> bool {
+    pub(crate) fn needs(&self, digest: &Digest) -> bool {
         self.digests.contains(digest.hex())
+    }
+
+    pub(crate) fn last_version(&self, digest: &Digest) -> Option<i64> {
+        self.history.get(digest.hex()).copied()
+    }
+
+    pub(crate) fn has_digest(&self, digest: &Digest) -> bool {
+        self.needs(digest) || self.last_version(digest).is_some()
     }
 }

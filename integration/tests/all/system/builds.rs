@@ -279,8 +279,8 @@ fn check_collection_during_large_push(site: &Site, server: &mut FreshHost) {
     );
     server.run("kill -KILL $(cat pid); while [ -e /proc/$(cat pid) ]; do sleep 0.1; done");
     server.run(&format!(
-        "cd {}/* && jq '.repositories[].images[].stamp |= 1000000' catalog.json >aged && mv aged catalog.json \
-         && touch -d '1 month ago' blobs/*/*",
+        "cd {}/* && jq '.repositories[].images[].stamp |= 1000000 | .uptime += 1000000000000' catalog.json >aged \
+         && mv aged catalog.json && touch -d '1 month ago' blobs/*/*",
         images_of(server).display()
     ));
     server.start(&format!("{SERVER} --agent"));
@@ -314,13 +314,14 @@ fn check_collection_during_large_push(site: &Site, server: &mut FreshHost) {
     user.run(&format!("tepui image prune --cluster /large && {}", skopeo_pull(server, "shop/web")));
 }
 
-/// Earlier versions fill the quota, and the app is stopped.
+/// What must stay exceeds the quota, and the app is stopped.
 fn check_deletion(site: &Site) {
     let user = &site.user;
-    user.run("tepui image quota /shop 12MB && tepui context use ben && tepui app scale /shop/web 0");
+    user.run("tepui image quota /shop 1MB && tepui context use ben && tepui app scale /shop/web 0");
     assert_fails(user, "tepui image delete --cluster tepui.internal/shop/web", "the app /shop/web uses");
     let push = "tepui image push oci:tool tepui.internal/shop/tool:1";
     assert_fails(user, push, "tepui image prune --cluster /shop");
+    user.run("tepui image quota /shop 12MB --context=default");
     user.run(&format!("tepui image prune --cluster /shop --all && {push}"));
     assert_fails(user, "cd shop && tepui app rollback web", "was pruned or deleted");
     assert_eq!(user.run("tepui image tags tepui.internal/shop/web"), "latest");

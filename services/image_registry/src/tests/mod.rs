@@ -1,5 +1,7 @@
 //! Registries that talk to each other over the loopback interface.
 
+use std::time::Instant;
+
 use axum::Extension;
 use http::{Method, StatusCode};
 use http_client::{HttpRequest, HttpResponse};
@@ -8,6 +10,8 @@ use serde_json::json;
 use serving::{HttpFlags, HttpServer, HttpSettings};
 
 use super::*;
+
+mod history;
 
 #[derive(Default)]
 struct Surroundings {
@@ -156,6 +160,7 @@ async fn collection_keeps_what_is_tagged_used_unknown_or_being_pushed() {
         fs::File::open(server.file(blob)).unwrap().set_modified(UNIX_EPOCH).unwrap();
     }
     let later = now() + 8 * DAY;
+    server.registry.merge(Catalog { uptime: 8 * DAY, ..Catalog::default() }).await.unwrap();
     assert!(!server.registry.collect(later).await, "the schedulers' records can't be read");
     server.run("used");
     assert!(server.registry.collect(now()).await && server.serves("unused").await);
@@ -200,7 +205,7 @@ async fn quota_counts_unfinished_uploads_and_is_freed_by_a_removal() {
     server.send(Method::POST, QUOTA_PATH, r#"{"path": "/shop", "bytes": 1048576}"#).await;
     assert_eq!(server.send(Method::POST, "blobs/uploads/", &first).await.status, StatusCode::ACCEPTED);
     assert_says(&server.upload(&first).await, "quota of 1MB");
-    server.registry.expire_uploads(now() + HOUR);
+    server.registry.expire_uploads(Instant::now() + uploads::UPLOAD_TIMEOUT);
     server.push("1", &first).await;
     assert_says(&server.upload(&second).await, "quota of 1MB");
     server.run(&first);
