@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
-use super::rollback::{ToVersionFlag, require_images};
+use super::rollback::ToVersionFlag;
 use super::{app_argument, app_or_service, group_file, status};
 use crate::scheduler::definition::{file_argument, file_commit, read_file, refuse_unknown};
 
@@ -81,18 +81,10 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, co
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let is_dry_run = own.dry_run.get()?;
-    let is_rollback = matches!(update, Update::Rollback | Update::ToVersion { .. });
     run_async(async {
         // PUT would create a missing app.
         let current = marathon.app(id).await?;
         let mut request = update.request(&marathon, id, &current, options).await?;
-        if is_rollback
-            && !pull
-            && options.query().is_empty()
-            && let ChangeRequest::Put(app, _) = &request
-        {
-            Box::pin(require_images(flags, &marathon, id, app)).await?;
-        }
         if let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
             query.extend(pull.then_some("&pull=true"));
             query.extend((!commit.is_empty()).then(|| format!("&commit={commit}")));

@@ -125,14 +125,6 @@ impl Registry {
         }
     }
 
-    /// Whether the servers respond that they know no such image.
-    pub async fn lacks(&self, repository: &str, target: &str) -> bool {
-        let found = self.send(&HttpRequest::get(format!("/v2/{repository}/manifests/{target}"))).await;
-        found.is_err_and(|error| {
-            error.downcast_ref::<Refusal>().is_some_and(|it| it.code == "MANIFEST_UNKNOWN")
-        })
-    }
-
     /// Fails unless the servers keep images.
     pub async fn ping(&self) -> anyhow::Result<()> {
         self.send(&HttpRequest::get("/v2/")).await.map(drop)

@@ -21,6 +21,7 @@ mod groups;
 mod images;
 pub mod json;
 mod logging;
+mod lost_versions;
 mod merge;
 mod metrics;
 mod networks;
@@ -43,5 +44,6 @@ mod tasks;
 mod volumes;
 
 pub(crate) use events::publish;
+pub use lost_versions::ImageRegistry;
 pub use refusal::Refusal;
 pub(crate) use server::Api;

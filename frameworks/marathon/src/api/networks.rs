@@ -80,6 +80,9 @@ impl Api {
         }
         Box::pin(self.check_stack_volumes(request, view, &change)).await?;
         self.check_claims(request, view, &change).await?;
+        // A client that may not make the change learns nothing about the images and secrets there.
+        let checked = Box::pin(self.check_earlier_versions(view, &change, planned)).await;
+        checked.or_else(|refusal| request.check_change(&change).and(Err(refusal)))?;
         self.check_successors(newer.as_deref().unwrap_or(view), &change, &planned.secrets).await?;
         if !uses_overlay_networks(view, &change) {
             return Ok(change);

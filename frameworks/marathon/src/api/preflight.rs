@@ -20,6 +20,7 @@ use super::admission::Admission;
 use super::change::rollback;
 use super::dry_run::DryRun;
 use super::server::{Api, ApiRequest};
+use super::stack_plan::Planned;
 use crate::logic::resize::{exceeded_limit, needs_more, take_room};
 use crate::logic::{
     Change, CheckEvent, Count, DeploymentId, Event, PathId, Quotas, RESERVATION_LABEL, ReservationId, Spec,
@@ -161,7 +162,7 @@ fn no_master() -> Refusal {
 }
 
 impl Api {
-    async fn fetch_from_master(&self, path: &str) -> Option<Value> {
+    pub(super) async fn fetch_from_master(&self, path: &str) -> Option<Value> {
         self.context.master.get(path, MASTER_TIMEOUT).await
     }
 
@@ -234,6 +235,7 @@ impl Api {
             let config = view.run_spec(app).map(|(_, goal)| goal.config);
             view.instances_of(app).any(|(_, one)| one.has_started() && Some(one.record.config) == config)
         });
+        Box::pin(self.check_earlier_versions(&view, &change, &Planned::default())).await?;
         self.check_successors(&view, &change, &[]).await
     }
 

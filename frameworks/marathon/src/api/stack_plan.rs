@@ -35,6 +35,8 @@ pub(super) struct Planned {
     pub networks: Vec<OverlayNetwork>,
     /// The paths of secrets.
     pub secrets: Vec<String>,
+    /// Whether the client may still push the images.
+    pub has_images: bool,
 }
 
 impl Stack {
@@ -120,6 +122,7 @@ impl Api {
         let planned = Planned {
             networks: std::mem::take(&mut stack.networks),
             secrets: std::mem::take(&mut stack.secrets),
+            has_images: true,
         };
         let view = request.view();
         let make: &MakeChange<'_> = &|view, cluster| stack.change(view, cluster, request.update());

@@ -21,6 +21,7 @@ mod event;
 mod exits;
 mod failing_agents;
 mod health;
+mod history;
 mod instance_tasks;
 mod kill;
 mod late_pins;

@@ -12,6 +12,7 @@ use sdk::http::HttpClient;
 use serving::Pages;
 
 use super::Flags;
+use crate::api::ImageRegistry;
 use crate::logic::Settings;
 use crate::logic::spec::{MAX_DRAIN_DELAY, MAX_READY_DELAY};
 
@@ -30,6 +31,8 @@ pub struct Config {
     pub console: Option<Pages>,
     /// The gateway's ingress address, once it is known. Only set if ingress host names aren't in DNS.
     pub gateway: Arc<OnceLock<SocketAddr>>,
+    /// Set if this process has the servers' image registry.
+    pub image_registry: Option<Arc<dyn ImageRegistry>>,
 }
 
 impl Flags {
@@ -84,6 +87,7 @@ impl Config {
             max_health_checks: flags.max_concurrent_marathon_health_checks.get()?.max(1),
             console: None,
             gateway: Arc::default(),
+            image_registry: None,
         })
     }
 }
