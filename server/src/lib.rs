@@ -6,7 +6,7 @@
 
 pub mod commands;
 mod console;
-mod image_uses;
+mod history;
 mod process;
 mod settings;
 

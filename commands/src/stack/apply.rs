@@ -97,8 +97,15 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             let changes = async {
                 let has_started = rollout::run(&clients, &plan, wait, rerun).await?;
                 teardown::run(&clients, name, &plan.removal).await?;
-                if options.prune {
-                    secrets::prune(&clients, name).await?;
+                let applied = secrets::Applied { stack: &plan.stack, is_pruning: options.prune };
+                match secrets::prune(&clients, name, Some(applied)).await {
+                    // The stack works, and the next apply tries again.
+                    Err(error) if !options.prune => {
+                        super::warn(format_args!(
+                            "unused copies of mounted files were not deleted: {error:#}"
+                        ));
+                    }
+                    result => result?,
                 }
                 Ok(has_started)
             };

@@ -98,7 +98,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                     Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
                 }
                 teardown::run(&clients, name, &removal).await?;
-                secrets::prune(&clients, name).await
+                secrets::prune(&clients, name, None).await
             };
             with_timeout(timeout, Box::pin(changes)).await?;
             let outcome = match last_change {

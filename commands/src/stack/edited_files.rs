@@ -168,7 +168,7 @@ pub(crate) async fn store(
     };
     snapshot.match_job_names(&stack);
     let directories = project_files::list(&stack, Some(project));
-    let new_secrets = secrets::resolve(master, &mut stack, &mut Findings::default()).await?;
+    secrets::resolve(master, &mut stack, &mut Findings::default()).await?;
     let mut notes = Vec::new();
     let mut changed = Vec::new();
     for (index, object) in stack.objects.iter().enumerate() {
@@ -202,9 +202,7 @@ pub(crate) async fn store(
     findings.report(false)?;
     let used: BTreeSet<String> =
         all.values().flat_map(|one| one.secret_files().into_values()).map(|file| file.source).collect_tree();
-    for new in new_secrets.iter().filter(|new| used.contains(&new.path)) {
-        secrets::create(master, &new.path, &stack.secrets[new.entry].content).await?;
-    }
+    Box::pin(secrets::store(master, &stack, |path| used.contains(path))).await?;
     for line in notes.into_iter().chain(changes.iter().flat_map(|one| one.describe())) {
         print::note(visible(&line));
     }

@@ -47,10 +47,7 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
         }
         volume::named::create(master, &new.agent_id, &new.path).await?;
     }
-    for new in &plan.secrets {
-        secrets::create(master, &new.path, &plan.stack.secrets[new.entry].content).await?;
-    }
-    Ok(())
+    Box::pin(secrets::store(master, &plan.stack, |_| true)).await
 }
 
 /// `reruns`: services that have finished with success run again. Returns whether anything was started.

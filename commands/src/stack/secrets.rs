@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use client::{Master, SecretList, app_path, escape, json_request, parse};
 use compose::stack::{Kind, Stack};
@@ -28,11 +28,23 @@ pub(super) struct NewSecret {
     pub entry: usize,
 }
 
+/// The apply after which entries are pruned.
+pub(super) struct Applied<'a> {
+    pub stack: &'a Stack,
+    /// Whether it has `--prune`.
+    pub is_pruning: bool,
+}
+
 /// The path of an entry without its digest; `None` for any other text.
 pub(super) fn without_digest(path: &str) -> Option<&str> {
     let (prefix, digest) = path.rsplit_once('-')?;
     let is_digest = digest.len() == DIGEST_LENGTH && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
     (is_digest && prefix.rsplit('/').next()?.starts_with("stack-")).then_some(prefix)
+}
+
+/// Whether a secret is the copy of a stack's mounted file.
+pub fn is_file_copy(path: &str) -> bool {
+    without_digest(path).is_some()
 }
 
 async fn list(master: &Master) -> anyhow::Result<BTreeSet<String>> {
@@ -86,17 +98,48 @@ async fn digests(master: &Master, stack: &Stack) -> anyhow::Result<Vec<String>> 
     Ok(digests)
 }
 
-pub(super) async fn create(master: &Master, path: &str, content: &[u8]) -> anyhow::Result<()> {
+/// Writes the stack's entries that the store lacks, if `is_wanted` holds for their paths.
+pub(super) async fn store(
+    master: &Master,
+    stack: &Stack,
+    is_wanted: impl Fn(&str) -> bool,
+) -> anyhow::Result<()> {
+    if stack.secrets.is_empty() {
+        return Ok(());
+    }
+    // To make room for one entry, the master may evict another that only earlier versions have used so far.
+    for _ in 0..=stack.secrets.len() {
+        let mut missing = resolve(master, &mut stack.clone(), &mut Findings::default()).await?;
+        missing.retain(|new| is_wanted(&new.path));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        for new in missing {
+            create(master, &new.path, &stack.secrets[new.entry].content).await?;
+        }
+    }
+    bail!("the copies of the mounted files were deleted while they were written; run the command again")
+}
+
+async fn create(master: &Master, path: &str, content: &[u8]) -> anyhow::Result<()> {
     let path = format!("{PATH}{}?allow_empty=true", escape(path));
     let request = HttpRequest::post(path, "application/octet-stream", content.to_vec().into());
     master.send(&HttpRequest { method: Method::PUT, ..request }, FEATURE).await?;
     Ok(())
 }
 
-/// Deletes the stack's entries that no job and no stored version of an app or pod uses.
-pub(super) async fn prune(clients: &Clients, name: &str) -> anyhow::Result<()> {
+/// Deletes the stack's entries that no job and no stored version of an app or pod uses. With `applied`, the entries of
+/// all its objects stay, also of those that were not selected.
+pub(super) async fn prune(clients: &Clients, name: &str, applied: Option<Applied<'_>>) -> anyhow::Result<()> {
+    // Stacks without mounted files also run on masters without a secret store.
+    if applied.as_ref().is_some_and(|applied| !applied.is_pruning && applied.stack.secrets.is_empty()) {
+        return Ok(());
+    }
     let directory = PathId::new(name);
     let mut unused = list(&clients.master).await?;
+    for object in applied.iter().flat_map(|applied| &applied.stack.objects) {
+        remove_mentioned(&object.definition.to_json(), &mut unused);
+    }
     unused.retain(|path| {
         without_digest(path).is_some() && PathId::new(path).parent().as_ref() == Some(&directory)
     });
@@ -104,6 +147,10 @@ pub(super) async fn prune(clients: &Clients, name: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     let snapshot = Snapshot::fetch(clients).await?;
+    // Separate components may have no Chronos, or one that is down. Only the user can tell.
+    if snapshot.chronos_error.is_some() && applied.is_some_and(|applied| !applied.is_pruning) {
+        return Ok(());
+    }
     snapshot
         .objects
         .values()
@@ -112,7 +159,16 @@ pub(super) async fn prune(clients: &Clients, name: &str) -> anyhow::Result<()> {
         let id = PathId::new(&key.id);
         if !unused.is_empty() && directory.contains(&id) {
             // A value of an earlier version is either in the current one, or in the changes since.
-            let versions = clients.marathon.get(&format!("{}/versions?embed=changes", app_path(&id))).await?;
+            let path = format!("{}/versions?embed=changes", app_path(&id));
+            let versions: Value = clients.marathon.get(&path).await?;
+            // After many failed updates, the version to which a deployment would roll back is no longer listed.
+            let is_deploying = snapshot.deployments.iter().any(|deployment| {
+                deployment.affected_apps.contains(&key.id) || deployment.affected_pods.contains(&key.id)
+            });
+            if is_deploying && versions["rollbackVersion"].is_null() && versions["versions"].get(1).is_some()
+            {
+                return Ok(());
+            }
             remove_mentioned(&versions, &mut unused);
         }
     }

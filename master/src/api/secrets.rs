@@ -1,11 +1,12 @@
 //! `/secrets`: lists, sets and deletes secrets, and computes digests of values. No request returns a value.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::{Method, Response, StatusCode};
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use security::Caller;
-use security::access::{AccessRecord, Action, Object, Path};
+use security::access::{AccessRecord, Action, Object, Path, SERVER_PRINCIPAL};
 use serde::Deserialize;
 use serde_json::json;
 use serving::clock;
@@ -21,6 +22,10 @@ use crate::view::ClientView;
 const MAX_HASHES: usize = 10_000;
 /// Number of hex digits of a SHA-256.
 const HASH_LENGTH: usize = 64;
+/// How often one request makes room. Parallel requests may take it first.
+const MAX_EVICTIONS: usize = 3;
+/// How long a request waits to learn which secrets are in use.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The body of `POST /secrets`.
 #[derive(Deserialize)]
@@ -45,12 +50,57 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         };
     }
     let path: SecretPath = names.join("/").parse().map_err(bad_request)?;
-    let secret = match method {
-        Method::PUT => Some(seal(api, &path, request, &caller).await?),
-        Method::DELETE => None,
-        _ => return Err(not_allowed(&method, "PUT, DELETE")),
-    };
-    operator::operate(api, OperatorAction::Secret(SecretChange { path, secret }), caller).await
+    match method {
+        Method::PUT => {
+            let secret = seal(api, &path, request, &caller).await?;
+            Box::pin(set(api, path, secret, caller)).await
+        }
+        Method::DELETE => delete(api, path, caller).await,
+        _ => Err(not_allowed(&method, "PUT, DELETE")),
+    }
+}
+
+async fn delete(api: &Api, path: SecretPath, caller: Caller) -> HttpResult {
+    operator::operate(api, OperatorAction::Secret(SecretChange { path, secret: None }), caller).await
+}
+
+/// At a limit, the history of the secret's top-level path makes room.
+async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Caller) -> HttpResult {
+    let change = SecretChange { path: path.clone(), secret: Some(secret.clone()) };
+    let write = || operator::operate(api, OperatorAction::Secret(change.clone()), caller.clone());
+    let Some(history) = &api.about.config.secret_history else { return write().await };
+    for _ in 0..MAX_EVICTIONS {
+        // The first attempt also checks the caller's permission.
+        let refusal = match write().await {
+            Err(refusal) if refusal.status() == StatusCode::CONFLICT => refusal,
+            result => return result,
+        };
+        let secrets = api.handle.view().await.map_err(stopped)?.secrets.clone();
+        let Some(shortage) = secrets.shortage(&path, &secret, &api.policy(), &caller) else { break };
+        // With an unreadable secret, the write would fail in any case.
+        if secrets.count_unreadable() > 0 {
+            return Err(refusal);
+        }
+        let Ok(Some(evicted)) = tokio::time::timeout(HISTORY_TIMEOUT, history.choose_evicted(shortage)).await
+        else {
+            let why = format!(
+                "there is no room for {path}, and no copy of a file is evicted while it is unknown which are in use; \
+                 see `tepui status`"
+            );
+            return Err(ErrorResponse::new(StatusCode::CONFLICT, &why));
+        };
+        if evicted.is_empty() {
+            return Err(refusal);
+        }
+        // The caller may be limited to one of the team's stacks.
+        let name = format!("the eviction for {}", caller.name);
+        let server = Caller { principal: Some(SERVER_PRINCIPAL.to_owned()), name, scope: None };
+        for path in evicted {
+            // A parallel request may have deleted it. Any other failure shows in the next attempt.
+            let _ = delete(api, path, server.clone()).await;
+        }
+    }
+    write().await
 }
 
 /// Encrypts the body of a request, so that the event loop never has the value.

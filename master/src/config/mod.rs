@@ -11,8 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{BadUrl, FileStore, ZooKeeperUrl};
+use futures_util::future::BoxFuture;
 use model::flags::{BadFlag, FlagValue, FlagValues, Setting};
 use model::networks::Subnet;
+use model::secrets::SecretPath;
 use model::{CollectTree as _, MasterId};
 use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
@@ -24,7 +26,7 @@ use serving::server::ServerLimits;
 
 pub use self::unsupported::refuse_unsupported;
 use crate::flags::Flags;
-use crate::logic::{ImageSharing, Settings, check_subnet};
+use crate::logic::{ImageSharing, SecretShortage, Settings, check_subnet};
 use crate::rate_limits::RateLimits;
 use crate::service::{LINK_LIMITS, Limits, STREAM_LIMITS, WATCH_LIMITS, server_limits};
 
@@ -34,6 +36,12 @@ pub const READONLY: &str = "mesos-master-readonly";
 pub const READWRITE: &str = "mesos-master-readwrite";
 /// Mesos' realm of schedulers.
 pub const SCHEDULER: &str = "mesos-master-scheduler";
+
+/// Knows which secrets the schedulers keep only as history.
+pub trait SecretHistory: std::fmt::Debug + Send + Sync {
+    /// The secrets to delete; empty if they would be too few. None if it is unknown which are in use.
+    fn choose_evicted(&self, shortage: SecretShortage) -> BoxFuture<'_, Option<Vec<SecretPath>>>;
+}
 
 /// Storage of the registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -122,6 +130,8 @@ pub struct Config {
     pub console: Option<Pages>,
     /// The image registry of `tepui dev`, whose commands know no other address than the master's.
     pub image_registry: Option<Pages>,
+    /// Set if this process can read the schedulers' stores.
+    pub secret_history: Option<Arc<dyn SecretHistory>>,
     /// Gets the backup target while this master leads.
     pub backup_target: tokio::sync::watch::Sender<Option<model::volumes::backups::ClusterTarget>>,
     /// All flags with a value, as `/flags` and `/state` show them.
@@ -146,6 +156,7 @@ impl Config {
             raise_loop_priority: None,
             console: None,
             image_registry: None,
+            secret_history: None,
             backup_target: tokio::sync::watch::Sender::default(),
             ip,
             port: flags.port.get()?,

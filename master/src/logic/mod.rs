@@ -103,7 +103,7 @@ pub use roles::{
     SharingSettings, VisibleNames,
 };
 pub(crate) use roles::{RoleUsage, check_stored, role_usage};
-pub use secrets::{MasterKeys, SecretChange, SecretTable, Secrets, StoredSecret};
+pub use secrets::{MasterKeys, SecretChange, SecretShortage, SecretSize, SecretTable, Secrets, StoredSecret};
 pub use security::Caller;
 pub use stacks::StackTable;
 pub use state::{Settings, State};

@@ -5,6 +5,7 @@ pub mod authentication;
 mod certificates;
 pub mod downloads;
 mod firewalls;
+mod history;
 mod host;
 mod joins;
 mod logins;

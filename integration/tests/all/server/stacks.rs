@@ -82,4 +82,6 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     fails("tepui apply -f other/shop", "belongs to another project");
     assert_contains(&user.run("tepui delete -p shop --volumes --yes"), &["- volume /shop/data"]);
     assert_eq!(site.api(&server, "/mesos/stacks?name=shop").send().text, r#"{"stacks":[]}"#);
+
+    super::history::check_eviction(&site, &server);
 }

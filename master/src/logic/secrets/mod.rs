@@ -4,6 +4,7 @@
 mod limits;
 mod registry_logins;
 mod resolve;
+mod shortage;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use security::{Caller, Sealed, SecretsKeys};
 
 pub(super) use limits::limit_problems;
 pub(super) use resolve::Resolver;
+pub use shortage::{SecretShortage, SecretSize};
 
 use super::call_error::CallError;
 use super::calls::OperatorCall;

@@ -28,6 +28,7 @@ use super::ports::{Port, start_on_free};
 use super::registry::{Sources, Surroundings};
 use super::{DevFlags, dcos_network};
 use crate::console;
+use crate::history::History;
 use crate::process::{AgentPart, Config, MarathonPart, MasterPart, Running, StartError};
 
 /// Time limit for tasks and agents to exit after Ctrl-C.
@@ -132,7 +133,8 @@ impl Cluster {
     ) -> Result<Cluster, CommandError> {
         let [marathon_address, chronos_address] = [(); 2].map(|()| watch::Sender::new(None));
         let mut running = Running::default();
-        let sources = start_master(&mut running, flags, work, [&marathon_address, &chronos_address]).await?;
+        let (sources, history) =
+            start_master(&mut running, flags, work, [&marathon_address, &chronos_address]).await?;
         let leader = sources.master;
         let dns = start_dns(&mut running, flags, work, &leader).await?;
         // Schedulers start before the agents, so that they have requested or suppressed offers before there are any.
@@ -148,6 +150,7 @@ impl Cluster {
             config.settings.random_ports = Some(RANDOM_PORTS);
             config.service.open_store = Some(sources.marathon.clone());
             config.gateway = ingress.clone();
+            config.image_registry = Some(history.clone());
             Ok(Config { marathon: Some(MarathonPart { config, has_console: true }), ..Config::default() })
         })
         .await?;
@@ -280,14 +283,16 @@ async fn start_master(
     flags: &DevFlags,
     work: &Path,
     schedulers: [&watch::Sender<Option<Leader>>; 2],
-) -> Result<Sources, CommandError> {
+) -> Result<(Sources, Arc<History>), CommandError> {
     let surroundings = Arc::new(Surroundings::default());
     let registry = Registry::open(&work.join("pushed-images"), surroundings.clone()).map_err(failed)?;
+    let history = Arc::new(History { sources: surroundings.clone(), registry: registry.clone() });
     start_on_free(running, work, [Port::new(&flags.port, MASTER_PORT)], |[port]| {
         let mut part = MasterPart::new(master::Config::from_flags(&master_values(flags, work, port))?);
         let client = HttpClient::new();
         let schedulers = schedulers.map(|one| Some(Server::new(one.subscribe(), client.clone())));
         part.config.image_registry = Some(registry.routes());
+        part.config.secret_history = Some(history.clone());
         part.config.console =
             Some(console::of_master(&part.config, part.election.leader(), client, schedulers));
         Ok(Config { master: Some(part), ..Config::default() })
@@ -296,7 +301,7 @@ async fn start_master(
     let master = running.master.as_ref().expect("it has just started").advertised().clone();
     let sources = Sources::open(work, master).map_err(failed)?;
     background::spawn(registry.keep());
-    Ok(surroundings.sources.get_or_init(|| sources).clone())
+    Ok((surroundings.sources.get_or_init(|| sources).clone(), history))
 }
 
 /// Adds addresses to this host at which both the host and its containers reach the tasks of these agents. Without the

@@ -8,6 +8,8 @@ use image_registry::{BoxFuture, Cluster, Scope, Uses};
 use sdk::http::HttpClient;
 use security::access::AccessPolicy;
 
+use crate::history::{self, Schedulers};
+
 #[derive(Default)]
 pub(super) struct Surroundings {
     client: HttpClient,
@@ -48,12 +50,20 @@ impl Cluster for Surroundings {
     }
 
     fn uses(&self, scope: Scope) -> BoxFuture<'_, Option<Uses>> {
-        Box::pin(async move {
+        Box::pin(history::find_image_uses(self, scope))
+    }
+}
+
+impl history::Sources for Surroundings {
+    fn master(&self) -> Option<Master> {
+        Some(Master::new(&self.client, self.sources.get()?.master.clone()))
+    }
+
+    fn schedulers(&self) -> BoxFuture<'_, Option<Schedulers>> {
+        Box::pin(async {
             let sources = self.sources.get()?;
             let marathon = sources.marathon.share().read().await.ok()??;
-            let chronos = sources.chronos.share().read().await.ok()??;
-            let master = Master::new(&self.client, sources.master.clone());
-            crate::image_uses::find(scope, &marathon, &chronos, &master).await
+            Some(Schedulers { marathon, chronos: sources.chronos.share().read().await.ok()?? })
         })
     }
 }

@@ -19,6 +19,7 @@ use super::ensemble::Access;
 use super::flags::ServerFlags;
 use super::stores::{Component, Files};
 use crate::commands::join;
+use crate::history::History;
 use crate::process::{AgentPart, Config, DnsPart, MarathonPart, MasterPart};
 use crate::settings::catalog::{AGENT, CHRONOS, DNS, GATEWAY, MARATHON, MASTER, Part};
 
@@ -78,6 +79,7 @@ pub struct Components<'a> {
     /// Set while this server's master leads.
     pub backup_target: watch::Sender<Option<ClusterTarget>>,
     sso: Pages,
+    history: Arc<History>,
 }
 
 impl<'a> Components<'a> {
@@ -86,6 +88,7 @@ impl<'a> Components<'a> {
         values: &'a FlagValues,
         defaults: Defaults,
         handle: Handle,
+        history: Arc<History>,
     ) -> Result<Components<'a>, CommandError> {
         let flags = ServerFlags::from(values);
         let key = handle.layout().key(KeyFile::Jwt);
@@ -97,6 +100,7 @@ impl<'a> Components<'a> {
             handle,
             backup_target: watch::Sender::default(),
             sso: sso.unwrap_or_default(),
+            history,
         })
     }
 
@@ -147,6 +151,7 @@ impl<'a> Components<'a> {
         let of_apis = [ports.cluster, ports.master, ports.marathon, ports.chronos, ports.gateway];
         config.settings.server_ports.get_or_insert_default().extend(of_apis.into_iter().chain(of_zookeeper));
         config.backup_target = self.backup_target.clone();
+        config.secret_history = Some(self.history.clone());
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
         config.console = Some(self.console(config.port, own.cluster.text()).merge(self.sso.clone()));
@@ -166,6 +171,7 @@ impl<'a> Components<'a> {
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
         config.service.open_store = records.file(Component::Marathon);
+        config.image_registry = Some(self.history.clone());
         Ok(MarathonPart { config, has_console: false })
     }
 

@@ -38,6 +38,7 @@ use super::install::{Former, Installer, Unit, await_registration, keep_work_dir,
 use super::removal;
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
+use crate::history::History;
 use crate::process::Running;
 use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, GATEWAY, ServiceFlags};
 use crate::settings::component_flags;
@@ -209,7 +210,8 @@ async fn serve(
     let service = start_service(values, defaults, membership, routes)?;
     let handle = surroundings.handle.get_or_init(|| service.handle()).clone();
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
-    let components = Components::new(values, defaults, handle.clone())?;
+    let history = Arc::new(History { sources: surroundings, registry: registry.clone() });
+    let components = Components::new(values, defaults, handle.clone(), history)?;
     let mut data_plane = Running::default();
     let parts = components.data_plane(membership)?;
     let agent = parts.agent.as_ref().map(|part| part.config.clone());

@@ -10,6 +10,7 @@ use sdk::http::HttpClient;
 use security::access::AccessPolicy;
 
 use super::stores::{Component, Stores};
+use crate::history::{Schedulers, Sources, find_image_uses};
 
 pub(super) struct Surroundings {
     /// Set as soon as the cluster service has started with the registry's routes.
@@ -21,12 +22,19 @@ impl Surroundings {
     async fn read(&self, component: Component) -> Option<StoreContents> {
         self.stores.reader(component).await.ok()?.read().await.ok()?
     }
+}
 
-    async fn find_uses(&self, scope: Scope) -> Option<Uses> {
-        let marathon = self.read(Component::Marathon).await?;
-        let chronos = self.read(Component::Chronos).await?;
+impl Sources for Surroundings {
+    fn master(&self) -> Option<Master> {
         let leader = self.handle.wait().detector().leader().borrow().clone()?;
-        crate::image_uses::find(scope, &marathon, &chronos, &Master::new(self.client(), leader.address)).await
+        Some(Master::new(self.client(), leader.address))
+    }
+
+    fn schedulers(&self) -> BoxFuture<'_, Option<Schedulers>> {
+        Box::pin(async {
+            let marathon = self.read(Component::Marathon).await?;
+            Some(Schedulers { marathon, chronos: self.read(Component::Chronos).await? })
+        })
     }
 }
 
@@ -51,6 +59,6 @@ impl Cluster for Surroundings {
     }
 
     fn uses(&self, scope: Scope) -> BoxFuture<'_, Option<Uses>> {
-        Box::pin(self.find_uses(scope))
+        Box::pin(find_image_uses(self, scope))
     }
 }
