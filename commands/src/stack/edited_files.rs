@@ -9,13 +9,14 @@ use compose::build::packed_repository;
 use compose::stack::Stack;
 use model::CollectTree as _;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX, is_project_volume};
+use model::secrets::copies::without_digest;
 use serde_json::json;
 
 use super::build::Work;
 use super::files::Source;
 use super::prepare::{Options, define};
 use super::project_files::{self, Comparison};
-use super::secrets::{self, without_digest};
+use super::secrets;
 use super::services::ServiceSelection;
 use super::snapshot::Snapshot;
 use super::{Clients, Findings, agents, earlier_rules, origin, warn};

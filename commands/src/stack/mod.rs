@@ -69,7 +69,6 @@ use crate::cluster_images::registry::Registry;
 
 pub(crate) use agents::silent_agents;
 pub use build::{BuildFlags, BuilderFlags};
-pub use secrets::is_file_copy;
 
 /// Maximum number of requests in parallel.
 pub(crate) const MAX_PARALLEL: usize = 32;

@@ -7,9 +7,8 @@ use compose::build::packed_repository;
 use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::project_files::{OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX};
+use model::secrets::copies::without_digest;
 use serde_json::json;
-
-use super::secrets::without_digest;
 
 /// A mount or an option.
 #[derive(PartialEq, Default)]

@@ -9,6 +9,7 @@ use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::CollectTree as _;
 use model::overview::FieldChange;
+use model::secrets::copies::without_digest;
 use model::stacks::{Origin, StackSettings};
 use model::volumes::VolumeRecord;
 use serde_json::Value;
@@ -18,7 +19,7 @@ use super::placement::PlacedVolume;
 use super::project_files::FileChanges;
 use super::removal::{Removal, Stop};
 use super::schedules::ScheduleChange;
-use super::secrets::{self, NewSecret};
+use super::secrets::NewSecret;
 use super::snapshot::{Key, Snapshot};
 use crate::app::status;
 
@@ -141,7 +142,7 @@ fn describe_change(change: &FieldChange, passwords: &Passwords) -> String {
     }
     let entry = |value: &Value| {
         let text = value.as_str()?;
-        secrets::without_digest(text).or(compose::build::packed_repository(text)).map(str::to_owned)
+        without_digest(text).or(compose::build::packed_repository(text)).map(str::to_owned)
     };
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
         return format!("{field}: content changed");

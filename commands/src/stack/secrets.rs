@@ -9,6 +9,7 @@ use client::{Master, SecretList, app_path, escape, json_request, parse};
 use compose::stack::{Kind, Stack};
 use http::Method;
 use model::CollectTree as _;
+use model::secrets::copies::without_digest;
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
 use serde_json::{Value, json};
@@ -18,7 +19,6 @@ use super::{Clients, Findings};
 
 const PATH: &str = "/secrets";
 const FEATURE: &str = "secrets";
-const DIGEST_LENGTH: usize = 16;
 
 /// An entry that doesn't exist yet.
 #[derive(Debug)]
@@ -33,18 +33,6 @@ pub(super) struct Applied<'a> {
     pub stack: &'a Stack,
     /// Whether it has `--prune`.
     pub is_pruning: bool,
-}
-
-/// The path of an entry without its digest; `None` for any other text.
-pub(super) fn without_digest(path: &str) -> Option<&str> {
-    let (prefix, digest) = path.rsplit_once('-')?;
-    let is_digest = digest.len() == DIGEST_LENGTH && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (is_digest && prefix.rsplit('/').next()?.starts_with("stack-")).then_some(prefix)
-}
-
-/// Whether a secret is the copy of a stack's mounted file.
-pub fn is_file_copy(path: &str) -> bool {
-    without_digest(path).is_some()
 }
 
 async fn list(master: &Master) -> anyhow::Result<BTreeSet<String>> {

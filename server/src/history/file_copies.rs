@@ -2,15 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use commands::stack::is_file_copy;
 use master::logic::{SecretShortage, SecretSize};
 use model::secrets::SecretPath;
+use model::secrets::copies::without_digest;
 
 use super::Workloads;
 
 /// The words of a record that may be the name of a secret. That of a copy is unique, since it ends with a digest.
 fn names(record: &[u8]) -> impl Iterator<Item = &[u8]> {
     record.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_.".contains(byte))
+}
+
+fn is_copy(secret: &SecretSize) -> bool {
+    without_digest(secret.path.as_str()).is_some()
 }
 
 fn name_of(secret: &SecretSize) -> &[u8] {
@@ -21,7 +25,7 @@ fn name_of(secret: &SecretSize) -> &[u8] {
 /// written, and writes the others again if it needs them.
 fn is_being_applied(copy: &SecretSize, new: &SecretSize, workloads: &Workloads) -> bool {
     let Some(since) = workloads.applies.get(copy.path.folder()) else { return false };
-    let is_same_apply = is_file_copy(new.path.as_str()) && new.path.folder() == copy.path.folder();
+    let is_same_apply = is_copy(new) && new.path.folder() == copy.path.folder();
     !is_same_apply || (*since..=new.changed).contains(&copy.changed)
 }
 
@@ -37,7 +41,7 @@ pub(super) fn choose_evicted(shortage: &SecretShortage, workloads: &Workloads) -
     }
     // The copies of a version go together: it is lost with the first, and the next file of the apply needs room too.
     let mut by_version: BTreeMap<Option<i64>, Vec<&SecretSize>> = BTreeMap::new();
-    for copy in shortage.neighbours.iter().filter(|secret| is_file_copy(secret.path.as_str())) {
+    for copy in shortage.neighbours.iter().filter(|secret| is_copy(secret)) {
         if !needed.contains(name_of(copy)) && !is_being_applied(copy, &shortage.new, workloads) {
             by_version.entry(last_versions.get(name_of(copy)).copied()).or_default().push(copy);
         }
