@@ -30,6 +30,9 @@ secrets | master/src/logic/secrets/mod.rs MAX_SECRETS MAX_TOTAL_BYTES
 secrets per team | master/src/logic/secrets/mod.rs MAX_TEAM_SECRETS MAX_TEAM_BYTES
 size of a secret | lib/model/src/secrets/mod.rs MAX_SECRET_BYTES
 size of a secret | master/src/logic/secrets/resolve.rs MAX_LAUNCH_BYTES
+pushed images of a top-level path | services/image_registry/src/uploads.rs DEFAULT_QUOTA
+pushed images of a top-level path | services/image_registry/src/manifests.rs MAX_IMAGES
+disk of a server's pushed images | services/image_registry/src/blobs.rs MIN_FREE_BYTES
 versions of an app | frameworks/marathon/src/logic/state.rs MAX_VERSIONS
 applies of a stack | lib/model/src/stacks.rs MAX_HISTORY
 overlay networks | master/src/logic/networks/settings.rs MAX_NETWORKS
