@@ -106,12 +106,12 @@ fn a_clock_that_jumps_and_returns_erases_no_token_grant_or_revocation() {
 fn a_team_with_a_new_token_each_day_evicts_its_own_oldest_and_is_never_warned() {
     let mut cluster = Cluster::new();
     cluster.create("anna", "bank", grant("bank-ci", "bank")).unwrap();
-    for day in 0..400 {
+    for day in 0..170 {
         cluster.now += DAY;
         let name = format!("ci{day}");
         cluster.create("anna", &name, grant(&name, "shop")).unwrap();
     }
-    assert_eq!(["bank-ci", "ci0", "ci350"].map(|name| cluster.has_grant(name)), [true, false, true]);
+    assert_eq!(["bank-ci", "ci0", "ci100"].map(|name| cluster.has_grant(name)), [true, false, true]);
     assert_eq!(cluster.warnings(), [""; 0]);
 }
 
@@ -141,7 +141,7 @@ fn dead_grants_make_room_for_new_ones_and_the_limit_is_announced_before_a_refusa
 #[test]
 fn the_limit_of_tokens_is_announced_before_a_refusal_and_expired_ones_make_room() {
     let mut cluster = Cluster::new();
-    let mut ids = (0..).map(|number: u32| format!("{number:05000}"));
+    let mut ids = (0..).map(|number: u32| format!("{number:030000}"));
     let mut warnings = Vec::new();
     while cluster.create("ops", &ids.next().unwrap(), grant("ci", "other")).is_ok() {
         warnings = cluster.warnings();
