@@ -90,7 +90,11 @@ impl StoredVolumes {
 
 impl State {
     /// Changes the copies of a volume. New ones get a number, and an id unless they have one.
-    pub(super) fn change_volume(&mut self, path: &str, change: impl FnOnce(&mut Vec<VolumeRecord>)) {
+    pub(in crate::logic) fn change_volume(
+        &mut self,
+        path: &str,
+        change: impl FnOnce(&mut Vec<VolumeRecord>),
+    ) {
         let before = self.volumes.map.copies(path);
         let mut copies = before.to_vec();
         change(&mut copies);
