@@ -19,12 +19,15 @@ pub(super) struct Topic {
     kind: String,
     subject: Subject,
     path: Option<String>,
+    /// Tells the limits of one subject apart. Their causes have changing numbers.
+    remedy: Option<String>,
 }
 
 impl Topic {
     pub(super) fn new(problem: &Problem) -> Topic {
         let kind = match problem.kind.as_str() {
-            kind @ ("app_rolled_back" | "app_held") => kind,
+            // These last while the app is well, and would hide its next failure.
+            kind @ ("app_rolled_back" | "app_held" | "app_oom_killed") => kind,
             "task_cut_off" | "deployment_stuck" => "app",
             kind if kind.starts_with("app_") => "app",
             "job_failed" | "job_missed" | "job_waiting" => "job",
@@ -35,7 +38,8 @@ impl Topic {
             // The master calls it a workload, and Marathon an app or a pod.
             subject.noun.clear();
         }
-        Topic { kind: kind.to_owned(), subject, path: problem.path.clone() }
+        let remedy = (kind == "limit_near").then(|| problem.remedy.clone());
+        Topic { kind: kind.to_owned(), subject, path: problem.path.clone(), remedy }
     }
 }
 

@@ -178,6 +178,23 @@ fn open_problem_hides_no_other_or_graver_one_of_its_subject() {
 }
 
 #[test]
+fn old_oom_kill_and_other_limit_hide_nothing() {
+    let mut world = World::new(1);
+    world.list(Component::Marathon, &[app("app_oom_killed", "/web")]);
+    world.expect(LONG, &["1: +app_oom_killed"]);
+    world.list(Component::Marathon, &[app("app_failing", "/web")]);
+    world.expect(LONG, &["1: +app_failing -app_oom_killed"]);
+    let limit = |cause, remedy| Problem::warning("limit_near", Subject::cluster(), cause, remedy);
+    world.list(Component::Master, &[limit("80 secrets", "delete secrets")]);
+    world.expect(LONG, &["1: +limit_near"]);
+    world.list(
+        Component::Master,
+        &[limit("90 secrets", "delete secrets"), limit("80 grants", "revoke grants")],
+    );
+    world.expect(LONG, &["1: +limit_near"]);
+}
+
+#[test]
 fn dead_host_with_200_apps_is_one_short_message() {
     let mut world = World::new(1);
     let apps = |kind| (0..200).map(|number| app(kind, &format!("/{number:0>200}"))).collect::<Vec<_>>();
