@@ -53,6 +53,7 @@ openssl|/usr/bin/openssl|makes certificates
 prometheus|/usr/bin/promtool|checks metrics and alerts, and scrapes a server
 curl|/usr/bin/curl|examples of the documentation
 jq|/usr/bin/jq|examples of the documentation
+git|/usr/bin/git|commits in the history of a stack
 procps|/usr/bin/pgrep|examples of the documentation
 seccomp|/usr/bin/scmp_sys_resolver|checks the numbers of system calls
 shellcheck|/usr/bin/shellcheck|lints shell scripts

@@ -32,12 +32,24 @@ const RECORDS: [(&str, &str); 6] = [
 /// The same for the logins, which a restore of the cluster changes.
 const LOGINS: [(&str, &str); 2] =
     [("tokens", "tepui token list --json"), ("users", "tepui user list --json")];
+/// The same for the histories of a stack that is down, and of an app.
+const HISTORIES: [(&str, &str); 2] = [
+    ("blog", "tepui compose -p shop/blog history --format=json"),
+    ("versions", "tepui app history /notes/db --json"),
+];
+/// Prints the ids of the backups of the cluster's state in the target.
+const LIST_CLUSTER_BACKUPS: &str = "ls /var/lib/tepui/target/cluster/snapshots";
 /// An image in the servers' registry. The agent has never pulled it.
 const TOOL_IMAGE: &str = "tepui.internal/tool:1";
 
 /// Whether an archive is from before stack records, revocable logins, the servers' registry and volume backups.
 fn is_oldest(archive: &Path) -> bool {
     archive.ends_with("ecad3002.tar.gz")
+}
+
+/// Whether an archive has volume operations, histories, a stack's host names and the cluster's state in the target.
+fn has_operations(archive: &Path) -> bool {
+    !is_oldest(archive) && !archive.ends_with("d35e3099.tar.gz")
 }
 
 fn directory() -> PathBuf {
@@ -76,15 +88,25 @@ fn wait_for_starts(server: &FreshHost, count: usize) {
     });
 }
 
+/// Leaves out the last use of each credential, and the volume that the unfinished operation changes.
+fn without_changing_parts(mut output: Value) -> Value {
+    if let Some(volumes) = output.get_mut("volumes").and_then(Value::as_array_mut) {
+        volumes.retain(|row| row["volume"] != "/wiki/pages" && row["volume"]["name"] != "/wiki/pages");
+    }
+    for row in output.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+        row.remove("last_use");
+    }
+    output
+}
+
 /// Waits until a command prints what the release has saved in `NAME.json`, apart from additional keys.
 #[track_caller]
 fn wait_for_same_output(site: &Site, name: &str, command: &str) {
     let saved = site.user.run(&format!("cat {name}.json"));
     println!("the release's `{command}`: {saved}");
-    let then: Value = serde_json::from_str(&saved).or_fail(name);
-    site.wait_for(command, |output| {
-        contains(&serde_json::from_str(&output.stdout).unwrap_or_default(), &then)
-    });
+    let parse = |text: &str| serde_json::from_str(text).ok().map(without_changing_parts);
+    let then = parse(&saved).or_fail(name);
+    site.wait_for(command, |output| parse(&output.stdout).is_some_and(|now| contains(&now, &then)));
 }
 
 /// Starts the server, and checks that it has everything that the release had.
@@ -110,6 +132,49 @@ fn assert_complete(site: &Site, server: &mut FreshHost, archive: &Path) {
     site.wait_for(&format!("tepui run --quiet --image={TOOL_IMAGE} -- /program"), |output| {
         output.stdout == "released\n"
     });
+    if has_operations(archive) {
+        assert_histories_continue(site);
+        let released = site.user.run("cat cluster_backups");
+        eventually("the release's repository takes a new backup of the cluster", || {
+            server.run(LIST_CLUSTER_BACKUPS).lines().any(|id| !released.contains(id)).then_some(())
+        });
+    }
+}
+
+/// The stack `shop/blog` is down. It still owns its host name, and its next apply extends its history.
+fn assert_histories_continue(site: &Site) {
+    let user = &site.user;
+    for (name, command) in HISTORIES {
+        wait_for_same_output(site, name, command);
+    }
+    let create = "TEPUI_TOKEN=$(cat staging.token) tepui app create --id=/shop/staging/web \
+                  --image=tepui.internal/shop/blog:1 --instances=0 --ports=0:80 --expose=blog.example";
+    let refusal = user.try_run(create).expect(1).stderr;
+    assert!(refusal.contains("belongs to the stack /shop/blog"), "{refusal}");
+
+    user.run("tepui apply -f blog -p shop/blog --context=anna");
+    let history: Vec<Value> = serde_json::from_str(&user.run(HISTORIES[0].1)).or_fail("the history");
+    let released: Value = serde_json::from_str(&user.run("cat blog.json")).or_fail("blog.json");
+    assert!(history[0]["Author"] == "anna" && history[0]["Success"] == true, "{history:#?}");
+    assert!(contains(&history[1..].into(), &released), "{history:#?}");
+}
+
+fn read_volume(site: &Site, volume: &str) -> String {
+    site.user.run(&format!("tepui volume export {volume} | tar -xO ./file"))
+}
+
+/// The release was stopped while it restored `/wiki/pages`.
+fn assert_restore_finishes(site: &Site) {
+    let replaced = r#"[.volumes[] | select(.volume == "/wiki/pages" and .is_kept)] | length"#;
+    site.wait_for(&format!("tepui volume list --json | jq '{replaced}'"), |output| output.stdout == "2\n");
+    assert_eq!(read_volume(site, "/wiki/pages"), "first");
+}
+
+/// A restore of the cluster drops that operation, so the volume is unchanged and free for another one.
+fn assert_restore_is_dropped(site: &Site) {
+    assert_eq!(read_volume(site, "/wiki/pages"), "second");
+    site.user.run("tepui volume restore /wiki/pages --backup=latest --yes");
+    assert_eq!(read_volume(site, "/wiki/pages"), "first");
 }
 
 fn assert_logins_keep_their_rights(site: &Site) {
@@ -125,7 +190,7 @@ fn assert_logins_keep_their_rights(site: &Site) {
 
 /// Reads a volume, and restores the release's backup and the volume in its trash.
 fn assert_volumes_are_restored(site: &Site) {
-    let read = |volume: &str| site.user.run(&format!("tepui volume export {volume} | tar -xO ./file"));
+    let read = |volume: &str| read_volume(site, volume);
     assert_eq!(read("/notes/files"), "second");
     site.user.run("tepui volume restore /notes/files --backup=latest --yes");
     assert_eq!(read("/notes/files"), "first");
@@ -148,6 +213,9 @@ fn a_server_opens_the_work_directory_of_each_release() {
             for (name, command) in LOGINS {
                 wait_for_same_output(&site, name, command);
             }
+        }
+        if has_operations(&archive) {
+            assert_restore_finishes(&site);
         }
         let tasks =
             || site.user.run("tepui app show notes/db --json | grep -o 'notes_db[.][0-9a-f-]*' | sort -u");
@@ -186,14 +254,23 @@ fn a_server_restores_the_backup_of_each_release() {
     for archive in archives() {
         let site = Site::new();
         let mut server = unpack(&site, &archive);
+        // The target holds a backup file of the same format.
+        let source = if has_operations(&archive) {
+            "/var/lib/tepui/target --target_passphrase_file=passphrase --passphrase_file=cluster.pass"
+        } else {
+            "cluster.backup --passphrase_file=passphrase"
+        };
         // A backup has no volumes or images, so the agent's directory is kept.
         server.run(&format!(
-            "cd /var/lib/tepui && mv state lost && tepui restore {} --passphrase_file={} \
-             --work_dir=/var/lib/tepui/state && mv lost/agent state/",
-            site.user.path("cluster.backup").display(),
-            site.user.path("passphrase").display()
+            "cd {} && mv /var/lib/tepui/state /var/lib/tepui/lost && \
+             tepui restore {source} --work_dir=/var/lib/tepui/state && \
+             mv /var/lib/tepui/lost/agent /var/lib/tepui/state/",
+            site.user.path("").display()
         ));
         assert_complete(&site, &mut server, &archive);
+        if has_operations(&archive) {
+            assert_restore_is_dropped(&site);
+        }
     }
 }
 
@@ -216,6 +293,20 @@ volumes:
 secrets:
   password: {file: password.txt}
 ";
+    const BLOG_FILE: &str = "services:
+  web:
+    image: tepui.internal/shop/blog:1
+    command: [/program]
+    scale: 0
+    expose: [80]
+    labels: {traefik.http.routers.blog.rule: Host(`blog.example`)}
+";
+    const SET_TARGET: &str = "tepui volume target set /var/lib/tepui/target --passphrase_file=passphrase";
+    /// Runs in place of restic, and never finishes a restore.
+    const STALLING_RESTIC: &str = r#"#!/bin/sh
+case " $* " in *" restore "*) touch "$0.stalled"; exec sleep infinity ;; esac
+exec /usr/bin/restic "$@"
+"#;
 
     /// Adds a member's login, a revoked one and a CI token.
     fn add_logins(user: &FreshHost) {
@@ -232,31 +323,69 @@ secrets:
         user.run("tepui token create ci --name=deploy --role=edit --path=/shop >ci.token");
     }
 
-    /// Adds a backup target, a volume that was replaced after its backup, and a volume in the trash.
+    /// Adds a backup target, volumes that were replaced after their backups, and a volume in the trash.
     fn add_volumes(user: &FreshHost) {
         let import = |volume: &str, content: &str| {
             user.run(&format!(
                 "mkdir in && echo {content} >in/file && tar -C in -c . | tepui volume import {volume} --yes && rm -r in"
             ));
         };
-        user.run("tepui volume target set /var/lib/tepui/target --passphrase_file=passphrase");
-        import("/notes/files", "first");
-        user.run("tepui volume backup /notes/files");
-        import("/notes/files", "second");
+        user.run(SET_TARGET);
+        for volume in ["/notes/files", "/wiki/pages"] {
+            import(volume, "first");
+            user.run(&format!("tepui volume backup {volume}"));
+            import(volume, "second");
+        }
         import("/notes/deleted", "deleted");
         user.run("tepui volume delete /notes/deleted");
         // The path has no volume, so no backup starts by itself.
         user.run("tepui volume schedule /shop --every=6h --keep=3 --keep_daily=7");
     }
 
-    /// Pushes an image to the servers' registry, and waits until the backup target has it.
-    fn add_image(site: &Site, server: &FreshHost) {
+    /// Applies two commits of a stack with a host name, and takes it down.
+    fn add_history(user: &FreshHost) {
+        user.run("git init --quiet --template= blog");
+        fs::write(user.path("blog/compose.yaml"), BLOG_FILE).or_fail("compose.yaml");
+        for version in 1..=2 {
+            user.run(&format!(
+                "cd blog && echo '# {version}' >>compose.yaml && git add . && \
+                 git -c user.name=Anna -c user.email=anna@example.org commit --quiet --message={version} && \
+                 tepui apply -p shop/blog"
+            ));
+        }
+        user.run("tepui compose -f blog -p shop/blog down");
+        user.run("tepui token create ci --name=staging --role=edit --path=/shop/staging >staging.token");
+    }
+
+    /// Begins a restore that doesn't finish, and then has the cluster's state saved in the target.
+    fn add_unfinished_restore(site: &Site, server: &FreshHost) {
+        let _command = site.user.spawn("exec tepui volume restore /wiki/pages --backup=latest --yes");
+        eventually("restic has begun to restore", || {
+            server.path("bin/restic.stalled").exists().then_some(())
+        });
+        site.user.run("umask 077; echo 'staple battery horse' >cluster.pass");
+        site.user.run(&format!("{SET_TARGET} --cluster_passphrase_file=cluster.pass"));
+        let saved = format!(
+            "{LIST_CLUSTER_BACKUPS} | grep . && test -z \"$(ls /var/lib/tepui/target/cluster/locks)\""
+        );
+        let ids = eventually("the target has the cluster's state", || {
+            let output = server.try_run(&saved);
+            (output.code == 0).then_some(output.stdout)
+        });
+        fs::write(site.user.path("cluster_backups"), ids).or_fail("cluster_backups");
+    }
+
+    /// Pushes images to the servers' registry, and waits until the backup target has them.
+    fn add_images(site: &Site, server: &FreshHost) {
         let program = compile(r#"call(1, 1, (long)"released\n", 9);"#, &server.path("tool"));
         let layout = server.path("image");
         Image::of(Layer::new().owned("program", 0o755, 0, program)).write(&layout);
         site.user.run("tepui image quota /shop 20GB");
         site.user.run(&format!("tepui image push oci:{} {TOOL_IMAGE}", layout.display()));
-        site.wait_for("tepui image list --cluster --json | jq '.images[0].is_backed_up'", |output| {
+        let layout = server.path("blog");
+        Image::of(Layer::new().file("index.html", "blog")).write(&layout);
+        site.user.run(&format!("tepui image push oci:{} tepui.internal/shop/blog:1", layout.display()));
+        site.wait_for("tepui image list --cluster --json | jq '.images | all(.is_backed_up)'", |output| {
             output.stdout == "true\n"
         });
     }
@@ -265,7 +394,7 @@ secrets:
     #[test]
     #[ignore = "needs root, x86-64"]
     fn a_server_is_archived_for_upgrade_tests() {
-        needs!("gcc", "docker-registry", "skopeo", "restic");
+        needs!("gcc", "docker-registry", "skopeo", "restic", "git");
         let site = Site::new();
         let user = &site.user;
         let mut server = site.host(1);
@@ -273,7 +402,10 @@ secrets:
         server.network.enter();
         let registry = Registry::start();
         let image = registry.push("notes", &Image::of(Layer::new().owned("program", 0o755, 0, program))).name;
-        let printed = start_first_server(&mut server, &format!("echo $$ >pid; exec {SERVER}"));
+        fs::write(server.path("restic"), STALLING_RESTIC).or_fail("restic");
+        server.run("install -D restic bin/restic");
+        let printed =
+            start_first_server(&mut server, &format!("echo $$ >pid; PATH=$PWD/bin:$PATH exec {SERVER}"));
         user.run(&printed.login);
         site.wait_until_healthy(Size { servers: 1, agents: 1 });
 
@@ -296,13 +428,15 @@ secrets:
         server.run("mkdir /var/lib/tepui/target");
         add_logins(user);
         add_volumes(user);
-        add_image(&site, &server);
+        add_images(&site, &server);
+        add_history(user);
+        add_unfinished_restore(&site, &server);
         user.run("tepui backup cluster.backup --passphrase_file=passphrase");
         wait_for_starts(&server, 1);
         for command in LISTS {
             user.run(&format!("tepui {command} list --json >{command}.json"));
         }
-        for (name, command) in RECORDS.into_iter().chain(LOGINS) {
+        for (name, command) in RECORDS.into_iter().chain(LOGINS).chain(HISTORIES) {
             user.run(&format!("{command} >{name}.json"));
         }
 
