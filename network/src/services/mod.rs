@@ -57,6 +57,8 @@ struct State {
     directory: Option<Directory>,
     is_unsaved: bool,
     members: BTreeMap<ContainerId, OpenMember>,
+    /// Whether `members` has the containers of an earlier agent process. Until then, its resolver must keep serving them.
+    is_recovered: bool,
     resolver: Option<Resolver>,
 }
 
@@ -90,15 +92,24 @@ impl Services {
     /// Takes over the containers and ports of an earlier agent process. Blocks.
     pub(crate) fn recover(&self, networks: &Networks) {
         let connections = networks.connections.all().clone();
+        let mut recovered = Vec::new();
         for (container, connection) in connections {
             let Some(member) = connection.service else { continue };
             match namespace_of(&networks.runtime, &container)
                 .and_then(|inside| OpenMember::open(member, &inside))
             {
-                Ok(open) => drop(lock(&self.state).members.insert(container, open)),
+                Ok(open) => recovered.push((container, open)),
                 Err(error) => tracing::debug!(%container, "can't open its network: {error}"),
             }
         }
+        // All at once, since the first member starts the resolver that replaces the earlier one.
+        let mut state = lock(&self.state);
+        for (container, open) in recovered {
+            introduce(&mut state.resolver, &container, &open);
+            state.members.insert(container, open);
+        }
+        state.is_recovered = true;
+        drop(state);
         self.maintain(networks);
     }
 
@@ -195,12 +206,14 @@ impl Services {
 
     /// Keeps a resolver running as long as there are members.
     fn maintain_resolver(&self, networks: &Networks, state: &mut State) -> Result<(), Error> {
-        let State { members, resolver: process, .. } = state;
+        let State { members, resolver: process, is_recovered, .. } = state;
         let log = self.runtime_dir.join(resolver::LOG);
         process.take_if(|one| members.is_empty() || !one.is_running()).into_iter().for_each(Resolver::kill);
         if members.is_empty() {
-            // This stops the resolver of an earlier agent process, if there is one.
-            let _ = std::fs::remove_file(log);
+            if *is_recovered {
+                // This stops the resolver of an earlier agent process, if there is one.
+                let _ = std::fs::remove_file(log);
+            }
         } else if process.is_none() {
             let gateway = *networks.bridge.gateway().borrow();
             let started = Resolver::start(&networks.runtime, &log, self.runtime_dir.join(INSTANCES), gateway);
