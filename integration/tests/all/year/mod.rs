@@ -25,8 +25,8 @@ const JOBS: usize = 4;
 const NEW_BYTES: u64 = 300 << 10;
 /// The number of rounds between two checks of `tepui status`.
 const STATUS_ROUNDS: usize = 20;
-/// Hosts check every five minutes whether to renew their certificates, so the clock has to wait for them.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(400);
+/// Hosts check only every few minutes whether a backup or a certificate is due, so the clock has to wait for them.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(400);
 const COMPOSE_FILE: &str = "services:
   web:
     image: tepui.internal/shop/web@${DIGEST}
@@ -79,10 +79,12 @@ impl Year {
         let mut server = boot(1, 128 + deploys / 4, 2000 + 2 * deploys);
         let mut agent = boot(2, 32 + deploys / 8, 1500 + 3 * (runs + deploys));
         let scaled = |default: usize| default * deploys.min(FULL_DEPLOYS) / FULL_DEPLOYS;
+        server.run("umask 077; echo 'correct horse battery' >passphrase");
         let printed = start_first_server(
             &mut server,
             &format!(
-                "echo $$ >pid; exec tepui server --audit_log_max_size=4MB --max_completed_tasks_per_framework={}",
+                "echo $$ >pid; exec tepui server --backup_dir=$PWD/backups --backup_passphrase_file=$PWD/passphrase \
+                 --audit_log_max_size=4MB --max_completed_tasks_per_framework={}",
                 scaled(1000)
             ),
         );
@@ -155,18 +157,22 @@ impl Year {
         }
     }
 
-    fn assert_healthy(&self) {
-        within(RENEWAL_TIMEOUT, "the hosts have renewed their certificates", || {
-            (!self.server.try_run("tepui status").stdout.contains("certificate")).then_some(())
+    fn wait_until_healthy(&self) {
+        within(CATCH_UP_TIMEOUT, "nothing needs attention, and no certificate is about to expire", || {
+            let output = self.server.try_run("tepui status");
+            if output.code == 0 && !output.stdout.contains("certificate") {
+                return Some(());
+            }
+            println!("{}{}", output.stdout, output.stderr);
+            std::thread::sleep(Duration::from_secs(5));
+            None
         });
-        let output = self.server.try_run("tepui status");
-        assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
     }
 
     /// The schedule has followed the clock. Runs that the clock has passed are skipped, so only the last one is checked.
     fn assert_daily_job_has_run(&self) {
         let age = r#"$(date +%s) - $(date +%s -d "$(tepui job show daily --json | jq -r '.. | .lastSuccess? // empty')")"#;
-        within(RENEWAL_TIMEOUT, "the daily job has run in the last two days", || {
+        within(CATCH_UP_TIMEOUT, "the daily job has run in the last two days", || {
             (self.server.try_run(&format!("test $(({age})) -lt 172800")).code == 0).then_some(())
         });
     }
@@ -184,7 +190,7 @@ fn a_year_on_small_disks_refuses_nothing_and_stops_growing() {
         usage.measure(&year.server, &year.agent);
         if round % STATUS_ROUNDS == 0 || round == year.deploys {
             println!("after {round} deploys: {}", usage.describe_last());
-            year.assert_healthy();
+            year.wait_until_healthy();
         }
     }
     year.assert_daily_job_has_run();
