@@ -193,7 +193,7 @@ impl EventLoop {
         leadership: &mut watch::Receiver<Leadership>,
         stop: &mut oneshot::Receiver<()>,
     ) -> LoopEvent {
-        let due = self.state.next_wakeup().map_or(IDLE_TIMEOUT, |when| clock::until(when));
+        let due = self.state.next_wakeup().map_or(IDLE_TIMEOUT, clock::until);
         tokio::select! {
             biased;
             _ = stop => LoopEvent::Stop,

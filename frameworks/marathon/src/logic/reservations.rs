@@ -253,7 +253,7 @@ impl State {
         self.creations.remove(id);
         if self.reservations.contains(id) && self.released.insert(id.clone()) {
             self.update_reservation(id, out, |record| {
-                record.released = Some(Version::default().next(now.wall))
+                record.released = Some(Version::default().next(now.wall));
             });
             if let Some(reservation) = self.reservations.get_mut(id) {
                 reservation.released_at = Some(now.instant);

@@ -35,7 +35,8 @@ fn last_log_year(log: &str) -> u32 {
 
 /// The whole years by which the date of a status is ahead of the real time.
 fn years_ahead(status: &Value) -> f64 {
-    let seconds = status["timestamp"].as_f64().unwrap() - UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    let seconds = status["timestamp"].as_f64().or_fail("a date")
+        - UNIX_EPOCH.elapsed().or_fail("the time").as_secs_f64();
     (seconds / (365.0 * 86_400.0)).round()
 }
 
