@@ -83,6 +83,11 @@ impl State {
         task.state = draft.state;
         let run = task.run.clone();
         let mut status = to_status(now, key, &run.agent, uuid, draft);
+        // Schedulers order a task's updates by their dates, so these stay in order if the clock is set back.
+        let last = task.statuses.last().and_then(|last| last.timestamp);
+        if task.container.is_some() && last > status.timestamp {
+            status.timestamp = last.map(|last| last + 0.001);
+        }
         if let (Source::Executor, Some(check)) = (status.source(), &task.info.check) {
             status.check_status.get_or_insert_with(|| checks::status_info(check, None));
         }
