@@ -27,6 +27,7 @@ const NEW_KEY_FILE: &str = "key.pem.new";
 const ATTEMPT_FILE: &str = "last-attempt";
 /// Maximum interval between renewal checks, in seconds.
 const MAX_CHECK_INTERVAL: u64 = 300;
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER: usize = 64 << 10;
 
@@ -260,8 +261,38 @@ pub(crate) fn repeat(
         loop {
             // Sleeping is fine here: this is a timer on a dedicated thread.
             #[allow(clippy::disallowed_methods)]
-            thread::sleep(work(&dir));
+            pause(work(&dir), now, thread::sleep);
         }
     };
     thread::Builder::new().name(name.to_owned()).spawn(run).map(drop).map_err(failed)
+}
+
+/// Sleeps for `delay`, or until shortly after the wall clock is set, which may have made the certificate invalid.
+fn pause(mut delay: Duration, clock: impl Fn() -> u64, sleep: impl Fn(Duration)) {
+    while !delay.is_zero() {
+        let part = delay.min(CLOCK_CHECK_INTERVAL);
+        let expected = clock() + part.as_secs();
+        sleep(part);
+        delay -= part;
+        if clock().abs_diff(expected) > MAX_CHECK_INTERVAL {
+            // The servers need this long to replace their own certificates.
+            delay = delay.min(2 * CLOCK_CHECK_INTERVAL);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_jump_of_the_clock_ends_the_pause_early() {
+        for (jump, expected) in [(0, 300), (86_400, 30), (-86_400, 30)] {
+            let slept = std::cell::Cell::new(0_u64);
+            let clock =
+                || (1_000_000 + slept.get()).saturating_add_signed(if slept.get() > 0 { jump } else { 0 });
+            pause(Duration::from_secs(300), clock, |time| slept.set(slept.get() + time.as_secs()));
+            assert_eq!(slept.get(), expected);
+        }
+    }
 }
