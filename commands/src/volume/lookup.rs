@@ -164,14 +164,44 @@ impl Session<'_> {
     }
 }
 
+/// The seconds by which the clocks of a cluster may differ.
+const MAX_CLOCK_SKEW: u64 = 300;
+
 /// The backup whose id begins with `wanted`, or the `latest`.
 pub(super) fn choose(mut backups: Vec<Backup>, volume: &VolumeRef, wanted: &str) -> anyhow::Result<Backup> {
     let wanted = wanted.to_ascii_lowercase();
     if wanted != "latest" {
         backups.retain(|backup| !wanted.is_empty() && backup.id.starts_with(&wanted));
         ensure!(backups.len() < 2, "the IDs of several backups begin with '{}'", visible(&wanted));
+    } else if let Some(last) = backups.last() {
+        let is_future = |backup: &Backup| backup.time_ms / 1000 > authority::now() + MAX_CLOCK_SKEW;
+        ensure!(
+            !is_future(last) || backups.iter().all(is_future),
+            "the backup {:.8} of {volume} is dated in the future, so it may not be the latest; choose one from `tepui \
+             volume backups {volume}`, and give its ID as --backup",
+            last.id
+        );
     }
     backups.pop().with_context(|| {
         format!("{volume} has no backup '{}'; see `tepui volume backups {volume}`", visible(&wanted))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_from_the_future_is_not_taken_for_the_latest() {
+        let backup = |id: &str, seconds: u64| Backup {
+            id: id.to_owned(),
+            time_ms: seconds * 1000,
+            ..Backup::default()
+        };
+        let backups = vec![backup("aa", authority::now()), backup("bb", authority::now() + 86_400)];
+        let chosen = |backups: &[Backup], wanted| choose(backups.to_vec(), &VolumeRef::default(), wanted);
+        assert!(chosen(&backups, "latest").unwrap_err().to_string().contains("bb of"));
+        assert_eq!(chosen(&backups, "b").unwrap().id, "bb");
+        assert_eq!(chosen(&backups[..1], "latest").unwrap().id, "aa");
+    }
 }
