@@ -164,6 +164,8 @@ impl Year {
                 return Some(());
             }
             println!("{}{}", output.stdout, output.stderr);
+            // Fewer polls keep the output short.
+            #[allow(clippy::disallowed_methods)]
             std::thread::sleep(Duration::from_secs(5));
             None
         });
