@@ -135,6 +135,21 @@ fn lasting_problem_is_announced_and_resolved_once() {
 }
 
 #[test]
+fn problem_that_returns_as_its_resolver_dies_is_announced_again() {
+    let mut world = World::new(2);
+    world.list(Component::Master, &[agent_down()]);
+    world.expect(LONG, &["1: +agent_down"]);
+    world.list(Component::Master, &[]);
+    world.expect(DELAY, &[]);
+    // The other server doesn't poll between the message and the sender's death.
+    world.now += Duration::from_secs(POLL_INTERVAL);
+    assert_eq!(world.poll(1).unwrap().resolved.len(), 1);
+    world.servers.remove(&1);
+    world.list(Component::Master, &[agent_down()]);
+    world.expect(LONG, &["2: +agent_down"]);
+}
+
+#[test]
 fn short_problems_and_advice_are_silent() {
     let mut world = World::new(1);
     world

@@ -70,8 +70,11 @@ struct Entry {
     gravity: Gravity,
     /// Since when it is graver than that, which is announced as well.
     graver_since: Option<Instant>,
-    /// Whether it belongs in the summary after this server's start, even if a peer has announced it.
+    /// Whether it is to be announced although a peer has done that: in the summary after this server's start, or because
+    /// that peer may have resolved it just before it disappeared.
     needs_summary: bool,
+    /// Whether it was gone when a peer last had it among its announced ones.
+    was_gone: bool,
 }
 
 #[derive(Debug)]
@@ -131,6 +134,7 @@ impl Tracker {
                 gravity: Gravity::new(&finding.problem),
                 graver_since: None,
                 needs_summary,
+                was_gone: false,
                 finding,
             };
             self.entries.insert(topic, entry);
@@ -140,8 +144,8 @@ impl Tracker {
         self.processes = processes;
         let mut missed = 0;
         self.entries.retain(|topic, entry| {
-            entry.needs_summary &= self.is_sender;
             entry.follow_peers(self.address, topic, peers);
+            entry.needs_summary &= self.is_sender;
             entry.follow_gravity(now);
             // The peer may have seen the problem one poll earlier.
             let was_due = now >= entry.first_seen + self.delay * 3 / 4;
@@ -227,10 +231,12 @@ impl Entry {
             (_, Some((address, peer))) => Announcer::Peer { address: *address, process: peer.process },
             (Announcer::Peer { address, process }, None) => {
                 let has_resolved = peers.get(&address).is_some_and(|peer| peer.process == process);
+                self.needs_summary |= self.was_gone && !has_resolved;
                 if has_resolved { Announcer::Nobody } else { Announcer::ThisServer }
             }
             (announcer, None) => announcer,
         };
+        self.was_gone = lowest_claim.is_some() && matches!(self.presence, Presence::GoneSince(_));
     }
 
     fn follow_gravity(&mut self, now: Instant) {
