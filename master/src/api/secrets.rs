@@ -84,7 +84,7 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
         let Ok(Some(evicted)) = tokio::time::timeout(HISTORY_TIMEOUT, history.choose_evicted(shortage)).await
         else {
             let why = format!(
-                "there is no room for {path}, and no copy of a file is evicted while it is unknown which are in use; \
+                "the secret store is too full for {path}, and eviction is paused until the file copies in use are known; \
                  see `tepui status`"
             );
             return Err(ErrorResponse::new(StatusCode::CONFLICT, &why));

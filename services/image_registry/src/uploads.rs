@@ -129,9 +129,11 @@ impl Registry {
     pub(crate) fn suspend(&self, partial: Partial) {
         let path = partial.repository.top_level();
         let mut all = lock(&self.uploads);
-        let own = all.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
-        let own: Vec<(Instant, String)> = own.map(|(id, (time, _))| (*time, id.clone())).collect();
-        if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= MAX_WAITING) {
+        let waiting = all.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
+        let waiting: Vec<(Instant, String)> = waiting.map(|(id, (time, _))| (*time, id.clone())).collect();
+        if waiting.len() >= MAX_WAITING
+            && let Some((_, oldest)) = waiting.iter().min()
+        {
             all.remove(oldest);
         }
         all.insert(partial.id(), (Instant::now(), partial));

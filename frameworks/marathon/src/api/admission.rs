@@ -130,7 +130,9 @@ fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
     let mut usage = TeamUsage::default();
     for (id, app) in view.apps.iter().filter(|(id, _)| is_own(id)) {
         usage.bytes += app.specs.values().map(|spec| spec.stored_size()).sum::<usize>();
-        if let Some(goal) = app.record.desired.as_ref().filter(|_| !change.apps.contains_key(id)) {
+        if let Some(goal) = &app.record.desired
+            && !change.apps.contains_key(id)
+        {
             usage.definitions += 1;
             usage.instances += instances(goal.count);
         }

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The image registry of the servers.
 pub trait ImageRegistry: Debug + Send + Sync {
-    /// Whether it is certain that there is no image with this tag or digest.
+    /// Whether the image with this tag or digest is known to be missing.
     fn lacks<'a>(&'a self, repository: &'a Repository, target: &'a str) -> BoxFuture<'a, bool>;
 }
 

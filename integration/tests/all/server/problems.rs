@@ -56,10 +56,10 @@ fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
     assert!(metrics.contains(r#"mesos_tepui_problems{kind="job_failed",severity="warning"} 1"#), "{metrics}");
     let page = site.api(&server, "/ui/cluster").send().text;
     assert!(page.contains("connect to its instance") && page.contains("its last run failed"), "{page}");
-    let own = eventually("the member sees her app", || {
-        Some(listed(&member.try_run("tepui status --json").expect(0))).filter(|own| !own.is_empty())
+    let visible = eventually("the member sees her app", || {
+        Some(listed(&member.try_run("tepui status --json").expect(0))).filter(|list| !list.is_empty())
     });
-    assert!(own.iter().all(|problem| problem.ends_with(" /shop/crash")), "{own:?}");
+    assert!(visible.iter().all(|problem| problem.ends_with(" /shop/crash")), "{visible:?}");
 
     admin.run("tepui agents deactivate h2");
     wait_for(1, &["no_ready_agent "]);

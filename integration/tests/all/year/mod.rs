@@ -1,4 +1,4 @@
-//! A year of a cluster that nobody tends, compressed. `tools/scripts/soak.sh year` runs it, and CI doesn't.
+//! A compressed year of an unattended cluster. `tools/scripts/soak.sh year` runs it, and CI doesn't.
 //!
 //! A server and an agent have disks that the year's history would fill several times. Each round moves the wall clock,
 //! deploys a new image and new files, and runs jobs. Nothing may be refused, and nothing may keep growing.

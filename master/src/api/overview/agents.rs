@@ -169,7 +169,8 @@ fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
         machine.map(|machine| Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000));
     let problem = row.problem.as_ref();
     let disconnected = match row.agent {
-        Some(agent) => agent.disconnected.filter(|_| agent.link.is_none()).map(|since| since.wall),
+        Some(agent) if agent.link.is_some() => None,
+        Some(agent) => agent.disconnected.map(|since| since.wall),
         None => problem.map(|problem| problem.since),
     };
     let attributes = row.attributes.iter();

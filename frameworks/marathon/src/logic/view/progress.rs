@@ -52,11 +52,10 @@ impl View {
         let mut is_unhealthy = false;
         for (_, instance) in self.instances_of(id) {
             let record = &instance.record;
-            let Some(started) =
-                instance.started_at.filter(|_| record.config == goal.config && !record.is_stopping())
-            else {
+            let Some(started) = instance.started_at else { continue };
+            if record.config != goal.config || record.is_stopping() {
                 continue;
-            };
+            }
             is_unhealthy |= instance.health() == Health::Failing;
             let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
             watched_until = watched_until.max(started + uptime).max(trial_end.unwrap_or(now.instant));
