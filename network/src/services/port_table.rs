@@ -58,7 +58,11 @@ impl PortTable {
             self.keep_last_receivers(&mut routes);
         }
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
-        if self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle) {
+        // Another program may have removed the table just after it was written, so that its handle was never known.
+        let is_missing = handle.is_none() && !routes.is_empty();
+        if !is_missing
+            && self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle)
+        {
             return Ok(());
         }
         self.written = None;
@@ -192,6 +196,14 @@ mod tests {
                 assert!(is_open(&[first], &[first, second]));
                 assert!(!is_open(&[second], &[first, second]));
             }
+
+            // A flush between writing the table and reading its handle.
+            let routes = Routes::from([(port, Backends { serving: vec![first], connected: [first].into() })]);
+            nftables::delete_table(&filter, IPV4, &format!("{TABLES}test")).unwrap();
+            let mut table =
+                PortTable { written: Some((routes.clone(), None)), ..PortTable::new("test", false) };
+            table.write(&filter, routes).unwrap();
+            assert!(TcpStream::connect((own, port.port)).is_ok());
         });
     }
 }

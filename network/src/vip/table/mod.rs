@@ -157,7 +157,8 @@ impl VipTable {
             Written::Table { services: before, handle, .. } => {
                 let lost = before.iter().filter(|(service, all)| all.has_more_than(services.get(*service)));
                 self.stale.extend(lost.map(|(service, _)| *service));
-                (handle == present).then_some(before)
+                // Without a handle, another program removed the table just after it was written.
+                (handle.is_some() && handle == present).then_some(before)
             }
             Written::Unknown | Written::Nothing => None,
         };

@@ -188,6 +188,14 @@ fn a_table_is_restored_taken_over_and_removed() {
         assert_eq!(connect(&instances).0, 0);
         assert!(is_open(&mut client, &mut server));
 
+        // A flush between writing the table and reading its handle.
+        nftables::delete_table(&filter, IPV4, &table.name).unwrap();
+        let Written::Table { handle, .. } = &mut table.written else { panic!("{table:?}") };
+        *handle = None;
+        table.maintain(&[]).unwrap();
+        assert_eq!(count_tables(), 1);
+        assert_eq!(connect(&instances).0, 0);
+
         // The next process of the agent, and another agent.
         let (mut table, mut other) = (new_table("a"), new_table("b"));
         table.maintain(&[]).unwrap();
