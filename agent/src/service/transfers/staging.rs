@@ -23,7 +23,7 @@ pub(super) const DISK_FULL: &str = "the agent's disk is too full for a copy of t
 pub(super) fn describe_shortage(needed: u64, spare: u64) -> String {
     format!(
         "the agent's disk is too full for a copy of the volume, which needs at least {} MB: it has {} MB above \
-         --min_free_disk; free some space",
+         --min_free_disk, or too few inodes; free some space",
         needed.div_ceil(1 << 20),
         spare >> 20
     )

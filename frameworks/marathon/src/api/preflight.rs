@@ -85,11 +85,15 @@ impl AgentState {
         })
     }
 
-    /// Why an instance that is stopped here would get no successor.
-    fn refusal(&self) -> Option<String> {
+    /// Why an instance with a volume here would get no successor, once it is stopped.
+    fn refusal(&self, is_low_on_disk: bool) -> Option<String> {
         let host = &self.host;
         if self.is_deactivated {
             return Some(format!("its agent on {host} is deactivated or drained; reactivate it first"));
+        }
+        // Such an agent still takes the tasks whose volumes it has.
+        if is_low_on_disk {
+            return None;
         }
         Some(format!("its agent on {host} takes no new tasks: {}", self.problem.as_ref()?))
     }
@@ -269,7 +273,7 @@ impl Api {
             }
             if obstacle.is_none() {
                 obstacle = match view.bound_agents(id, goal, target) {
-                    Ok(agents) => self.first_refusal(agents).await,
+                    Ok(agents) => self.first_refusal(view, agents).await,
                     Err(why) => Some(why.to_string()),
                 };
             }
@@ -304,9 +308,11 @@ impl Api {
         after.start_obstacle(request.now, id)
     }
 
-    async fn first_refusal(&self, agents: BTreeSet<AgentId>) -> Option<String> {
+    async fn first_refusal(&self, view: &View, agents: BTreeSet<AgentId>) -> Option<String> {
         for id in agents {
-            if let Some(why) = self.fetch_agent(&id).await.ok()?.and_then(|agent| agent.refusal()) {
+            if let Some(why) =
+                self.fetch_agent(&id).await.ok()?.and_then(|agent| agent.refusal(view.is_low_on_disk(&id)))
+            {
                 return Some(why);
             }
         }
@@ -343,8 +349,8 @@ impl Api {
                 }
                 continue;
             };
-            if let Some(why) =
-                agent.refusal().filter(|_| view.instances.contains(&reservation.instance_id(id)))
+            if view.instances.contains(&reservation.instance_id(id))
+                && let Some(why) = agent.refusal(view.is_low_on_disk(&reservation.agent.id))
             {
                 return Ok(Some(why));
             }

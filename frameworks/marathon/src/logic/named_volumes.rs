@@ -109,6 +109,11 @@ fn named_volumes(spec: &Spec) -> Vec<NamedVolume> {
 }
 
 impl View {
+    /// Whether an agent takes only the tasks whose volumes it has.
+    pub fn is_low_on_disk(&self, agent: &AgentId) -> bool {
+        self.volumes.known.map.context.low_on_disk.contains(agent.as_str())
+    }
+
     /// See [`model::volumes::VolumeMap::beyond_reach`].
     pub fn volumes_beyond_reach(
         &self,

@@ -184,6 +184,13 @@ fn a_filling_disk_is_reported_and_then_takes_only_tasks_whose_volumes_it_has() {
     for (id, before) in &databases {
         eventually("it runs again", || (ids(&marathon.wait_running(id, 1).into()) != *before).then_some(()));
     }
+    for (id, _) in &databases {
+        let before = ids(&marathon.wait_running(id, 1).into());
+        marathon.send("POST", &format!("/v2/apps/{id}/restart"), &json!({})).expect(200);
+        eventually("it has restarted", || {
+            (ids(&marathon.wait_running(id, 1).into()) != before).then_some(())
+        });
+    }
     let web = marathon.app("web");
     assert!(web["tasks"] == json!([]) && web["lastTaskFailure"].is_null(), "{web}");
 
