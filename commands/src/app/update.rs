@@ -209,6 +209,9 @@ impl Update {
                 (app, replace)
             }
             Update::Pod(pod) => return Ok(ChangeRequest::PutPod(pod, force.to_owned())),
+            Update::ToVersion { version, .. } if version.is_empty() => {
+                bail!("--to_version is empty; `tepui app history {id}` lists the versions")
+            }
             Update::ToVersion { changes, .. } if current.pod.is_some() && !changes.is_empty() => {
                 bail!("{id} is a pod, to which flags such as --image don't apply")
             }

@@ -24,7 +24,7 @@ use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
 use crate::stack::record::Lease;
 use crate::stack::watch::{self, Target, Wait};
-use crate::stack::{Clients, ServerFlags, edited_files};
+use crate::stack::{Clients, ServerFlags, edited_files, silent_agents};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -318,6 +318,26 @@ async fn launch_in_order(
     Ok(())
 }
 
+/// Fails for a service whose agents don't answer, and names those that have exited again.
+async fn check_outcome(clients: &Clients, scope: &Scope) -> anyhow::Result<()> {
+    let silent = silent_agents(&clients.master).await;
+    let mut errors = Vec::new();
+    for app in Services::fetch(clients, scope).await?.apps {
+        let id = &app.id;
+        if let Some(task) = app.tasks.first()
+            && app.tasks.iter().all(|task| silent.contains_key(&task.slave_id))
+        {
+            errors
+                .push(visible(&format!("{id}: its agent {} doesn't answer; see `tepui status`", task.host)));
+        } else if app.progress.has_exited && app.lacks_instances() {
+            // Docker Compose exits with 0 for a container that crashes after its start.
+            print::note(visible(&format!("{id}: it has exited again; see `tepui app logs {id}`")));
+        }
+    }
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(())
+}
+
 /// Starts the services that are stopped or have finished, and with `edited` replaces the instances of the others, with
 /// the changes in it. A job runs again only if it is named.
 async fn start(
@@ -349,6 +369,7 @@ async fn start(
         order.add(&app.typed, awaited);
     }
     Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
+    Box::pin(check_outcome(clients, scope)).await?;
     for job in services.jobs.iter().filter(|_| !scope.selected.is_empty()) {
         let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
         run_once(&clients.chronos, &name, true).await?;
