@@ -13,8 +13,8 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<TokenApiFlags>();
 pub(super) fn describe(command: Command) -> Command {
     command.about("List unused join tokens and invitations, logins and CI tokens").after_help(
         "You see your own logins, the tokens at the paths that you administer, and the logins of users who have roles \
-         only there. Logins from SSO or from older versions are not listed. An expired CI token is listed for a week, \
-         unless it is replaced.\n\n\
+         only there. Logins from SSO or from older versions are not listed. An expired CI token is listed until it \
+         is replaced or revoked.\n\n\
          MAKER is who created the token, or invited the login. LAST-USE and FROM are those of its last request to a \
          server. Each server records its own clients and saves them once a minute, so requests to a server that is \
          down or lost are missing.",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::problems::{Problem, Subject};
 use model::text::shell_word;
-use security::access::{AccessRecord, EXPIRED_AGE, TokenChange};
+use security::access::{AccessRecord, TokenChange};
 use security::expiry::{MAX_NOTICE, format_time, login_remedy, replace_command};
 
 use super::pending_writes::PendingWrite;
@@ -106,7 +106,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
 /// Commands warn only the holder of a login, who may run none for months.
 fn expiring_admin_login(record: &AccessRecord, now: u64) -> Option<Problem> {
     let login = record.last_admin_login()?;
-    if now + MAX_NOTICE < login.until || login.until.saturating_add(EXPIRED_AGE) <= now {
+    if now + MAX_NOTICE < login.until {
         return None;
     }
     let event = if now < login.until { "expires" } else { "expired" };
@@ -192,7 +192,8 @@ mod tests {
             let problem = expiring_tokens(&record, day * DAY).pop()?;
             Some(format!("{} at {}: {}", problem.kind, problem.path?, problem.cause))
         };
-        assert_eq!([75, 97].map(report), [None, None]);
+        assert_eq!(report(75), None);
+        assert_eq!(report(400), report(90), "only a replacement or a revocation resolves it");
         assert_eq!(report(76).unwrap(), "token_expiring at /shop: it expires at 1970-04-01T00:00:00Z");
         assert_eq!(report(90).unwrap(), "token_expired at /shop: it expired at 1970-04-01T00:00:00Z");
     }
@@ -208,7 +209,8 @@ mod tests {
         let record = json!({"version": 2, "grants": grants, "tokens": {"issued": issued}});
         let record: AccessRecord = serde_json::from_value(record).unwrap();
         let report = |day| Some(expiring_admin_login(&record, day * DAY)?.to_string());
-        assert_eq!([99, 169, 207].map(report), [None, None, None]);
+        assert_eq!([99, 169].map(report), [None, None]);
+        assert_eq!(report(400), report(200), "only a new login resolves it");
         assert!(report(170).unwrap().starts_with("user olga: the last login of a cluster admin expires at"));
         assert!(report(200).unwrap().contains("expired at 1970-07-20T00:00:00Z; get an invitation"));
     }

@@ -40,7 +40,7 @@ pub use team_change::{TeamChange, TeamSettings};
 pub use teams::{TeamId, TeamRecord};
 pub(crate) use tokens::includes_role;
 pub use tokens::{
-    EXPIRED_AGE, Invitation, IssuedKind, IssuedToken, Lapse, Maker, Origin, Redemption, TokenChange, Tokens,
+    Invitation, IssuedKind, IssuedToken, Lapse, Maker, Origin, Redemption, TokenChange, Tokens,
 };
 pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};
 

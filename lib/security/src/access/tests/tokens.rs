@@ -75,7 +75,7 @@ fn a_team_cannot_fill_the_record_or_free_a_token_from_its_maker() {
 }
 
 #[test]
-fn expired_tokens_are_listed_for_a_week_unless_they_are_replaced() {
+fn expired_tokens_are_listed_unless_they_are_replaced() {
     let mut record = AccessRecord::closed();
     create(&mut record, "a", None).unwrap();
     create(&mut record, "b", None).unwrap();
@@ -85,7 +85,7 @@ fn expired_tokens_are_listed_for_a_week_unless_they_are_replaced() {
     record.apply(&next.at(3 * NOW)).unwrap();
     let listed = |now| record.tokens.listed(now).map(|(id, _)| id.as_str()).collect::<Vec<_>>();
     assert_eq!(listed(3 * NOW), ["a2", "b"]);
-    assert_eq!(listed(2 * NOW + 7 * 86_400), ["a2"]);
+    assert_eq!(listed(2 * NOW + 70 * 86_400), ["a2", "b"]);
 }
 
 #[test]

@@ -23,8 +23,6 @@ pub use change::{Redemption, TokenChange};
 pub use origin::{Invitation, Lapse, Maker, Origin};
 
 const MICROS: u64 = 1_000_000;
-/// How long an expired CI token is listed and reported, in seconds.
-pub const EXPIRED_AGE: u64 = 7 * 86_400;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -139,13 +137,13 @@ impl Tokens {
         self.issued.iter().filter(move |(_, token)| now < token.until)
     }
 
-    /// The current tokens, and the CI tokens that have expired in the last week without a replacement.
+    /// The current tokens, and the CI tokens that have expired without a replacement.
     pub fn listed(&self, now: u64) -> impl Iterator<Item = (&String, &IssuedToken)> {
         self.current(now).chain(self.expiring(now, now))
     }
 
-    /// The CI tokens that expire by `horizon`, or have expired in the last week. Those that are replaced by a later one
-    /// of the same name and path are left out.
+    /// The CI tokens that have expired at `now` or expire by `horizon`, except those that a later one of the same name and
+    /// path replaces.
     pub fn expiring(&self, now: u64, horizon: u64) -> Vec<(&String, &IssuedToken)> {
         let all = || self.issued.iter().filter(|(_, token)| token.kind == IssuedKind::Ci);
         let mut last: BTreeMap<(&str, Path), u64> = BTreeMap::new();
@@ -154,7 +152,7 @@ impl Tokens {
             *until = token.until.max(*until);
         }
         all()
-            .filter(|(_, token)| token.until <= horizon && now < token.until.saturating_add(EXPIRED_AGE))
+            .filter(|(_, token)| token.until <= horizon.max(now))
             .filter(|(_, token)| last[&(token.name.as_str(), token.path())] == token.until)
             .collect()
     }

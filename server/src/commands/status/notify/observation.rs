@@ -31,6 +31,7 @@ impl Topic {
             "task_cut_off" | "deployment_stuck" => "app",
             kind if kind.starts_with("app_") => "app",
             "job_failed" | "job_missed" | "job_waiting" => "job",
+            "token_expiring" | "token_expired" => "token",
             kind => kind,
         };
         let mut subject = problem.subject.clone();
@@ -52,7 +53,10 @@ pub(super) struct Gravity {
 
 impl Gravity {
     pub(super) fn new(problem: &Problem) -> Gravity {
-        Gravity { severity: problem.severity, is_outage: problem.kind == "app_down" }
+        Gravity {
+            severity: problem.severity,
+            is_outage: matches!(problem.kind.as_str(), "app_down" | "token_expired"),
+        }
     }
 }
 
