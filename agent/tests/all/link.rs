@@ -217,7 +217,7 @@ async fn pings_are_answered() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
-    set.master.send(link::Ping { sequence: 9, connected: true }).await;
+    set.master.send(link::Ping { sequence: 9, connected: true, unix_secs: None }).await;
     assert!(matches!(set.master.receive().await, Body::Pong(link::Pong { sequence: 9, problem: None })));
     let id = agent.agent_id().borrow().clone();
     assert_eq!(id.unwrap().as_str(), "A-S0");

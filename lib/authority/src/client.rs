@@ -15,8 +15,6 @@ use serde::de::DeserializeOwned;
 use crate::messages::{Admission, CA_PATH, STANDALONE_CA_PATH, TIME_HEADER, USER_VIEW_PATH};
 use crate::{ClusterError, ClusterView, Membership, RENEW_PATH, Reason, Refusal, RenewRequest, now};
 
-/// Largest accepted difference between the clocks of a host and a server, in seconds.
-const MAX_CLOCK_SKEW: u64 = 300;
 /// How long one server has the request for itself before the next one is asked as well.
 const HEAD_START: Duration = Duration::from_secs(1);
 /// Timeout of the first request to a server, which shows whether it is reachable.
@@ -198,7 +196,7 @@ impl Servers {
 
 fn check_clock(server: &str, own: u64, theirs: Option<u64>) -> Result<(), ClusterError> {
     match theirs {
-        Some(theirs) if own.abs_diff(theirs) > MAX_CLOCK_SKEW => {
+        Some(theirs) if own.abs_diff(theirs) > model::problems::MAX_CLOCK_SKEW => {
             Err(ClusterError::Clock { server: server.to_owned(), own, theirs })
         }
         _ => Ok(()),

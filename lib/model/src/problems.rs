@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// The route at which master, Marathon and Chronos list their problems.
 pub const PROBLEMS_PATH: &str = "/overview/problems";
 
+/// The largest accepted difference between the clocks of two hosts, in seconds.
+pub const MAX_CLOCK_SKEW: u64 = 300;
+
 /// How much a problem matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -124,6 +127,24 @@ impl Problem {
         let cause = "the agent of one of its tasks doesn't answer";
         let remedy = "have that host started; only a task without volumes is replaced elsewhere";
         Problem::warning("task_cut_off", Subject::new("workload", workload), cause, remedy).seen_on(host)
+    }
+
+    /// The problem of a host whose clock differs too much from that of `peer`. The times are Unix seconds.
+    pub fn clock_skew(host_time: u64, peer_time: u64, peer: &str) -> Option<Problem> {
+        let difference = host_time.abs_diff(peer_time);
+        if difference <= MAX_CLOCK_SKEW {
+            return None;
+        }
+        let amount = match (difference + 30) / 60 {
+            minutes @ ..120 => format!("{minutes} minutes"),
+            minutes @ ..2880 => format!("{} hours", minutes / 60),
+            minutes => format!("{} days", minutes / 1440),
+        };
+        let direction = if host_time > peer_time { "ahead of" } else { "behind" };
+        let cause = format!(
+            "its clock is {amount} {direction} {peer}, so certificates may be refused and backups get wrong dates"
+        );
+        Some(Problem::warning("clock_skew", Subject::this_host(), cause, "run NTP on both hosts"))
     }
 
     /// Also shows the problem to users who may view a path or role, such as `/shop/web` or `shop`.
@@ -272,5 +293,13 @@ mod tests {
     #[test]
     fn severity_of_a_newer_version_counts_as_critical() {
         assert_eq!(serde_json::from_str::<Severity>("\"fatal\"").unwrap(), Severity::Critical);
+    }
+
+    #[test]
+    fn clocks_may_differ_by_five_minutes() {
+        let cause = |time| Problem::clock_skew(time, 1_000_000, "the master's").map(|problem| problem.cause);
+        assert_eq!([999_700, 1_000_300].map(cause), [None, None]);
+        assert!(cause(1_000_599).unwrap().starts_with("its clock is 10 minutes ahead of the master's,"));
+        assert!(cause(1_000_000 - 3 * 86_400 + 1).unwrap().starts_with("its clock is 3 days behind"));
     }
 }

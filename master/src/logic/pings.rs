@@ -57,7 +57,8 @@ fn send_ping(state: &mut State, agent: &AgentId) {
     let sequence = pings.sequence;
     let due = state.now + state.settings.agent_ping_timeout;
     state.timers.set(due, Timer::Ping(agent.clone(), pings.generation));
-    state.send_to_agent(agent, link::Ping { sequence, connected: true });
+    let unix_secs = Some(super::tokens::unix_secs(state));
+    state.send_to_agent(agent, link::Ping { sequence, connected: true, unix_secs });
 }
 
 /// Handles a ping timeout: sends the next ping, or starts to mark the agent unreachable.

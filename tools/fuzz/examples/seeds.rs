@@ -75,7 +75,10 @@ fn links() {
         group: true,
     };
     from_master("run_tasks", link::from_master::Body::RunTasks(run.into()));
-    from_master("ping", link::from_master::Body::Ping(link::Ping { sequence: 1, connected: true }));
+    from_master(
+        "ping",
+        link::from_master::Body::Ping(link::Ping { sequence: 1, connected: true, unix_secs: None }),
+    );
 }
 
 /// DNS queries over UDP and TCP, whose clients accept answers of 1232 bytes.

@@ -56,7 +56,7 @@ fn agent_problems_are_sent_on_change_and_at_registration() {
     let mut world = World::registered();
     world.step(problem(Some("full")));
     world.step(problem(Some("full")));
-    world.receive(link::Ping { sequence: 7, connected: true });
+    world.receive(link::Ping { sequence: 7, connected: true, unix_secs: None });
     world.step(problem(None));
     expect![[r#"
         warn This agent takes no new tasks: full
@@ -76,7 +76,7 @@ fn agent_problems_are_sent_on_change_and_at_registration() {
 #[test]
 fn agent_reconnects_after_a_timeout_or_lost_link() {
     let mut world = World::registered();
-    world.receive(link::Ping { sequence: 7, connected: true });
+    world.receive(link::Ping { sequence: 7, connected: true, unix_secs: None });
     world.pass(74.0);
     expect![[r#"
         send pong 7
@@ -104,7 +104,7 @@ fn agent_reconnects_after_a_timeout_or_lost_link() {
 #[test]
 fn agent_reregisters_with_a_master_that_lost_it() {
     let mut world = World::registered();
-    world.receive(link::Ping { sequence: 1, connected: false });
+    world.receive(link::Ping { sequence: 1, connected: false, unix_secs: None });
     assert!(!world.state.is_registered());
     world.pass(1.0);
     expect![[r#"
@@ -117,7 +117,7 @@ fn agent_reregisters_with_a_master_that_lost_it() {
 #[test]
 fn stale_master_is_ignored() {
     let mut world = World::registered();
-    world.receive_at(5, link::Ping { sequence: 1, connected: true });
+    world.receive_at(5, link::Ping { sequence: 1, connected: true, unix_secs: None });
     world.take_log();
     let (framework, task) = (Some(framework("F", true)), Some(task("t")));
     let run = link::RunTask { framework, task, ..Default::default() };
@@ -136,7 +136,7 @@ fn agent_exits_when_assigned_a_different_id() {
         exit clean=false The master registered this agent as A-S9, but its id is A-S0
     "#]]
     .assert_eq(&world.take_log());
-    world.receive(link::Ping { sequence: 1, connected: true });
+    world.receive(link::Ping { sequence: 1, connected: true, unix_secs: None });
     assert_eq!(world.take_log(), "");
 }
 

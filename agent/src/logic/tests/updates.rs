@@ -17,7 +17,7 @@ fn an_update_is_repeated_until_acknowledged() {
         let before = world.sent.len();
         while world.sent.len() == before {
             // Pings keep it registered meanwhile.
-            world.receive(link::Ping { sequence: 1, connected: true });
+            world.receive(link::Ping { sequence: 1, connected: true, unix_secs: None });
             world.pass(5.0);
         }
         moments.push(world.now);

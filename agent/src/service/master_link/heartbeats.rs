@@ -1,7 +1,8 @@
 //! Heartbeats, which also carry the problems of this host to the master.
 
+use model::problems::Problem;
 use tokio::sync::mpsc;
-use wire::link::{FromAgent, Heartbeat};
+use wire::link::{FromAgent, Heartbeat, Ping};
 
 /// Most problems in a report. Critical ones come first.
 const MAX_PROBLEMS: usize = 50;
@@ -22,4 +23,11 @@ impl Heartbeats {
             self.reported = current;
         }
     }
+}
+
+/// Lists a wall clock that differs from the master's among the problems of this host.
+pub(super) fn compare_clocks(ping: &Ping) {
+    let now = serving::clock::now().wall.micros().unsigned_abs() / 1_000_000;
+    let problem = ping.unix_secs.and_then(|master| Problem::clock_skew(now, master, "the leading master's"));
+    serving::problems::set("wall clock", problem);
 }

@@ -448,6 +448,9 @@ async fn receive_messages(
                     to_api(body);
                     continue;
                 }
+                if let from_master::Body::Ping(ping) = &body {
+                    heartbeats::compare_clocks(ping);
+                }
                 if wants_volumes && matches!(body, from_master::Body::Registered(_)) {
                     to_api(body.clone());
                 }

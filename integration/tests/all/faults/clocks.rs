@@ -95,6 +95,23 @@ fn timers_expire_neither_early_nor_late() {
 
 #[test]
 #[ignore = "needs root"]
+fn an_agent_with_a_wrong_clock_is_a_problem() {
+    needs!("faketime");
+    let mut cluster = Cluster::empty(Options::default().short_ping_timeout());
+    let clock = WallClock::new(cluster.path("clock"));
+    cluster.options().agent_env = clock.environment();
+    cluster.start_master();
+    cluster.start_agent();
+    cluster.agent_id();
+    let problems = || cluster.state("/overview/problems").to_string();
+    clock.jump("-3d");
+    eventually("the clock is reported", || problems().contains("its clock is 3 days behind").then_some(()));
+    clock.jump("+0");
+    eventually("the problem is gone", || (!problems().contains("clock_skew")).then_some(()));
+}
+
+#[test]
+#[ignore = "needs root"]
 fn an_unused_offer_is_rescinded_when_the_clock_jumps() {
     needs!("faketime");
     let (cluster, clock) = start_with_clock(Options::default().master("--offer_timeout=1secs"));

@@ -84,6 +84,7 @@ async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<Val
     let problems = serving::responses::blocking(move || local::problems(handle.layout().root())).await?;
     let mut body = json!(problems);
     body["version"] = serving::version::with_commit().into();
+    body["time"] = authority::now().into();
     Ok(Json(body))
 }
 

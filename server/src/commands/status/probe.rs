@@ -181,7 +181,18 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
         let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };
         let listing = fetch_problems(handle.client(), &to, path).await.and_then(|body| {
             probe.version = body["version"].as_str().map(str::to_owned);
-            Ok(parse_listing(body)?)
+            let peer = format!("that of the server {}", handle.address());
+            let skew =
+                body["time"].as_u64().and_then(|time| Problem::clock_skew(time, authority::now(), &peer));
+            let mut listing = parse_listing(body)?;
+            // The server's agent may have reported it already.
+            if let Listing::Listed(problems) = &mut listing
+                && let Some(skew) = skew
+                && problems.iter().all(|problem| problem.kind != skew.kind)
+            {
+                problems.push(skew);
+            }
+            Ok(listing)
         });
         probe.listing = listing.unwrap_or_else(|error| Listing::Failed(format!("{error:#}")));
     }

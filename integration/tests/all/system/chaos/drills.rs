@@ -221,7 +221,8 @@ fn connect_fake_master(cluster: &ChaosCluster, epoch: u64) -> io::Result<()> {
     let mut master = Connection::from_socket(socket);
     master.set_timeout(LOG_TIMEOUT);
     master.accept_stream()?;
-    let ping = FromMaster { epoch, body: Some(Body::Ping(Ping { sequence: 1, connected: true })) };
+    let ping =
+        FromMaster { epoch, body: Some(Body::Ping(Ping { sequence: 1, connected: true, unix_secs: None })) };
     master.send_data(&message(0, &ping.encode_to_vec()), false);
     master.wait_for_end()
 }
