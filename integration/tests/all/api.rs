@@ -174,12 +174,14 @@ fn the_state_shows_agents_frameworks_and_tasks() {
         (summary["frameworks"][0]["TASK_RUNNING"].as_u64(), summary["slaves"][0]["TASK_RUNNING"].as_u64()),
         (Some(1), Some(1))
     );
+    assert_eq!(cluster.state("/tasks?state=live")["tasks"][0]["id"], "shown");
     scheduler.kill("shown");
     scheduler.wait_for_end("shown");
     eventually("it is among the completed", || {
         let state = cluster.state("/state");
         (state["frameworks"][0]["completed_tasks"][0]["state"] == "TASK_KILLED").then_some(())
     });
+    assert_eq!(cluster.state("/tasks?state=live")["tasks"], json!([]));
     let tasks = cluster.state("/tasks?limit=-1&framework_id=none");
     assert_eq!(tasks["tasks"], json!([]));
     let tasks = cluster.state(&format!("/tasks?task_id=shown&framework_id={}", scheduler.id()));

@@ -204,6 +204,7 @@ const REQUESTS: &[(&str, &str)] = &[
         "GET. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
          POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
     ),
+    ("/tasks", "those of Mesos, and `state=live`"),
     (
         "/volumes",
         "At the master, GET: `path`. POST: `{forget: {path, id, agent_id}}`, or a step of `tepui volume`",

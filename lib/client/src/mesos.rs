@@ -206,6 +206,8 @@ impl Agent {
 impl TaskList {
     /// Lists all tasks, oldest first.
     pub const PATH: &str = "/tasks?limit=-1&order=asc";
+    /// Leaves out the finished tasks. An older master lists them nevertheless.
+    pub const LIVE_PATH: &str = "/tasks?limit=-1&order=asc&state=live";
 }
 
 impl Task {

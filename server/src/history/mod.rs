@@ -60,7 +60,7 @@ impl Workloads {
                 return None;
             }
         }
-        let list: TaskListWithJson = master.get(TaskList::PATH).await.ok()?;
+        let list: TaskListWithJson = master.get(TaskList::LIVE_PATH).await.ok()?;
         for task in list.tasks.iter().filter(|task| !task.is_terminal()) {
             workloads.needed.push(("a task".to_owned(), task.json["container"].to_string().into_bytes()));
         }
