@@ -10,7 +10,6 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, finish};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
-use model::CollectTree as _;
 use model::overview::OfferExplanation;
 use model::text::nearest;
 use serde_json::json;
@@ -87,8 +86,7 @@ fn show(explanation: &OfferExplanation) -> std::io::Result<()> {
         return Ok(());
     }
     // Agents on one host are told apart by their ids.
-    let hosts: BTreeSet<_> =
-        explanation.agents.iter().map(|row| (&row.hostname, &row.agent_id)).collect_tree();
+    let hosts: BTreeSet<_> = explanation.agents.iter().map(|row| (&row.hostname, &row.agent_id)).collect();
     let has_twins = hosts.iter().zip(hosts.iter().skip(1)).any(|(one, next)| one.0 == next.0);
     let mut table = TextTable::new(&["AGENT", "ROLE", "OBSTACLE", "DETAILS"]).with_whole_last_column();
     for row in &explanation.agents {

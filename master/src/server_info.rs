@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use coordination::{CandidateInfo, HostPort};
-use model::{CollectTree as _, MasterId, Moment};
+use model::{MasterId, Moment};
 use serving::address::{advertised_ip, name_of, source_for};
 use serving::files::AttachedPaths;
 use serving::version::VERSION;
@@ -104,7 +104,7 @@ impl ServerInfo {
         log.map(|file| {
             ("/master/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone()).into())
         })
-        .collect_tree()
+        .collect()
     }
 
     pub fn master_info(&self) -> v1::MasterInfo {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 
-use model::{CollectTree as _, ContainerId};
+use model::ContainerId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -66,10 +66,7 @@ impl Connections {
         let read = |(name, json): (String, Vec<u8>)| {
             Some((ContainerId::new(name), serde_json::from_slice(&json).ok()?))
         };
-        Connections {
-            all: Mutex::new(records.read_all().into_iter().filter_map(read).collect_tree()),
-            records,
-        }
+        Connections { all: Mutex::new(records.read_all().into_iter().filter_map(read).collect()), records }
     }
 
     pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Connection>> {
@@ -101,10 +98,7 @@ impl Connections {
 
     /// Ports of the host that the agent's table maps into these containers.
     pub(crate) fn published(&self) -> BTreeMap<ContainerId, PublishedPorts> {
-        self.all()
-            .iter()
-            .filter_map(|(id, found)| Some((id.clone(), found.published.clone()?)))
-            .collect_tree()
+        self.all().iter().filter_map(|(id, found)| Some((id.clone(), found.published.clone()?))).collect()
     }
 
     /// Ports of the host that lead to containers in CNI networks. Plugins may map them without the agent's table.

@@ -1,7 +1,7 @@
 //! The virtual paths under which `/files` serves sandboxes and the log.
 
 use model::file_names::{decode, encode};
-use model::{CollectTree as _, ContainerId, ExecutorId, FrameworkId};
+use model::{ContainerId, ExecutorId, FrameworkId};
 use security::Caller;
 use security::access::Action;
 use serving::files::{self, AttachedPath, AttachedPaths};
@@ -18,7 +18,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     let segments = files::segments(path);
     if segments.starts_with(&["slave", "log"]) {
         api.check_action(caller, Action::AccessMesosLog)?;
-        return Ok(log(api).into_iter().collect_tree());
+        return Ok(log(api).into_iter().collect());
     }
     let paths = &api.context.paths;
     let path = |length: usize| format!("/{}", segments[..length].join("/"));

@@ -8,7 +8,6 @@ use std::io;
 use std::path::PathBuf;
 
 pub(crate) use edits::Edits;
-use model::CollectTree as _;
 use spec::{DeviceSpec, Spec};
 
 /// Why a device can't be given to a container.
@@ -122,7 +121,7 @@ impl Registry {
         for device in self.devices().filter(|one| one.spec.kind.ends_with("/gpu") && one.device.name != "all")
         {
             let nodes = device.device.container_edits.device_nodes.iter();
-            let nodes: BTreeSet<PathBuf> = nodes.map(|node| node.host_path().to_owned()).collect_tree();
+            let nodes: BTreeSet<PathBuf> = nodes.map(|node| node.host_path().to_owned()).collect();
             match gpus.iter_mut().find(|gpu| !nodes.is_empty() && gpu.nodes == nodes) {
                 Some(gpu) => {
                     gpu.names.push(device.name());
@@ -138,7 +137,7 @@ impl Registry {
     /// The names of the hooks and other edits that are not applied.
     pub(crate) fn skipped(&self) -> BTreeSet<&str> {
         let edits = self.devices().flat_map(|one| [&one.spec.container_edits, &one.device.container_edits]);
-        edits.flat_map(|edits| edits.skipped()).collect_tree()
+        edits.flat_map(|edits| edits.skipped()).collect()
     }
 }
 

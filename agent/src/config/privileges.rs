@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use model::flags::{BadFlag, Json, Setting};
 use runtime::Capability;
 
@@ -35,7 +34,7 @@ pub(super) fn privileges(flags: &Flags, isolators: &Isolators) -> Result<Privile
     // Mesos lets a task request any unless the second flag is given.
     let bounding = bounding.or_else(|| default.clone()).unwrap_or_else(Capability::defaults);
     let default =
-        default.unwrap_or_else(|| Capability::defaults().intersection(&bounding).copied().collect_tree());
+        default.unwrap_or_else(|| Capability::defaults().intersection(&bounding).copied().collect());
     if let Some(beyond) = default.difference(&bounding).next() {
         let why = format!("{beyond} is not among --bounding_capabilities");
         return Err(flags.effective_capabilities.invalid(why));
@@ -60,12 +59,12 @@ fn read(text: &str) -> Result<BTreeSet<Capability>, String> {
         || r#"expected {"capabilities":["NET_RAW",...]} or names such as NET_RAW,SYS_PTRACE"#.to_owned();
     if !text.trim_start().starts_with('{') {
         let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
-        return if names.is_empty() { Err(expected()) } else { names.into_iter().map(parse).collect_tree() };
+        return if names.is_empty() { Err(expected()) } else { names.into_iter().map(parse).collect() };
     }
     let json: serde_json::Value =
         serde_json::from_str(text).map_err(|why| format!("{}: {why}", expected()))?;
     let names = json["capabilities"].as_array().ok_or_else(expected)?;
-    names.iter().map(|name| parse(name.as_str().ok_or_else(expected)?.trim())).collect_tree()
+    names.iter().map(|name| parse(name.as_str().ok_or_else(expected)?.trim())).collect()
 }
 
 #[cfg(test)]

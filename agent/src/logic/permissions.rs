@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::resources::resources_of_operation;
-use model::{CollectTree as _, ContainerId, ExecutorId, FrameworkId, Resource, Role, Timestamp};
+use model::{ContainerId, ExecutorId, FrameworkId, Resource, Role, Timestamp};
 use security::access::{
     AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Rights, Subject, Violation,
 };
@@ -41,7 +41,7 @@ impl Framework {
     /// The paths of an executor's tasks, or `/` if none is known.
     pub(super) fn paths_of(&self, executor: &Executor) -> Vec<Path> {
         let paths: BTreeSet<Path> =
-            self.tasks_of(executor).map(|task| task.object(&self.info).path).collect_tree();
+            self.tasks_of(executor).map(|task| task.object(&self.info).path).collect();
         if paths.is_empty() { vec![Path::root()] } else { paths.into_iter().collect() }
     }
 
@@ -222,7 +222,7 @@ impl View {
         }
         let mut view = self.with_frameworks(|framework| framework.visible_to(rights, Action::ViewContainer));
         let shown: BTreeSet<ContainerId> =
-            view.executors().map(|executor| executor.run.container.clone()).collect_tree();
+            view.executors().map(|executor| executor.run.container.clone()).collect();
         let sees_standalone = rights.may(Action::ViewStandalone, &Object::cluster());
         view.containers.retain(|_, container| match root_of(&self.containers, container) {
             root if root.is_of_client() => sees_standalone,
@@ -233,7 +233,7 @@ impl View {
 
     fn with_frameworks(&self, shown: impl Fn(&Framework) -> Option<Framework>) -> View {
         let frameworks =
-            self.frameworks.values().filter_map(&shown).map(|row| (row.id.clone(), row)).collect_tree();
+            self.frameworks.values().filter_map(&shown).map(|row| (row.id.clone(), row)).collect();
         let completed_frameworks = self.completed_frameworks.iter().filter_map(&shown).collect();
         View { frameworks, completed_frameworks, ..self.clone() }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{CollectTree as _, ContainerId, ExecutorId, FrameworkId, TaskId, TaskState};
+use model::{ContainerId, ExecutorId, FrameworkId, TaskId, TaskState};
 use wire::v1::executor::call::Subscribe;
 use wire::v1::executor::event::{self, Type as EventType};
 use wire::v1::task_status::Reason;
@@ -119,7 +119,7 @@ impl State {
         let updates = unacknowledged.unacknowledged_updates.iter().map(|update| &update.status);
         let updated = updates.filter(|status| !is_known(status.uuid())).map(|status| &status.task_id);
         let named = unacknowledged.unacknowledged_tasks.iter().map(|task| &task.task_id);
-        named.chain(updated).map(TaskId::from).collect_tree()
+        named.chain(updated).map(TaskId::from).collect()
     }
 
     /// Sends SUBSCRIBED. From then on the executor has no deadline.

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::CollectTree as _;
 use runtime::HostUser;
 use security::access::{
     AccessPolicy, AccessRecord, Acls, Action, Grants, Object, Path, Restrictions, Rule, Subject,
@@ -73,7 +72,7 @@ impl Confinement {
         let uids = |is_allowed: bool| -> BTreeSet<u32> {
             let names = self.acls.iter().flat_map(|acls| acls.task_users());
             let names = names.filter(|name| self.check_user(name).is_ok() == is_allowed);
-            names.filter_map(HostUser::find).map(|user| user.uid).collect_tree()
+            names.filter_map(HostUser::find).map(|user| user.uid).collect()
         };
         let mut forbidden = &uids(false) - &uids(true);
         forbidden.insert(0);

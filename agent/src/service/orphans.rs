@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use model::Resources;
 use model::volumes::transfers::VolumeRef;
-use model::{CollectTree as _, Resources};
 use serde::Serialize;
 
 use super::paths::Paths;
@@ -73,10 +73,10 @@ impl Orphan {
 /// The orphaned directories of an agent with these resources.
 pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
     let known: BTreeSet<PathBuf> =
-        total.volumes().filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).collect_tree();
+        total.volumes().filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).collect();
     let disks = total.iter().filter(|disk| !disk.is_on_mount_disk());
     let roots: BTreeMap<PathBuf, Option<&str>> =
-        disks.map(|disk| (disk_root(paths, disk), source_root(disk))).collect_tree();
+        disks.map(|disk| (disk_root(paths, disk), source_root(disk))).collect();
     let mut orphans = Vec::new();
     for (root, disk) in roots {
         for (role, directory) in subdirectories(&root.join(ROLES)) {

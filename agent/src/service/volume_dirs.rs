@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use model::{CollectTree as _, Resource};
+use model::Resource;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
@@ -103,8 +103,7 @@ impl VolumeDir {
 /// Deletes what an earlier process has left of destroyed volumes, in the work directory and on the disks of `resources`.
 pub(crate) fn delete_destroyed<'a>(paths: &Paths, resources: impl Iterator<Item = &'a Resource>) {
     let disks = resources.filter(|disk| !disk.is_on_mount_disk()).map(|disk| disk_root(paths, disk));
-    let roots: std::collections::BTreeSet<PathBuf> =
-        disks.chain([paths.work_dir().to_owned()]).collect_tree();
+    let roots: std::collections::BTreeSet<PathBuf> = disks.chain([paths.work_dir().to_owned()]).collect();
     let entries = roots.iter().filter_map(|root| fs::read_dir(root.join(DESTROYED)).ok()).flatten();
     delete_in_background(entries.filter_map(|entry| Some(entry.ok()?.path())).collect());
 }

@@ -6,7 +6,6 @@ use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, usage};
 use command_line::{connection, print};
-use model::CollectTree as _;
 use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
 use serde_json::json;
@@ -46,12 +45,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let Who::Team(name) = grant.who.clone() else {
             return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
         };
-        let add = members
-            .split(',')
-            .map(str::trim)
-            .filter(|name| !name.is_empty())
-            .map(str::to_owned)
-            .collect_tree();
+        let add =
+            members.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
         send(
             flags,
             &client::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),

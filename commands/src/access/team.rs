@@ -6,7 +6,6 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::connection;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
-use model::CollectTree as _;
 use security::access::Change;
 
 use super::{ForceFlag, apply};
@@ -37,7 +36,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = matches.get_one::<String>("team").map_or("", |text| text.trim());
     let name = name.strip_prefix("team:").unwrap_or(name).to_owned();
     let members = matches.get_many::<String>("members").into_iter().flatten();
-    let members: BTreeSet<String> = members.map(|member| member.trim().to_owned()).collect_tree();
+    let members: BTreeSet<String> = members.map(|member| member.trim().to_owned()).collect();
     let listed = Vec::from_iter(members.iter().map(String::as_str)).join(" ");
     let (verb, add, remove) = match own.remove.get()? {
         true => ("removed", BTreeSet::new(), members),

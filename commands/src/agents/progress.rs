@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::bail;
 use client::{Marathon, Master, Masters, escape};
 use command_line::print::{self, visible};
-use model::CollectTree as _;
 use model::overview::{Agent, AgentMoves, InstanceMove, Tasks};
 use model::time::format_duration;
 use tokio::time::Instant;
@@ -177,7 +176,7 @@ impl Progress {
         if !new.is_empty() {
             new.into_iter().for_each(print::note);
             self.last_news = Instant::now();
-            self.printed = lines.into_iter().collect_tree();
+            self.printed = lines.into_iter().collect();
         }
     }
 }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use flate2::read::MultiGzDecoder;
-use model::CollectTree as _;
 use ring::digest::{self, SHA256};
 use serde_json::{Value, json};
 
@@ -269,7 +268,7 @@ impl LocalImage {
         let digest = format!("sha256:{}", hex::encode(digest::digest(&SHA256, &bytes)));
         Ok(LocalImage {
             root: Document { digest, media_type: MANIFEST.to_owned(), bytes },
-            blobs: layers.into_iter().chain([config]).map(|part| (part.digest, part.blob)).collect_tree(),
+            blobs: layers.into_iter().chain([config]).map(|part| (part.digest, part.blob)).collect(),
             ..LocalImage::default()
         })
     }

@@ -11,7 +11,6 @@ use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
 use compose::Options;
-use model::CollectTree as _;
 use serde::Serialize;
 use serde_json::json;
 
@@ -194,7 +193,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         false => states.iter().any(|state| state == row.state),
     });
     let lines: Vec<String> = if matches.get_flag("services") {
-        rows.iter().map(|row| visible(&row.service)).collect_tree::<BTreeSet<_>>().into_iter().collect()
+        rows.iter().map(|row| visible(&row.service)).collect::<BTreeSet<_>>().into_iter().collect()
     } else if matches.get_flag("quiet") {
         rows.iter().filter(|row| !row.id.is_empty()).map(|row| visible(&row.id)).collect()
     } else if is_json(matches) {

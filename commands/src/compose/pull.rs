@@ -11,7 +11,6 @@ use command_line::flags::{Flags, all_values};
 use command_line::invocation::{CommandResult, failed};
 use command_line::print::{self, visible};
 use compose::{Options, Project};
-use model::CollectTree as _;
 use model::image_pull::{ALL_AGENTS, PullRequest, PullState, digest_for, is_tag};
 
 use super::project::Scope;
@@ -79,7 +78,7 @@ async fn pull(
     for (image, services) in users {
         let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
         let agents: BTreeSet<String> =
-            apps.flat_map(|app| &app.tasks).map(|one| one.slave_id.clone()).collect_tree();
+            apps.flat_map(|app| &app.tasks).map(|one| one.slave_id.clone()).collect();
         lookups.push(PullRequest {
             image: image.to_owned(),
             force: true,

@@ -15,7 +15,6 @@ use command_line::print::{self, visible};
 use compose::stack::LABEL;
 use compose::translate::ids;
 use http::Method;
-use model::CollectTree as _;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
 
@@ -84,7 +83,7 @@ impl Services {
 
     pub fn names(&self, scope: &Scope) -> BTreeSet<String> {
         let ids = self.apps.iter().map(|app| app.id.as_str()).chain(self.jobs.iter().map(job_name));
-        ids.map(|id| scope.name_of(id)).collect_tree()
+        ids.map(|id| scope.name_of(id)).collect()
     }
 
     /// The selected apps that must be healthy before this one starts.
@@ -115,7 +114,7 @@ fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
     let mut left: Vec<&WithJson<App>> = apps.iter().collect();
     let mut tiers = Vec::new();
     while !left.is_empty() {
-        let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect_tree();
+        let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect();
         let tier: Vec<_> =
             left.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
         tiers.push(if tier.is_empty() { std::mem::take(&mut left) } else { tier });

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use clap::{Arg, ArgMatches};
 use command_line::flags::repeatable;
 use command_line::invocation::{CommandError, usage};
-use model::CollectTree as _;
 use security::access::{Rule, WorkloadPolicy};
 
 use super::{cell, items};
@@ -46,7 +45,7 @@ impl RuleChanges {
             if names == ["all"] {
                 return Ok(Rule::ALL.into());
             }
-            names.iter().map(|name| name.parse().map_err(usage)).collect_tree()
+            names.iter().map(|name| name.parse().map_err(usage)).collect()
         };
         let changes = RuleChanges { allow: rules("allow")?, deny: rules("deny")? };
         match changes.allow.intersection(&changes.deny).next() {

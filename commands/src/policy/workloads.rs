@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use client::Master;
 use command_line::print::{self, visible};
+use model::TaskState;
 use model::networks::wanted;
-use model::{CollectTree as _, TaskState};
 use security::access::{AccessRecord, Path};
 use wire::v1;
 use wire::v1::master::response::{GetState, get_frameworks};
@@ -36,7 +36,7 @@ impl Workloads {
         let infos = self.frameworks().map(|framework| &framework.framework_info);
         let principals: BTreeMap<&str, &str> = infos
             .filter_map(|info| Some((info.id.as_ref()?.value.as_str(), info.principal.as_deref()?)))
-            .collect_tree();
+            .collect();
         let tasks = self.0.get_tasks.iter().flat_map(|all| all.tasks.iter().chain(&all.unreachable_tasks));
         tasks.filter(|task| !TaskState::from(task.state()).is_terminal()).map(move |task| {
             let role = role_of(task);

@@ -9,7 +9,6 @@ use api::definition::{Definition, Network};
 use api::labels::{START_FIRST, UPDATE_ORDER_LABEL};
 use api::networks::NewNetwork;
 use compose::stack::{Kind, Stack};
-use model::CollectTree as _;
 use model::networks::{AddressRange, IP_ADDRESS, REPLICA_ADDRESSES, ReplicaAddresses, Subnet};
 use model::services::ONE_HOST_LABEL;
 use ring::digest::{SHA256, digest};
@@ -37,7 +36,7 @@ pub(super) fn remember(stack: &Stack, snapshot: &Snapshot) -> Remembered {
         }
     }
     // The record's size is limited.
-    all.into_iter().take(MAX_REMEMBERED).collect_tree()
+    all.into_iter().take(MAX_REMEMBERED).collect()
 }
 
 /// The subnets among them.
@@ -76,7 +75,7 @@ pub(super) fn assign(
 ) {
     let services = stack.objects.iter().map(|object| &object.definition).filter(|one| keeps_addresses(one));
     let names: BTreeSet<String> =
-        services.flat_map(Definition::networks).filter_map(|one| one.name.get().cloned()).collect_tree();
+        services.flat_map(Definition::networks).filter_map(|one| one.name.get().cloned()).collect();
     for name in names {
         if let Some(network) = find_network(stack, snapshot, &name) {
             assign_in(&network, stack, snapshot, remembered, findings);
@@ -101,9 +100,9 @@ fn assign_in(
     let fixed: BTreeSet<Ipv4Addr> = all
         .filter_map(|one| label(one, name, IP_ADDRESS)?.trim().parse().ok())
         .chain([network.gateway])
-        .collect_tree();
+        .collect();
     let used = deployed().filter_map(|one| Some(addresses_of(one, name)?.range.first));
-    let mut taken: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect_tree();
+    let mut taken: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect();
     // Services that return after a `down` choose before new ones.
     let mut returning = BTreeMap::new();
     for id in stack.objects.iter().filter(|object| snapshot.find(object).is_none()).map(|object| &object.id) {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use client::{Agent, AgentFlags, AgentList, AgentSettings, App, Master};
 use command_line::print::{self, visible};
 use futures_util::future::{join, join_all};
-use model::CollectTree as _;
 use model::services::PortReport;
 use model::volumes::VolumeList;
 
@@ -76,7 +75,7 @@ pub(crate) async fn silent_agents(master: &Master) -> BTreeMap<String, Agent> {
     }
     let list: AgentList = master.get("/slaves").await.unwrap_or_default();
     let all = list.slaves.into_iter().chain(list.recovered_slaves).chain(list.lost_slaves);
-    all.filter(|agent| down.contains(&agent.id)).map(|agent| (agent.id.clone(), agent)).collect_tree()
+    all.filter(|agent| down.contains(&agent.id)).map(|agent| (agent.id.clone(), agent)).collect()
 }
 
 async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {

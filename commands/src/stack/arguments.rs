@@ -8,7 +8,6 @@ use command_line::flags::{all_values, repeatable};
 use command_line::invocation::{CommandError, failed};
 use command_line::print::{self, visible};
 use compose::{Options, Problem, Problems};
-use model::CollectTree as _;
 
 /// The arguments that select a project.
 pub fn args() -> [Arg; 4] {
@@ -45,7 +44,7 @@ pub fn default_options() -> Result<Options, CommandError> {
         directory: std::env::current_dir().context("failed to find the current directory").map_err(failed)?,
         environment: variables
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .collect_tree(),
+            .collect(),
         ..Options::default()
     })
 }

@@ -13,7 +13,6 @@ use command_line::print::{self, visible};
 use compose::build::{Build, LargeDirectory, UNKNOWN_DIGEST};
 use compose::stack::Stack;
 use compose::{Location, Project};
-use model::CollectTree as _;
 use model::cluster_images::{self, Repository};
 use tempfile::TempDir;
 
@@ -157,7 +156,7 @@ impl Work {
         let selected = options.selection.resolve(project)?;
         let platforms = agents.iter().filter_map(|state| state.platform.clone());
         let mut work =
-            Work { platforms: platforms.filter(|name| !name.is_empty()).collect_tree(), ..Work::default() };
+            Work { platforms: platforms.filter(|name| !name.is_empty()).collect(), ..Work::default() };
         let directories =
             stack.large_directories.iter().filter(|one| selected.contains(one.service.as_str()));
         work.directories.extend(directories.cloned());

@@ -9,7 +9,6 @@ use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, visible};
 use compose::stack::Kind;
-use model::CollectTree as _;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
@@ -141,7 +140,7 @@ async fn plan(
 ) -> anyhow::Result<(Removal, StackChange, BTreeMap<String, String>)> {
     let destroys = request.volumes;
     let records = crate::volume::named::Records::fetch(&clients.master).await?;
-    let volumes = records.all().map(|record| record.path.clone()).collect_tree();
+    let volumes = records.all().map(|record| record.path.clone()).collect();
     let snapshot = &Snapshot { volumes, ..Snapshot::fetch(clients).await? };
     let record =
         clients.master.find_stacks(&source.name()).await?.unwrap_or_default().pop().unwrap_or_default();
@@ -151,7 +150,7 @@ async fn plan(
     let is_named = stack.objects.is_empty();
     let is_whole = request.services.is_empty();
     let selected: BTreeSet<String> =
-        request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect_tree();
+        request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect();
     // The volumes of other services stay, even if those aren't deployed.
     stack.objects.retain(|object| is_whole || selected.contains(&object.id));
     let stack = &stack;
@@ -167,7 +166,7 @@ async fn plan(
         );
     }
     snapshot.check_jobs(stack, true)?;
-    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
+    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     // A service may have been deployed as a job and be an app now, or the reverse.
     for deployed in source
         .project()
@@ -203,7 +202,7 @@ async fn plan(
     let mut volumes = options.settings.volumes;
     let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
     let mounted: BTreeSet<String> =
-        staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()).collect_tree();
+        staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()).collect();
     let directory = format!("/{}/", stack.name);
     for path in volumes
         .difference(&mounted)

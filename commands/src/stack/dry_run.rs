@@ -10,7 +10,6 @@ use client::{Diff, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
 use futures_util::future::join_all;
-use model::CollectTree as _;
 use model::networks::Subnet;
 use model::overview::FieldChange;
 use serde_json::{Value, json};
@@ -145,7 +144,7 @@ pub(super) async fn compare(
 /// Whether an app has other persistent volumes than in the cluster.
 fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
     let paths = |definition: &Definition| -> BTreeSet<String> {
-        definition.volumes().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect_tree()
+        definition.volumes().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect()
     };
     app.kind == Kind::App
         && snapshot.find(app).is_some_and(|old| paths(&old.definition) != paths(&app.definition))

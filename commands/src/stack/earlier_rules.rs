@@ -10,7 +10,6 @@ use api::labels::STACK_FORMAT_LABEL;
 use compose::stack::Kind;
 use compose::translate::{self, Earlier, EarlierServices, ids, stack_name, translate};
 use compose::{Node, Project};
-use model::CollectTree as _;
 use model::services::ONE_HOST_LABEL;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
@@ -50,7 +49,7 @@ pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
             .find(|one| one.owner() == Some(&stack))?;
         Some((service.clone(), own.definition.clone()))
     };
-    project.services.keys().filter_map(find).collect_tree()
+    project.services.keys().filter_map(find).collect()
 }
 
 fn hash(service: &Node, rules: Earlier) -> String {
@@ -73,10 +72,7 @@ fn rules_of(deployed: &Definition) -> Option<Earlier> {
 
 /// The services that earlier releases have deployed.
 pub(super) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServices {
-    deployed(project, snapshot)
-        .into_iter()
-        .filter_map(|(name, one)| Some((name, rules_of(&one)?)))
-        .collect_tree()
+    deployed(project, snapshot).into_iter().filter_map(|(name, one)| Some((name, rules_of(&one)?))).collect()
 }
 
 /// Those of them that may be unchanged. Adds the hashes of those that the record doesn't know yet.
@@ -126,7 +122,7 @@ pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) 
 /// Leaves out the services that a plan replaces. Returns whether there were any.
 pub(super) fn drop_changed(services: &mut EarlierServices, plan: &Plan) -> bool {
     let replaced = plan.steps().filter(|(_, action)| action.replaces());
-    let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect_tree();
+    let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
     let before = services.len();
     services.retain(|name, _| !ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)));
     services.len() < before

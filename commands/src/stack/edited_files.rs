@@ -7,7 +7,6 @@ use api::definition::{Definition, Volume};
 use command_line::print::{self, visible};
 use compose::build::packed_repository;
 use compose::stack::Stack;
-use model::CollectTree as _;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX, is_project_volume};
 use model::secrets::copies::without_digest;
 use serde_json::json;
@@ -45,7 +44,7 @@ fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
         .iter()
         .filter_map(|one| Some((one.container_path.text(), one.external_name()?.to_owned())));
     let writable = volumes.filter(|(target, name)| is_project_volume(name) && !is_large(target));
-    read_only.chain(writable).collect_tree()
+    read_only.chain(writable).collect()
 }
 
 /// A deployed definition with the files of a new one, for the mounts that both have. Also returns the changed paths.
@@ -58,7 +57,7 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
     let mut owners = deployed.file_owners();
     let new_files = new.secret_files();
     let new_owners = new.file_owners();
-    for path in files.keys().chain(new_files.keys()).cloned().collect_tree::<BTreeSet<String>>() {
+    for path in files.keys().chain(new_files.keys()).cloned().collect::<BTreeSet<String>>() {
         let both = [files.get(&path), new_files.get(&path)];
         let is_mounted = both.iter().all(Option::is_some)
             || common.iter().any(|target| Path::new(&path).starts_with(target));
@@ -202,7 +201,7 @@ pub(crate) async fn store(
     let changes = Box::pin(project_files::check(master, comparison, &mut findings)).await;
     findings.report(false)?;
     let used: BTreeSet<String> =
-        all.values().flat_map(|one| one.secret_files().into_values()).map(|file| file.source).collect_tree();
+        all.values().flat_map(|one| one.secret_files().into_values()).map(|file| file.source).collect();
     Box::pin(secrets::store(master, &stack, |path| used.contains(path))).await?;
     for line in notes.into_iter().chain(changes.iter().flat_map(|one| one.describe())) {
         print::note(visible(&line));

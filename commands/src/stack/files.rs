@@ -9,7 +9,6 @@ use command_line::invocation::{CommandError, failed, usage};
 use compose::stack::Stack;
 use compose::translate::stack_name;
 use compose::{Location, Node, Problem, Project};
-use model::CollectTree as _;
 
 use super::invalid;
 use super::native::{self, Definitions};
@@ -147,15 +146,15 @@ fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Probl
 /// The objects in the files beside the given ones, each with its file. They are other parts of the stack, unless the
 /// file also defines one of the given objects: then it is another version.
 pub(super) fn defined_beside(given: &[PathBuf], stack: &Stack) -> BTreeMap<Key, PathBuf> {
-    let own: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
+    let own: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     let files = given.iter().filter(|path| *path != Path::new(STDIN) && path.is_file());
-    let directories: BTreeSet<PathBuf> = files.map(|path| path.with_file_name(".")).collect_tree();
+    let directories: BTreeSet<PathBuf> = files.map(|path| path.with_file_name(".")).collect();
     let paths = directories.iter().flat_map(|directory| files_in(directory).unwrap_or_default());
     let mut found = BTreeMap::new();
     for path in paths.filter(|path| path.is_file()) {
         let documents = parse(&path, &compose::Options::default()).unwrap_or_default();
         let keys: BTreeSet<Key> =
-            native::read(String::new(), &documents).stack.objects.iter().map(Key::of).collect_tree();
+            native::read(String::new(), &documents).stack.objects.iter().map(Key::of).collect();
         if keys.is_disjoint(&own) {
             found.extend(keys.into_iter().map(|key| (key, path.components().collect())));
         }

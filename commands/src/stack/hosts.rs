@@ -6,7 +6,6 @@ use std::path::Path;
 use client::{Master, escape, json_request, parse};
 use compose::stack::{Object, Stack};
 use futures_util::future::join_all;
-use model::CollectTree as _;
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
 use serde_json::json;
 
@@ -42,8 +41,7 @@ impl Hosts {
         {
             let apps = Feed::new(&clients.marathon, &stack.name).next().await?.apps;
             let own = apps.into_iter().filter(|app| users().any(|object| object.id == app.id));
-            hosts.running =
-                own.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect_tree();
+            hosts.running = own.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect();
         }
         let members =
             || stack.placement_sets.iter().flat_map(|set| &set.members).map(|index| &stack.objects[*index]);
@@ -57,7 +55,7 @@ impl Hosts {
         };
         if members().any(has_new_path) {
             let paths = members().flat_map(|object| object.definition.host_paths()).map(|(path, _)| path);
-            let paths: BTreeSet<&str> = paths.take(MAX_LOCATED_PATHS).collect_tree();
+            let paths: BTreeSet<&str> = paths.take(MAX_LOCATED_PATHS).collect();
             for agents in agents.chunks(MAX_PARALLEL) {
                 let found =
                     join_all(agents.iter().map(|state| locate(&clients.master, state, &stack.name, &paths)))

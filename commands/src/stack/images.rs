@@ -14,7 +14,6 @@ use compose::stack::{Kind, Object, Stack};
 use compose::translate::{self, ids};
 use compose::{Location, Project};
 use futures_util::future::join_all;
-use model::CollectTree as _;
 use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, PullRequest, Resolution, is_local, is_tag};
 
 use super::agents::AgentState;
@@ -286,20 +285,20 @@ impl Images {
     pub(super) fn missing(&self) -> BTreeMap<String, String> {
         let refused = self.0.iter().filter(|one| one.is_selected && one.choice.is_refused);
         let unknown = refused.filter(|one| one.choice.image.is_none() && one.wanted == one.image);
-        unknown.filter_map(|one| Some((one.image.clone(), one.choice.warning.clone()?))).collect_tree()
+        unknown.filter_map(|one| Some((one.image.clone(), one.choice.warning.clone()?))).collect()
     }
 
     /// The names of which jobs get a new build. They count as pulled until all their services have it, so that a failed
     /// `apply` doesn't leave an app behind its migration.
     pub(super) fn moved_for_jobs(&self) -> BTreeSet<String> {
         let jobs = self.0.iter().filter(|one| one.key.kind == Kind::Job && one.is_selected);
-        jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect_tree()
+        jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect()
     }
 
     /// What the image of each app declares, by service.
     pub(super) fn declared(&self) -> BTreeMap<String, ImageInfo> {
         let apps = self.0.iter().filter(|one| one.key.kind == Kind::App && !one.is_legacy);
-        apps.filter_map(|one| Some((one.name.clone(), one.info()?))).collect_tree()
+        apps.filter_map(|one| Some((one.name.clone(), one.info()?))).collect()
     }
 
     /// Writes the images into the definitions.
@@ -355,11 +354,8 @@ fn align_jobs(services: &mut [Service]) {
 
 /// Gives new services the digests that their names have in the stack, unless this command resolves them again.
 async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], services: &mut [Service]) {
-    let forced: BTreeSet<String> = services
-        .iter()
-        .filter(|one| one.force && one.is_selected)
-        .map(|one| one.image.clone())
-        .collect_tree();
+    let forced: BTreeSet<String> =
+        services.iter().filter(|one| one.force && one.is_selected).map(|one| one.image.clone()).collect();
     let is_new =
         |one: &Service| one.is_pinned && !one.force && !one.has_same_name && !forced.contains(&one.image);
     if !services.iter().any(is_new) {
@@ -407,7 +403,7 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
             (request.image.clone(), found)
         }
     });
-    join_all(all).await.into_iter().collect_tree()
+    join_all(all).await.into_iter().collect()
 }
 
 #[cfg(test)]

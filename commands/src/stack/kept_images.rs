@@ -7,7 +7,6 @@ use api::definition::Definition;
 use client::stack_apps::StackApps;
 use client::{Instance, Master, escape};
 use compose::stack::{LABEL, Object};
-use model::CollectTree as _;
 use model::image_pull::{PullRequest, RESOLVED_FIELD, digest_for, is_tag, unpinned};
 use model::stacks::{StackChange, StackSettings};
 
@@ -117,7 +116,7 @@ fn merge(mut earlier: PinnedNames, current: PinnedNames) -> PinnedNames {
     earlier.retain(|id, old| {
         !current.contains_key(id) && current.values().all(|new| unpinned(new) != unpinned(old))
     });
-    current.into_iter().chain(earlier).take(MAX_KEPT).collect_tree()
+    current.into_iter().chain(earlier).take(MAX_KEPT).collect()
 }
 
 /// The settings after a plan was carried out, without what its apps now know themselves.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{Definition, External, SecretFile};
 use compose::build::packed_repository;
-use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::project_files::{OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX};
 use model::secrets::copies::without_digest;
@@ -49,7 +48,7 @@ fn replace(
         return;
     }
     changes.retain(|change| !is_raw(change));
-    for field in old.keys().chain(new.keys()).collect_tree::<BTreeSet<_>>() {
+    for field in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let [old, new] = match [old.get(field), new.get(field)] {
             [old, new] if old == new => continue,
             [Some(old), Some(new)] if old.text == new.text => [json!(old.source), json!(new.source)],

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::Command;
 
-use model::CollectTree as _;
 use model::stacks::Origin;
 
 use super::files::Source;
@@ -36,7 +35,7 @@ fn of_path(path: &Path, mut services: Vec<&String>) -> Origin {
     Origin {
         repository: repository(&directory).unwrap_or_default(),
         directory: directory.display().to_string(),
-        services: services.into_iter().take(MAX_SERVICES).cloned().collect_tree(),
+        services: services.into_iter().take(MAX_SERVICES).cloned().collect(),
         commit: String::new(),
     }
 }

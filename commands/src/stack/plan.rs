@@ -7,7 +7,6 @@ use client::Deployment;
 use client::masking::Passwords;
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
-use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::secrets::copies::without_digest;
 use model::stacks::{Origin, StackSettings};
@@ -111,7 +110,7 @@ impl Plan {
         };
         lines.extend(self.given_up.iter().map(replace));
         // Services that share a volume have the same changes.
-        lines.extend(self.files.iter().flat_map(FileChanges::describe).collect_tree::<BTreeSet<String>>());
+        lines.extend(self.files.iter().flat_map(FileChanges::describe).collect::<BTreeSet<String>>());
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
         lines.extend(self.former_kinds.iter().map(|key| format!("- {key}")));
@@ -252,10 +251,10 @@ pub(super) fn order_jobs(
     findings: &mut Findings,
 ) -> Vec<usize> {
     let own = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
-    let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect_tree();
+    let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect();
     let others = snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
     let mut jobs: BTreeMap<&str, &Definition> =
-        others.map(|(key, job)| (key.id.as_str(), &job.definition)).collect_tree();
+        others.map(|(key, job)| (key.id.as_str(), &job.definition)).collect();
     jobs.extend(indexes.iter().map(|(name, index)| (*name, &stack.objects[*index].definition)));
     let (sorted, cyclic) = sort_jobs(&jobs);
     for job in indexes.values().map(|index| &stack.objects[*index]) {
@@ -273,7 +272,7 @@ pub(super) fn order_jobs(
 
 /// The stack's objects that are no longer in the files. `disabled` are the services of inactive profiles.
 pub(super) fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<Key>) -> Vec<Key> {
-    let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
+    let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     snapshot
         .owned_by(&stack.name)
         .filter(|key| !defined.contains(key) && !disabled.contains(key))
@@ -283,13 +282,13 @@ pub(super) fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<
 
 /// The running deployments of the stack's apps and pods.
 pub(super) fn running<'a>(stack: &Stack, snapshot: &'a Snapshot) -> Vec<&'a Deployment> {
-    let ids: BTreeSet<&String> = stack.objects.iter().map(|object| &object.id).collect_tree();
+    let ids: BTreeSet<&String> = stack.objects.iter().map(|object| &object.id).collect();
     snapshot.deployments.iter().filter(|one| one.affected().any(|id| ids.contains(id))).collect()
 }
 
 /// Refuses to replace a running deployment that also changes apps of others.
 pub(super) fn check_deployments(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
-    let defined: BTreeSet<&String> = plan.stack.objects.iter().map(|object| &object.id).collect_tree();
+    let defined: BTreeSet<&String> = plan.stack.objects.iter().map(|object| &object.id).collect();
     let is_foreign = |id: &&String| {
         let owner = snapshot.at_path(id).map(|(_, deployed)| deployed.owner());
         !defined.contains(id) && owner.is_some_and(|owner| owner != Some(&plan.stack.name))

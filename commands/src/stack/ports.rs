@@ -13,7 +13,6 @@ use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
 use futures_util::future::join_all;
-use model::CollectTree as _;
 use model::services::{MAX_CHECKED_PORTS, PortReport, is_reserved_port};
 use security::access::Rule;
 
@@ -133,7 +132,7 @@ struct Usage {
 
 impl Usage {
     fn of(stack: &Stack, snapshot: &Snapshot, prunes: bool) -> Usage {
-        let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect_tree();
+        let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
         let mut usage = Usage::default();
         for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
             let ports = published::of_mappings(app.definition.port_mappings()).into_iter();
@@ -244,7 +243,7 @@ pub(super) async fn assign(
         .services
         .keys()
         .flat_map(|name| ids(&stack.name, name).map(|id| (id, name.as_str())))
-        .collect_tree();
+        .collect();
     let moved = wishes.iter().filter(|wish| wish.has_substitute());
     let lost: Vec<String> = moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
     let mut reports = ask(master, agents, &lost).await;

@@ -14,7 +14,6 @@ use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
 use compose::translate::{self, Earlier, EarlierServices, stack_name, translate};
 use compose::{Location, Node, Project};
-use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::secrets::SecretPath;
 use model::stacks::StackSettings;
@@ -186,7 +185,7 @@ pub(super) async fn define(
             .map(|network| &network.name)
             .chain(&networks.cni)
             .cloned()
-            .collect_tree(),
+            .collect(),
         images: Default::default(),
         time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
         network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
@@ -244,7 +243,7 @@ fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
         let [app, job] = translate::ids(name, service);
         [Key { kind: Kind::App, id: app }, Key { kind: Kind::Job, id: job }]
     });
-    keys.collect_tree()
+    keys.collect()
 }
 
 /// Validates the stack, makes its images, and compares it with the cluster. Prints the warnings, and fails with all errors.
@@ -311,7 +310,7 @@ async fn validate(
         command_line::print::note(visible(&text));
     }
     let mut options = Options { is_old_cluster, ..options.with_stored(record.settings) };
-    snapshot.volumes = records.all().map(|record| record.path.clone()).collect_tree();
+    snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
         Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
     note_unlimited(&plan, &options, &mut findings);

@@ -12,7 +12,6 @@ use compose::build::LargeDirectory;
 use compose::stack::{Object, Stack};
 use compose::translate::ids;
 use http::StatusCode;
-use model::CollectTree as _;
 use model::project_files::{CopiedDirectory, CopiedFiles, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
 
 use super::agents::AgentState;
@@ -58,9 +57,8 @@ fn volume_at(definition: &Definition, target: &str) -> Option<String> {
 /// The directories that have files here. Must be called before the stack's secrets are named.
 pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
     let entries = stack.secrets.iter().enumerate();
-    let hashes: BTreeMap<String, String> = entries
-        .map(|(index, entry)| (entry.placeholder(index), secrets::hash(&entry.content)))
-        .collect_tree();
+    let hashes: BTreeMap<String, String> =
+        entries.map(|(index, entry)| (entry.placeholder(index), secrets::hash(&entry.content))).collect();
     let mut all = Vec::new();
     for (object, Object { id, definition, .. }) in stack.objects.iter().enumerate() {
         for (target, directory) in definition.copied_directories() {
@@ -71,7 +69,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
                     hashes.get(&file.source)?.clone(),
                 ))
             });
-            let listing = Listing { files: files.collect_tree(), directory, ..Listing::default() };
+            let listing = Listing { files: files.collect(), directory, ..Listing::default() };
             let mut services = project.into_iter().flat_map(|project| project.services.keys());
             let service = services.find(|name| ids(&stack.name, name).contains(id)).unwrap_or(id).clone();
             all.push(Directory { object, service, target, volume, listing, large: None });
@@ -89,7 +87,7 @@ fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
     let inside = mounts
         .chain(definition.secret_files().into_keys())
         .filter_map(|path| Some(Path::new(&path).strip_prefix(&large.target).ok()?.to_str()?.to_owned()));
-    let except = inside.filter(|path| !path.is_empty()).collect_tree();
+    let except = inside.filter(|path| !path.is_empty()).collect();
     let directory = CopiedDirectory { except, ..CopiedDirectory::default() };
     Some(Directory {
         object: large.object,
@@ -131,13 +129,13 @@ async fn compare(
     let mut conflicts = empty.clone();
     // An older agent takes a small directory only as a whole, and a batch is larger than that.
     for batch in files.chunks(BATCH) {
-        let mut part = Listing { files: batch.iter().cloned().collect_tree(), ..empty.clone() };
+        let mut part = Listing { files: batch.iter().cloned().collect(), ..empty.clone() };
         let found: Vec<String> = request(master, agent, "compare", volume, &part).await?;
         conflicts.files.extend(found.iter().filter_map(|file| part.files.remove_entry(file)));
     }
     let mut dropped = Dropped::default();
     if state.keeps_files == Some(true) {
-        let project = files.iter().map(|(path, _)| path.as_str()).collect_tree();
+        let project = files.iter().map(|(path, _)| path.as_str()).collect();
         let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
         dropped = copied.compare(&project, &empty.directory);
         if !dropped.removed.is_empty() {

@@ -6,7 +6,6 @@ use api::Count;
 use api::definition::Definition;
 use command_line::print::visible;
 use compose::stack::{Kind, Stack};
-use model::CollectTree as _;
 use model::project_files::is_project_volume;
 use model::replicas::{is_of_app, replica_of};
 use model::volumes::VolumeRecord;
@@ -100,7 +99,7 @@ impl Removal {
     ) {
         let group = format!("/{}", selection.stack.name);
         let mounted: BTreeSet<String> =
-            staying.values().flat_map(|workload| workload.named_volumes()).collect_tree();
+            staying.values().flat_map(|workload| workload.named_volumes()).collect();
         let is_removed = |path: &&String| {
             // An earlier `delete` may have been interrupted, or have missed an agent.
             let is_left = !selection.is_stack_kept
@@ -143,14 +142,14 @@ impl Removal {
         // The files still name the volumes of a stack that was deleted before.
         workloads.extend(selection.stack.objects.iter().map(|object| &object.definition));
         let mut paths: BTreeSet<String> =
-            workloads.iter().flat_map(|workload| snapshot.data_of(workload)).collect_tree();
+            workloads.iter().flat_map(|workload| snapshot.data_of(workload)).collect();
         for workload in &workloads {
             for path in workload.label(EXTERNAL_LABEL).unwrap_or_default().split(',') {
                 paths.remove(path);
             }
         }
         let mounted: BTreeSet<String> =
-            staying.values().flat_map(|workload| workload.named_volumes()).collect_tree();
+            staying.values().flat_map(|workload| workload.named_volumes()).collect();
         paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
         let remark = |path: &String| remark_about(path);
         if !selection.destroys {
@@ -219,10 +218,10 @@ fn remark_about(path: &str) -> String {
 
 /// The definitions that exist after the removal.
 fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Key, &'a Definition> {
-    let removed: BTreeSet<&Key> = selection.keys.iter().collect_tree();
+    let removed: BTreeSet<&Key> = selection.keys.iter().collect();
     let others = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
     let mut staying: BTreeMap<Key, &Definition> =
-        others.map(|(key, one)| (key.clone(), &one.definition)).collect_tree();
+        others.map(|(key, one)| (key.clone(), &one.definition)).collect();
     let kept = selection.stack.objects.iter().filter(|_| selection.is_stack_kept);
     staying.extend(kept.map(|object| (Key::of(object), &object.definition)));
     staying

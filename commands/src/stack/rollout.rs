@@ -12,7 +12,6 @@ use command_line::print::{self, visible};
 use compose::stack::{Kind, Object};
 use futures_util::future::join_all;
 use http::Method;
-use model::CollectTree as _;
 use serde_json::json;
 
 use super::plan::{self, Action, Plan};
@@ -76,7 +75,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     watch::stopped(marathon, name, plan.predecessors.iter().map(|one| one.key.id.as_str()).collect()).await?;
     let early = early_starters(plan);
-    let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect_tree();
+    let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
     let mut started = BTreeMap::new();
     let awaited: BTreeSet<&String> = plan.stack.awaited_health.values().flatten().collect();
     let target = |id: &String, sent| {
@@ -87,7 +86,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         let own = deploy(marathon, plan, phase, reruns).await?;
         let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
         if has_jobs {
-            let targets = own.iter().map(|(id, sent)| target(id, sent.clone())).collect_tree();
+            let targets = own.iter().map(|(id, sent)| target(id, sent.clone())).collect();
             Box::pin(watch::apps(marathon, name, targets, wait.max(Wait::Healthy))).await?;
             run_jobs(clients, plan, phase, reruns).await?;
         }
@@ -95,8 +94,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     // Unchanged apps count only now, since a later phase may have repaired them.
     let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
-    let targets =
-        apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect_tree();
+    let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
     let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
     if wait == Wait::Works {
@@ -151,7 +149,7 @@ async fn deploy(
     let force = plan.is_resumed;
     let mut started = BTreeMap::new();
     let kept: BTreeSet<&String> =
-        of_phase().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect_tree();
+        of_phase().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
     let live =
         if kept.is_empty() { Vec::new() } else { Feed::new(marathon, &plan.stack.name).next().await?.apps };
     for app in live.iter().filter(|app| kept.contains(&app.id)) {
@@ -198,7 +196,7 @@ async fn deploy(
 fn early_starters(plan: &Plan) -> Vec<PathId> {
     let changed = plan.steps().filter(|(_, action)| action.is_change());
     let changed: BTreeMap<&str, &Definition> =
-        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect_tree();
+        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect();
     let is_early = |app: &&Object| {
         let started = app.definition.label(STARTED_LABEL).unwrap_or_default();
         let dependencies = app.definition.app().into_iter().flat_map(|app| app.dependencies.items());

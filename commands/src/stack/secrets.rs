@@ -8,7 +8,6 @@ use api::PathId;
 use client::{Master, SecretList, app_path, escape, json_request, parse};
 use compose::stack::{Kind, Stack};
 use http::Method;
-use model::CollectTree as _;
 use model::secrets::copies::without_digest;
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
@@ -36,7 +35,7 @@ pub(super) struct Applied<'a> {
 }
 
 async fn list(master: &Master) -> anyhow::Result<BTreeSet<String>> {
-    Ok(master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path).collect_tree())
+    Ok(master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path).collect())
 }
 
 /// Names the stack's entries by their digests, and checks its external secrets. Returns the entries to create.
@@ -51,7 +50,7 @@ pub(super) async fn resolve(
     // Entries that a deleted team has left are locked, and are set again.
     let all = master.get::<SecretList>(PATH).await?.secrets.into_iter();
     let usable = all.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
-    let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect_tree();
+    let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect();
     for missing in stack.external_secrets.iter().filter(|secret| !known.contains(&secret.path)) {
         let path = &missing.path;
         let why = format!("there is no secret {path}; create it with `tepui secret set {path}`");

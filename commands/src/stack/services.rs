@@ -9,7 +9,6 @@ use command_line::print::visible;
 use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
-use model::CollectTree as _;
 use model::networks::IP_ADDRESS;
 use model::overview::FieldChange;
 use serde_json::Value;
@@ -121,10 +120,9 @@ impl ServiceSelection {
 
 /// The index of each service's object.
 fn indexes<'a>(project: &'a Project, stack: &Stack) -> BTreeMap<&'a str, usize> {
-    let by_id: BTreeMap<&String, usize> =
-        stack.objects.iter().map(|object| &object.id).zip(0..).collect_tree();
+    let by_id: BTreeMap<&String, usize> = stack.objects.iter().map(|object| &object.id).zip(0..).collect();
     let index = |name: &str| ids(&stack.name, name).iter().find_map(|id| by_id.get(id).copied());
-    project.services.keys().filter_map(|name| Some((name.as_str(), index(name)?))).collect_tree()
+    project.services.keys().filter_map(|name| Some((name.as_str(), index(name)?))).collect()
 }
 
 /// The job of a service that is an app now, or the reverse.

@@ -9,7 +9,6 @@ use api::definition::{Definition, NetworkDefinition};
 use client::stack_apps::STOPPED_LABEL;
 use client::{Deployment, Volumes};
 use compose::stack::{Kind, LABEL, Object, Stack};
-use model::CollectTree as _;
 use model::overview::{Networks, VolumeRow};
 use serde_json::{Value, json};
 
@@ -88,7 +87,7 @@ impl Snapshot {
         );
         let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
         let mut resident: BTreeMap<_, _> =
-            resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect_tree();
+            resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
         for json in apps?.remove("apps").unwrap_or_default() {
             let definition = Definition::of_app(&json);
             let kind =

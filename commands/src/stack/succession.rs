@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::Definition;
 use api::published::of_mappings;
 use compose::stack::{Kind, Object, Stack};
-use model::CollectTree as _;
 use model::replicas::replica_of;
 
 use super::Findings;
@@ -25,9 +24,9 @@ pub(super) fn predecessors(
         |object: &&Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
     let volumes: BTreeMap<String, &Object> = (stack.objects.iter().filter(is_new))
         .flat_map(|app| app.definition.named_volumes().into_iter().map(move |path| (path, app)))
-        .collect_tree();
+        .collect();
     let published = stack.fixed_host_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
-    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect_tree();
+    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect();
     ports.extend(
         stack.objects.iter().flat_map(|app| of_mappings(app.definition.port_mappings())).map(|one| one.port),
     );
@@ -52,7 +51,7 @@ pub(super) fn predecessors(
 /// Reports the volumes that the stack's workloads give up, since their data would seem to be lost.
 pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
     let mut seen: BTreeSet<String> =
-        stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect_tree();
+        stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect();
     for object in &stack.objects {
         let before = snapshot.find(object).map(|deployed| snapshot.data_of(&deployed.definition));
         for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {

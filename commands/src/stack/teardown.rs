@@ -14,7 +14,6 @@ use command_line::print::{self, visible};
 use compose::stack::Kind;
 use futures_util::future::join_all;
 use http::Method;
-use model::CollectTree as _;
 use tokio::time::Instant;
 
 use super::removal::{Removal, Stop};
@@ -59,7 +58,7 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
     let apps = if left.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
     while !left.is_empty() {
         let running = apps.iter().filter(|app| left.iter().any(|key| key.id == app.id));
-        let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect_tree();
+        let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect();
         let is_cycle = left.iter().all(|key| needed.contains(&key.id));
         let next: Vec<&Key> = left.extract_if(.., |key| is_cycle || !needed.contains(&key.id)).collect();
         for keys in next.chunks(MAX_PARALLEL) {

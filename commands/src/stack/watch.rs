@@ -10,7 +10,6 @@ use client::{App, AppList, Deployment, Error, Marathon, Outage, StackStatus, esc
 use command_line::print::{self, visible};
 use compose::stack::LABEL;
 use http::StatusCode;
-use model::CollectTree as _;
 use tokio::time::Instant;
 
 use crate::app::failed_output::last_line;
@@ -306,7 +305,7 @@ impl Notes {
             .iter()
             .filter(|task| !task.is_terminal())
             .filter_map(|task| Some((api::InstanceId::of_task(&task.id)?.app, silent.get(&task.slave_id)?)));
-        let blocked: BTreeMap<_, _> = blocked.filter(|(app, _)| apps.contains(&app.as_str())).collect_tree();
+        let blocked: BTreeMap<_, _> = blocked.filter(|(app, _)| apps.contains(&app.as_str())).collect();
         for (app, client::Agent { hostname, problem, .. }) in blocked {
             let remedy = format!("if it is gone for good, run `tepui agents remove {hostname} --force`");
             self.print(app.as_str(), "agent", format!("waits for {hostname} ({problem}); {remedy}"));
@@ -373,11 +372,11 @@ pub(crate) async fn apps(
         for app in all.iter_mut().filter(|app| !token.is_empty() && !unfinished.contains(&app.id)) {
             app.deployments.clear();
         }
-        let by_id: BTreeMap<&String, &App> = all.iter().map(|app| (&app.id, app)).collect_tree();
+        let by_id: BTreeMap<&String, &App> = all.iter().map(|app| (&app.id, app)).collect();
         // The failure of a dependency would hold its dependents back for ever.
         let is_awaited = |id: &String| targets.contains_key(id) || others.contains_key(id);
         let held = all.iter().filter(|app| app.progress.is_held && is_awaited(&app.id));
-        let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect_tree();
+        let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect();
         let is_rolling_back = all.iter().any(|app| {
             let config = &app.version_info.last_config_change_at;
             !app.deployments.is_empty() && targets.get(&app.id).is_some_and(|target| *config < target.config)

@@ -5,7 +5,6 @@ use std::ops::Bound;
 
 use api::InstanceId;
 use client::Task;
-use model::CollectTree as _;
 
 /// Chronos: the names of a job's tasks begin with this.
 pub(crate) const JOB_PREFIX: &str = "ChronosTask:";
@@ -26,7 +25,7 @@ pub(super) fn names(tasks: &[&Task]) -> Vec<String> {
         tasks.iter().map(|task| fixed_name(task).unwrap_or_else(|| task.name.clone())).collect();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     wanted.iter().for_each(|name| *counts.entry(name).or_default() += 1);
-    let ids: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect_tree();
+    let ids: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
     let unique = |(task, name): (&&Task, &String)| match name.is_empty() || counts[name.as_str()] > 1 {
         true => short(&task.id, &ids).to_owned(),
         false => name.clone(),

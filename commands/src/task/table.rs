@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use api::published::PUBLISH_LABEL;
 use client::{Agent, Task};
 use command_line::print::TextTable;
-use model::CollectTree as _;
 
 use super::names::names;
 
 /// Formats tasks, with `now` in seconds since 1970.
 pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) -> TextTable {
     let hosts: BTreeMap<&str, &str> =
-        agents.iter().map(|agent| (agent.id.as_str(), agent.hostname.as_str())).collect_tree();
+        agents.iter().map(|agent| (agent.id.as_str(), agent.hostname.as_str())).collect();
     let row = |task: &Task, name: String| {
         let agent = task.slave_id.as_str();
         let host = hosts.get(agent).copied().filter(|host| !host.is_empty()).unwrap_or(agent);

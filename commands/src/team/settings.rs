@@ -6,8 +6,8 @@ use clap::{Arg, ArgMatches};
 use client::Master;
 use command_line::flags::{all_values, repeatable};
 use command_line::invocation::{CommandError, usage};
+use model::Role;
 use model::flags::Setting;
-use model::{CollectTree as _, Role};
 use security::access::{AccessRecord, TeamChange, TeamSettings, Who};
 
 use crate::policy::items;
@@ -34,7 +34,7 @@ pub(super) fn members(
         Who::Name(name) => Ok(name),
         other => Err(usage(format!("{other} can't be a member: members must be user names"))),
     };
-    items(matches, argument).map(|names| names.into_iter().map(member).collect_tree()).transpose()
+    items(matches, argument).map(|names| names.into_iter().map(member).collect()).transpose()
 }
 
 pub(super) struct Settings {

@@ -8,7 +8,6 @@ use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
-use model::CollectTree as _;
 use model::overview::VolumeState;
 use model::volumes::backups::{BackupStatus, DuePurge};
 use model::volumes::transfers::{Step, VolumeRef};
@@ -52,7 +51,7 @@ pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<usize> {
     let target = VolumeRef { role: "*".to_owned(), name: "target".to_owned() };
     let job = transfer(&session.reader(None).await?, &target, "scan", Step::Scan)?;
     let found = session.complete(&job).await?.found;
-    Ok(found.iter().map(|one| &one.volume).collect_tree::<BTreeSet<_>>().len())
+    Ok(found.iter().map(|one| &one.volume).collect::<BTreeSet<_>>().len())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -226,7 +225,7 @@ async fn verify(session: &Session<'_>, wanted: &str) -> anyhow::Result<()> {
     let volumes = volumes
         .filter(|volume| volume.name == wanted || is_below(&paths, &place(volume)) || wanted.is_empty());
     let repositories: BTreeMap<String, &VolumeRef> =
-        volumes.map(|volume| (volume.repository(), volume)).collect_tree();
+        volumes.map(|volume| (volume.repository(), volume)).collect();
     let agent = session.reader(None).await?;
     let mut failures = Vec::new();
     for (name, volume) in repositories {

@@ -11,7 +11,6 @@ use api::{PathId, ReservationId, Uuid};
 use client::{AppVolumes, Master, Volumes};
 use command_line::flags::Flags;
 use command_line::print::visible;
-use model::CollectTree as _;
 use model::overview::VolumeState;
 use model::volumes::transfers::Step;
 use ring::digest::{SHA256, digest};
@@ -228,7 +227,7 @@ impl Attachment<'_> {
             }
             let restore = Restore { master: &session.master(), marathon: &session.marathon, app, instance };
             let entries = copies.iter().map(|(name, copy)| (*name, copy));
-            restore.create(&own.role, &id, &entries.collect_tree()).await?;
+            restore.create(&own.role, &id, &entries.collect()).await?;
             restore.adopt(&id.name(), given[0]).await
         };
         let created = Box::pin(created).await;

@@ -8,7 +8,6 @@ use client::Volumes;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
-use model::CollectTree as _;
 use model::overview::VolumeState;
 use model::volumes::backups::BackupStatus;
 use model::volumes::operations::Source;
@@ -104,7 +103,7 @@ async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec
             |id: &str| app.volumes.iter().find(|row| row.persistence_id == id).map(|row| row.state);
         let live =
             app.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
-        let live = live.map(|row| &row.instance).collect_tree::<BTreeSet<_>>().len() as u64;
+        let live = live.map(|row| &row.instance).collect::<BTreeSet<_>>().len() as u64;
         let lacking = session.marathon.app(&PathId::new(&app.id)).await?.instances.saturating_sub(live);
         let mut seen = BTreeSet::new();
         let awaited = statuses.iter().filter(|BackupStatus { volume, history, .. }| {
@@ -200,7 +199,7 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     let is_sibling = |one: &VolumeRef| {
         one.role == volume.role && one.instance().is_some() && one.instance() == volume.instance()
     };
-    let siblings: BTreeSet<VolumeRef> = known.filter(|one| *one != volume && is_sibling(one)).collect_tree();
+    let siblings: BTreeSet<VolumeRef> = known.filter(|one| *one != volume && is_sibling(one)).collect();
     let mut parts = vec![(volume.clone(), source(&names, &backup))];
     for sibling in &siblings {
         let (backups, names) = session.list_with_earlier(&to.id, sibling).await?;

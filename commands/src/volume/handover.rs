@@ -6,7 +6,6 @@ use anyhow::{Context as _, bail, ensure};
 use api::{PathId, ReservationId, Uuid};
 use client::{AppVolumes, Volumes};
 use command_line::print::visible;
-use model::CollectTree as _;
 use model::overview::VolumeState;
 use model::volumes::operations::{Handover, Part};
 use model::volumes::transfers::VolumeRef;
@@ -97,7 +96,7 @@ pub(super) fn choose_displaced<'a>(
     let active: BTreeSet<(&str, &str)> = rows()
         .filter(|row| row.state != VolumeState::Kept)
         .map(|row| (row.instance.as_str(), row.host.as_str()))
-        .collect_tree();
+        .collect();
     if active.len() < 2 || (active.len() as u64) < count {
         return Ok(active.first().filter(|_| active.len() as u64 >= count).map(|(instance, _)| *instance));
     }

@@ -46,7 +46,6 @@ use command_line::invocation::{CommandResult, Invocation};
 use command_line::print::{self, visible};
 use http::StatusCode;
 use hyper::body::Bytes;
-use model::CollectTree as _;
 use model::overview::Reservation;
 use model::overview::VolumeState;
 use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
@@ -183,7 +182,7 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
             .filter(|_| !row.used_by.is_empty())
             .map(|(app, _)| app.to_owned())
             .into_iter()
-            .collect_tree(),
+            .collect(),
         agent_id: row.agent.clone(),
         host: row.hostname.clone(),
         role: row.role.clone(),
@@ -306,7 +305,7 @@ fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
         host: if record.is_only_backed_up() { "-".to_owned() } else { record.host.clone() },
         role: record.role().to_owned(),
         used_bytes: record.bytes,
-        past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect_tree(),
+        past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect(),
         users,
         record: Some(record),
         ..Volume::default()
@@ -382,8 +381,7 @@ async fn paths_for(master: &Master, name: &str) -> Vec<String> {
     if homes.is_empty() || homes.iter().any(Path::is_root) {
         return vec![format!("/{}", name.trim_start_matches('/'))];
     }
-    let paths: BTreeSet<String> =
-        homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect_tree();
+    let paths: BTreeSet<String> = homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect();
     paths.into_iter().collect()
 }
 

@@ -6,7 +6,6 @@ use anyhow::{Context as _, ensure};
 use client::{Agent, AgentList, Master, NamedVolumes, parse};
 use futures_util::future::join_all;
 use http::StatusCode;
-use model::CollectTree as _;
 use model::volumes::{ListedVolume, MapContext, Presence, VolumeList, VolumeMap, VolumeRecord};
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
@@ -99,9 +98,9 @@ async fn ask_agents(master: &Master) -> anyhow::Result<VolumeList> {
             }
         }
     }
-    list.with_trash = slaves.iter().map(|agent| agent.id.clone()).collect_tree();
-    list.unlisted = away.into_iter().map(|agent| (agent.id.clone(), agent.hostname.clone())).collect_tree();
-    list.down = list.unlisted.keys().cloned().collect_tree();
+    list.with_trash = slaves.iter().map(|agent| agent.id.clone()).collect();
+    list.unlisted = away.into_iter().map(|agent| (agent.id.clone(), agent.hostname.clone())).collect();
+    list.down = list.unlisted.keys().cloned().collect();
     Ok(list)
 }
 

@@ -12,7 +12,6 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use http::Method;
-use model::CollectTree as _;
 use model::overview::VolumeState;
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
@@ -248,7 +247,7 @@ impl Restore<'_> {
         };
         let entries: BTreeMap<&str, &Volume> = match names[..] {
             [only] => [(only, volume)].into(),
-            _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect_tree(),
+            _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect(),
         };
         ensure!(
             entries.values().any(|entry| entry.id == volume.id),
@@ -275,7 +274,7 @@ impl Restore<'_> {
         }
         let mut body = self.body(&id.name(), volume);
         let disks = entries.iter().filter_map(|(name, entry)| Some((*name, entry.disk.as_ref()?)));
-        body["disks"] = json!(disks.collect_tree::<BTreeMap<_, _>>());
+        body["disks"] = json!(disks.collect::<BTreeMap<_, _>>());
         self.marathon.send(Method::POST, "/v2/volumes", Some(&body)).await?;
         let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, id, entries)).await;
         created.with_context(|| {

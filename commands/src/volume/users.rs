@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api::PathId;
 use client::{App, Error, Marathon, Outage, WithJson};
-use model::CollectTree as _;
 use model::overview::VolumeState;
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +23,7 @@ pub(super) fn workloads(volume: &Volume) -> BTreeSet<&str> {
     let all =
         volume.record.iter().flat_map(|record| &record.workloads).chain(&volume.app).map(String::as_str);
     all.filter(|path| *path != "/" && (volume.app.is_some() || path.trim_start_matches('/') != volume.role))
-        .collect_tree()
+        .collect()
 }
 
 /// The volume, and all others on its agent that workloads tie to it.
@@ -67,7 +66,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
 impl<'a> Users<'a> {
     pub async fn of(marathon: &'a Marathon, volumes: &[Volume]) -> anyhow::Result<Users<'a>> {
         let mut ids = Vec::new();
-        for path in volumes.iter().flat_map(workloads).collect_tree::<BTreeSet<_>>() {
+        for path in volumes.iter().flat_map(workloads).collect::<BTreeSet<_>>() {
             let id = PathId::new(path);
             match marathon.find_app(&id).await {
                 Ok(app) => ids.extend(app.map(|_| id)),

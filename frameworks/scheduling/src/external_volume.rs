@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use model::named_volumes::{DRIVER, NamedVolume, VolumeError, check_driver, home};
 use serde::{Deserialize, Serialize};
 use wire::v1;
@@ -40,7 +39,7 @@ impl ExternalVolume {
             provider: field.get("provider").filled_text().unwrap_or_else(|| PROVIDER.to_owned()),
             // Chronos has a list.
             options: if options.is_list() {
-                options.objects().iter().filter_map(pair).collect_tree()
+                options.objects().iter().filter_map(pair).collect()
             } else {
                 options.map()
             },

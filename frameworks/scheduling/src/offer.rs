@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::resources::BadResource;
-use model::{AgentId, CollectTree as _, Milli, OfferId, Resources, TaskId, TaskState, Timestamp};
+use model::{AgentId, Milli, OfferId, Resources, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 use wire::v1;
 use wire::v1::task_status::Reason;
@@ -151,7 +151,7 @@ fn attributes(attributes: &[v1::Attribute]) -> BTreeMap<String, String> {
             Some(format!("{{{}}}", items.join(",")))
         }
     };
-    attributes.iter().filter_map(|attribute| Some((attribute.name.clone(), text(attribute)?))).collect_tree()
+    attributes.iter().filter_map(|attribute| Some((attribute.name.clone(), text(attribute)?))).collect()
 }
 
 pub fn read_status(status: &v1::TaskStatus) -> Status {

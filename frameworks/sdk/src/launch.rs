@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use model::Resources;
 use model::docker::RunOptions;
-use model::{CollectTree as _, Resources};
 use wire::v1::command_info::Uri;
 use wire::v1::container_info::{MesosInfo, Type, docker_info};
 use wire::v1::offer::{Operation, operation};
@@ -128,7 +128,7 @@ impl TaskDescription {
                 .limits
                 .into_iter()
                 .map(|(name, value)| (name, v1::value::Scalar { value }))
-                .collect_tree(),
+                .collect(),
             command: Some(v1::CommandInfo {
                 shell: Some(shell),
                 value,

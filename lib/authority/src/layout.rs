@@ -6,7 +6,6 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use crate::rotation::Phase;
@@ -137,7 +136,7 @@ impl TryFrom<BTreeMap<String, String>> for Keys {
 impl Keys {
     fn collect(content: impl Fn(KeyFile) -> Result<String, ClusterError>) -> Result<Keys, ClusterError> {
         let entries = KeyFile::ALL.into_iter().map(|file| Ok((file.name().to_owned(), content(file)?)));
-        entries.collect_tree::<Result<_, _>>().map(Keys)
+        entries.collect::<Result<_, _>>().map(Keys)
     }
 
     pub fn generate(now: u64) -> Result<Keys, ClusterError> {

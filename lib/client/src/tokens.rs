@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use authority::messages::{TOKEN_USES_PATH, TokenUse, USER_VIEW_PATH};
 use authority::{ClusterView, User};
 use http::StatusCode;
-use model::CollectTree as _;
 use security::access::{AccessRecord, Path, Role};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -181,7 +180,7 @@ pub fn list_users(record: &AccessRecord, tokens: &[Token], partial: &BTreeSet<St
         let teams = record.teams.iter().filter(|(_, members)| members.contains(&name));
         UserRow {
             teams: teams.map(|(team, _)| team.clone()).collect(),
-            roles: roles.into_iter().collect_tree(),
+            roles: roles.into_iter().collect(),
             logins: count("login"),
             invitations: count("user"),
             ci_tokens: count("ci"),

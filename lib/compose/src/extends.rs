@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use model::CollectTree as _;
-
 use crate::check::{Checker, Scope};
 use crate::interpolate::{Variables, interpolate};
 use crate::merge::merge;
@@ -99,9 +97,8 @@ impl Resolver<'_, '_> {
         let services = self.files.entry(id.file.clone()).or_insert_with(|| {
             let mut documents = source.documents(id.file.as_deref()?, referrer);
             let is_unusable = documents.is_empty() && source.report.is_incomplete;
-            (!is_unusable).then(|| {
-                documents.iter_mut().flat_map(|document| document.take_map("services")).collect_tree()
-            })
+            (!is_unusable)
+                .then(|| documents.iter_mut().flat_map(|document| document.take_map("services")).collect())
         });
         let Some(mut service) = services.as_mut()?.remove(&id.name) else {
             let place =

@@ -4,8 +4,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use model::CollectTree as _;
-
 use crate::dotenv::EnvFiles;
 use crate::interpolate::Variables;
 use crate::node::Tag;
@@ -24,7 +22,7 @@ pub(crate) fn fill(
     let secrets = model.map("secrets").filter_map(|(_, secret)| secret.text("file"));
     let env_files = model.map("services").flat_map(|(_, service)| service.list("env_file"));
     project.secret_files =
-        secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect_tree();
+        secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect();
     for (name, service) in model.take_map("services") {
         let own = service.list("profiles");
         let is_selected =
@@ -56,7 +54,7 @@ fn add_env_files(
 ) {
     let Some(files) = service.remove(files_key) else { return };
     let text = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
-    let own: Variables = service.map(key).filter_map(text).collect_tree();
+    let own: Variables = service.map(key).filter_map(text).collect();
     let mut read = EnvFiles::default();
     for file in files.items() {
         let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
@@ -125,7 +123,7 @@ fn add_dependencies(service: &mut Node) {
 /// The resources of a section that services use, each with its name.
 fn used_resources(project: &Project, section: &str, mut resources: Map) -> Map {
     let all = project.services.values().flat_map(|service| references(service, section));
-    let used: BTreeSet<&str> = all.map(|(key, _)| key).collect_tree();
+    let used: BTreeSet<&str> = all.map(|(key, _)| key).collect();
     resources.retain(|key, _| used.contains(key.as_str()));
     for (key, resource) in &mut resources {
         let name = if resource.flag("external") { key.clone() } else { format!("{}_{key}", project.name) };

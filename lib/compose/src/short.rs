@@ -1,7 +1,5 @@
 //! Rewrites the short syntax of a service's keys, other than ports and mounts, to the long one.
 
-use model::CollectTree as _;
-
 use crate::check::{Checker, expected};
 use crate::node::{NODE_SIZE, Tag};
 use crate::problem::quote;
@@ -110,7 +108,7 @@ pub(crate) fn names(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
     if matches!(node.value, Value::List(_)) {
         checker.check(node, &Shape::List(&Shape::Text));
         let entry = |item: &Node| Some((item.scalar()?, Node::new(&item.at, Value::Null)));
-        node.value = Value::Map(node.items().iter().filter_map(entry).collect_tree());
+        node.value = Value::Map(node.items().iter().filter_map(entry).collect());
     } else if node.as_map().is_none() {
         return Err(expected("a list or a mapping", node));
     }

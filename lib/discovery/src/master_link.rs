@@ -11,7 +11,7 @@ use coordination::{HostPort, Leader, LeaderDetector, MasterLocator};
 use http_client::HttpClient;
 use http_client::client::ClientError;
 use http_client::{OperatorClient, OperatorEvents};
-use model::{CollectTree as _, error_chain};
+use model::error_chain;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};
 use wire::v1;
@@ -172,8 +172,7 @@ impl MasterLink {
             let snapshot = messages::snapshot(&state);
             let frameworks = FrameworkNames::new(&snapshot);
             let tasks = state.get_tasks.iter().flat_map(|all| &all.tasks);
-            let names: BTreeSet<String> =
-                tasks.flat_map(|task| frameworks.virtual_names(task)).collect_tree();
+            let names: BTreeSet<String> = tasks.flat_map(|task| frameworks.virtual_names(task)).collect();
             (Box::new(snapshot), frameworks, names)
         };
         let read = background::spawn_blocking(read).await;

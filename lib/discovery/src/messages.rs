@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::Uri;
 use model::endpoints::{ENDPOINT_LABEL, Endpoint, host_address};
 use model::resources::Ranges;
-use model::{AgentId, CollectTree as _, FrameworkId, TaskState};
+use model::{AgentId, FrameworkId, TaskState};
 use routing::claims::Standing;
 use security::access::PATH_LABEL;
 use wire::v1;
@@ -51,7 +51,7 @@ pub fn snapshot(state: &GetState) -> Snapshot {
 
 /// The agents that have not reregistered with this master yet.
 pub(crate) fn recovered(agents: &GetAgents) -> BTreeSet<AgentId> {
-    agents.recovered_agents.iter().filter_map(|info| info.id.as_ref().map(Into::into)).collect_tree()
+    agents.recovered_agents.iter().filter_map(|info| info.id.as_ref().map(Into::into)).collect()
 }
 
 /// Converts an event; none if it can't change any row.
@@ -169,7 +169,7 @@ fn discovery(info: &v1::DiscoveryInfo) -> Option<Discovery> {
 
 fn labels(labels: Option<&v1::Labels>) -> BTreeMap<String, String> {
     let labels = labels.into_iter().flat_map(|labels| &labels.labels);
-    labels.map(|label| (label.key.clone(), label.value.clone().unwrap_or_default())).collect_tree()
+    labels.map(|label| (label.key.clone(), label.value.clone().unwrap_or_default())).collect()
 }
 
 fn addresses(status: &v1::TaskStatus) -> TaskAddresses {

@@ -11,7 +11,7 @@ use http::StatusCode;
 use http_client::{HttpClient, HttpRequest};
 use model::overview::VirtualAddresses;
 use model::virtual_addresses::{VirtualName, of_task};
-use model::{CollectTree as _, FrameworkId, error_chain};
+use model::{FrameworkId, error_chain};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use wire::v1;
@@ -29,7 +29,7 @@ pub(crate) struct FrameworkNames(BTreeMap<FrameworkId, String>);
 impl FrameworkNames {
     pub(crate) fn new(state: &Snapshot) -> FrameworkNames {
         let names = state.frameworks.iter().map(|(id, framework)| (id.clone(), framework.name.clone()));
-        FrameworkNames(names.collect_tree())
+        FrameworkNames(names.collect())
     }
 
     pub(crate) fn follow(&mut self, event: &Event) {
@@ -120,7 +120,7 @@ impl VirtualAddressPoller {
 /// The addresses by name, or `None` if VIPs are disabled.
 fn named(answer: VirtualAddresses) -> Option<BTreeMap<String, IpAddr>> {
     let named = answer.addresses.into_iter().filter(|row| !row.name.is_empty());
-    let addresses = named.filter_map(|row| Some((row.name, row.address.parse().ok()?))).collect_tree();
+    let addresses = named.filter_map(|row| Some((row.name, row.address.parse().ok()?))).collect();
     (!answer.range.is_empty()).then_some(addresses)
 }
 
@@ -163,7 +163,7 @@ impl Schedule {
     /// Returns the time until the next request.
     fn on_answer(&mut self, answer: Option<&BTreeMap<String, IpAddr>>) -> Duration {
         self.is_off = answer.is_none();
-        self.known = answer.into_iter().flat_map(BTreeMap::keys).cloned().collect_tree();
+        self.known = answer.into_iter().flat_map(BTreeMap::keys).cloned().collect();
         self.missing.retain(|name| !self.known.contains(name));
         if self.is_off || self.missing.is_empty() {
             self.missing.clear();

@@ -4,7 +4,6 @@ use wire::InvalidInput;
 use wire::v1;
 use wire::v1::value::{Scalar, Text, Type};
 
-use crate::CollectTree as _;
 use crate::resources::{Amount, Ranges, parse as parse_resources};
 use crate::role::Role;
 
@@ -58,7 +57,7 @@ pub fn attribute_text(attribute: &v1::Attribute) -> Option<String> {
         let pairs = ranges.range.iter().map(|range| (range.begin, range.end)).collect();
         Some(Amount::Ranges(Ranges::from_pairs(pairs)).to_string())
     } else if let Some(set) = &attribute.set {
-        Some(Amount::Set(set.item.iter().cloned().collect_tree()).to_string())
+        Some(Amount::Set(set.item.iter().cloned().collect()).to_string())
     } else {
         attribute.text.as_ref().map(|text| text.value.clone())
     }

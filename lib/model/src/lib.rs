@@ -12,7 +12,6 @@ pub mod chat;
 mod client_name;
 pub mod clocks;
 pub mod cluster_images;
-mod collect_tree;
 pub mod cow_map;
 pub mod docker;
 pub mod domain;
@@ -51,7 +50,6 @@ pub mod volumes;
 
 pub use client_name::{client_name, scheduler_name};
 pub use clocks::{Instant, Moment};
-pub use collect_tree::{CollectTree, Tree};
 pub use cow_map::CowMap;
 pub use error_chain::error_chain;
 pub use ids::{AgentId, ContainerId, ExecutorId, FrameworkId, MasterId, OfferId, TaskId};

@@ -6,8 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use model::CollectTree as _;
-
 pub use model::problems::{Problem, ProblemList, Severity, Subject};
 
 static BY_SOURCE: Mutex<BTreeMap<String, Vec<Problem>>> = Mutex::new(BTreeMap::new());
@@ -42,6 +40,6 @@ pub fn current() -> ProblemList {
 
 /// The problems whose kind and subject are not among `others`. Causes may contain numbers that keep changing.
 fn difference<'a>(problems: &'a [Problem], others: &[Problem]) -> Vec<&'a Problem> {
-    let known: BTreeSet<_> = others.iter().map(|other| (&other.kind, &other.subject)).collect_tree();
+    let known: BTreeSet<_> = others.iter().map(|other| (&other.kind, &other.subject)).collect();
     problems.iter().filter(|problem| !known.contains(&(&problem.kind, &problem.subject))).collect()
 }

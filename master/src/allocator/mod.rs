@@ -29,7 +29,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, FrameworkId, Instant, Resources, Role};
+use model::{AgentId, FrameworkId, Instant, Resources, Role};
 
 pub use accounts::{AgentState, Described};
 pub use constraints::{RoleConstraints, parse_constraints};
@@ -145,9 +145,9 @@ impl Allocator {
         roles: &[Role],
         suppressed: &[Role],
     ) {
-        let suppressed: BTreeSet<&Role> = suppressed.iter().collect_tree();
+        let suppressed: BTreeSet<&Role> = suppressed.iter().collect();
         let members: BTreeSet<MemberId> =
-            roles.iter().map(|role| self.roles.member(framework, role)).collect_tree();
+            roles.iter().map(|role| self.roles.member(framework, role)).collect();
         for member in self.roles.members_of(framework) {
             if !members.contains(&member) {
                 self.disconnect(member);

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use model::CollectTree as _;
-
 /// Position of a role among its siblings, or of a member in its role. The smallest is served first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Place {
@@ -54,7 +52,7 @@ impl Places {
                 *self = place.map_or(Places::Empty, Places::One);
             }
             (Places::One(only), None) => {
-                *self = Places::Many(place.into_iter().chain([*only]).collect_tree());
+                *self = Places::Many(place.into_iter().chain([*only]).collect());
             }
             (Places::Many(all), _) => {
                 all.extend(place);

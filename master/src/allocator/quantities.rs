@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::overview::NamedAmounts;
 use model::resources::Amount;
-use model::{CollectTree as _, Milli, Resource};
+use model::{Milli, Resource};
 
 const USUAL_NAMES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
@@ -90,7 +90,7 @@ impl Quantities {
 
     /// The positive amounts as floats, for API responses.
     pub fn named(&self) -> NamedAmounts {
-        self.positive().into_iter().map(|(name, amount)| (name.to_owned(), amount.as_f64())).collect_tree()
+        self.positive().into_iter().map(|(name, amount)| (name.to_owned(), amount.as_f64())).collect()
     }
 
     /// Replaces each amount by a function of it and the other's amount of the same name.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http::Method;
-use model::CollectTree as _;
 use security::Caller;
 use security::access::{
     AccessChange, AccessPolicy, AccessRecord, Action, Decision, Grants, Object, Path, PathPolicy, Role,
@@ -148,11 +147,11 @@ pub(super) fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     if !rights.may(Action::ViewGrants, &Object::cluster()) {
         let Grants { rows, teams, .. } = &mut grants.grants;
         rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
-        let holders: BTreeSet<&Who> = rows.iter().map(|row| &row.who).collect_tree();
+        let holders: BTreeSet<&Who> = rows.iter().map(|row| &row.who).collect();
         teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
         let own = rights.roles();
         let inherited: BTreeSet<&Path> =
-            own.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect_tree();
+            own.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect();
         grants.policies.retain(|path, _| {
             inherited.contains(path) || rights.may(Action::ViewGrants, &Object::at(path.clone()))
         });

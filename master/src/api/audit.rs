@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use http::Uri;
+use model::FrameworkId;
 use model::audit::{RUN_FRAMEWORK_PREFIX, RUN_SUMMARY};
-use model::{CollectTree as _, FrameworkId};
 use security::Caller;
 use security::access::Path;
 use serving::audit::{self, AuditLog, Draft};
@@ -108,7 +108,7 @@ pub fn begin_scheduler_call(
         SchedulerAction::Accept { operations, .. } if !operations.is_empty() => {
             let verb = if log.is_own_session(caller, framework.as_str()) { RUN_SUMMARY } else { "launch" };
             let tasks = operations.iter().flat_map(tasks_of);
-            summary = summarize(verb, &tasks.map(|task| path_of(task, caller)).collect_tree());
+            summary = summarize(verb, &tasks.map(|task| path_of(task, caller)).collect());
             operations.iter().flat_map(operation_names).collect()
         }
         SchedulerAction::Kill { task, .. } => vec![task.to_string()],
@@ -157,7 +157,7 @@ impl SubscriptionAudit {
         audit::set_is_change(false);
         #[allow(deprecated)]
         let roles = info.roles.iter().chain(&info.role);
-        let paths = roles.map(|role| Path::of_role(role, caller.principal.as_deref())).collect_tree();
+        let paths = roles.map(|role| Path::of_role(role, caller.principal.as_deref())).collect();
         SubscriptionAudit { log: log.clone(), caller: caller.clone(), name: info.name.clone(), paths }
     }
 

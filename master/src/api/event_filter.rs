@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{CollectTree as _, FrameworkId};
+use model::FrameworkId;
 use security::access::Rights;
 use wire::v1::master::Event;
 use wire::v1::master::response::get_frameworks;
@@ -28,8 +28,8 @@ impl EventFilter {
     pub fn new(rights: Arc<Rights>, whole: &View, visible: &View) -> EventFilter {
         EventFilter {
             rights,
-            frameworks: whole.frameworks.iter().map(|(id, row)| (id.clone(), row.clone())).collect_tree(),
-            shown_frameworks: visible.frameworks.keys().cloned().collect_tree(),
+            frameworks: whole.frameworks.iter().map(|(id, row)| (id.clone(), row.clone())).collect(),
+            shown_frameworks: visible.frameworks.keys().cloned().collect(),
             shown_tasks: visible.tasks.keys().chain(visible.unreachable_tasks.keys()).cloned().collect(),
         }
     }

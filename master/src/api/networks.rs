@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use http::{Method, StatusCode};
+use model::AgentId;
 use model::overview::{NetworkAgent, Networks, OverlayNetwork};
-use model::{AgentId, CollectTree as _};
 use security::Caller;
 use serde_json::json;
 use serving::routes::NoRoute;
@@ -56,8 +56,7 @@ const EXAMPLE: &str = r#"{"name": "vnet1", "subnet": "10.0.0.0/24"}"#;
 
 /// All networks, by name.
 fn list(view: &View) -> Networks {
-    let cni: BTreeSet<&String> =
-        view.network_needs.values().flat_map(|needs| needs.cni_networks()).collect_tree();
+    let cni: BTreeSet<&String> = view.network_needs.values().flat_map(|needs| needs.cni_networks()).collect();
     Networks {
         networks: view.networks.iter().map(|(name, network)| describe(name, network, view)).collect(),
         cni: cni.into_iter().cloned().collect(),

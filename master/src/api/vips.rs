@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use model::networks::Subnet;
 use model::overview::{VirtualAddress, VirtualAddresses};
 use model::virtual_addresses::VirtualName;
@@ -42,7 +41,7 @@ fn list(view: &View, range: Option<Subnet>) -> VirtualAddresses {
             draining,
         });
     }
-    let used: BTreeSet<&VirtualName> = view.virtual_ports.keys().map(|port| &port.name).collect_tree();
+    let used: BTreeSet<&VirtualName> = view.virtual_ports.keys().map(|port| &port.name).collect();
     let others = view.virtual_addresses.keys().filter(|name| !used.contains(name));
     let named = others.filter(|name| matches!(name, VirtualName::Named(_)));
     addresses.extend(named.filter_map(|name| {

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
+use model::Moment;
 use model::volumes::backups::{Schedule, ShareLimit};
 use model::volumes::operations::{Operation, OperationStatus, Plan};
 use model::volumes::transfers::{Replacement, Transfer, VolumeRef};
 use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
-use model::{CollectTree as _, Moment};
 use security::Caller;
 use security::access::{AccessRecord, Action, Object, PATH_LABEL};
 use serde::Deserialize;
@@ -170,7 +170,7 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
             .iter()
             .map(|(id, host)| (id.to_string(), String::clone(host)))
             .chain(new)
-            .collect_tree(),
+            .collect(),
         backups: Some(transfers::overview(view, grants)),
         operations: Some(
             table.operations().filter(|one| one.is_running() && is_visible(view, one)).cloned().collect(),
@@ -180,13 +180,13 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
             false => Vec::new(),
         },
         expects_reports: now < view.elected + REPORT_TIME,
-        down: down.map(ToString::to_string).collect_tree(),
+        down: down.map(ToString::to_string).collect(),
         with_trash: table
             .inventories
             .iter()
             .filter(|(_, known)| known.has_trash)
             .map(|(id, _)| id.to_string())
-            .collect_tree(),
+            .collect(),
     }
 }
 

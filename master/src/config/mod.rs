@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use coordination::{BadUrl, FileStore, ZooKeeperUrl};
 use futures_util::future::BoxFuture;
+use model::MasterId;
 use model::flags::{BadFlag, FlagValue, FlagValues, Setting};
 use model::networks::Subnet;
 use model::secrets::SecretPath;
-use model::{CollectTree as _, MasterId};
 use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
@@ -248,7 +248,7 @@ fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
 /// The flags for display: with the actual registry backend, and without the password of `--zk`.
 fn displayed_flags(values: &FlagValues, zk: Option<&ZooKeeperUrl>) -> Vec<(String, String)> {
     let mut all: BTreeMap<String, String> =
-        values.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree();
+        values.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     all.entry("registry".to_owned()).or_insert_with(|| default_registry(zk.is_some()).to_owned());
     if let Some(zk) = zk {
         all.insert("zk".to_owned(), zk.to_string());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::flags::BadFlag;
-use model::{CollectTree as _, Milli, Role};
+use model::{Milli, Role};
 
 use crate::Flags;
 use crate::allocator::{AllocatorSettings, Minimum};
@@ -33,7 +33,7 @@ fn items(text: &str, separator: char) -> impl Iterator<Item = &str> {
 }
 
 fn roles(text: &str) -> Result<BTreeSet<Role>, String> {
-    items(text, ',').map(|name| Role::new(name).map_err(|bad| bad.to_string())).collect_tree()
+    items(text, ',').map(|name| Role::new(name).map_err(|bad| bad.to_string())).collect()
 }
 
 fn weights(text: &str) -> Result<BTreeMap<Role, f64>, String> {
@@ -44,7 +44,7 @@ fn weights(text: &str) -> Result<BTreeMap<Role, f64>, String> {
         let weight = weight.ok_or_else(|| format!("the weight of '{role}' must be a number above 0"))?;
         Ok((role, weight))
     };
-    items(text, ',').map(one).collect_tree()
+    items(text, ',').map(one).collect()
 }
 
 /// Parses alternatives such as `cpus:2;mem:100|disk:5000`. Mesos: an empty string means no minimum.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::problems::{Problem, Subject};
-use model::{AgentId, CollectTree as _, Role};
+use model::{AgentId, Role};
 use security::access::Path;
 
 use super::ids::LinkId;
@@ -92,7 +92,7 @@ fn stuck_drain(state: &State, agent: &Agent) -> Option<Problem> {
                 .to_owned()
         }
     };
-    let names: BTreeSet<String> = state.tasks.on(id).map(|task| workload_of(state, task).1).collect_tree();
+    let names: BTreeSet<String> = state.tasks.on(id).map(|task| workload_of(state, task).1).collect();
     let mut listed: Vec<&str> = names.iter().take(MAX_NAMES).map(String::as_str).collect();
     if names.is_empty() || names.len() > MAX_NAMES {
         listed.push("other tasks");

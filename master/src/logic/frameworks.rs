@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, FrameworkId, TaskState};
+use model::{AgentId, FrameworkId, TaskState};
 use security::Caller;
 use wire::link;
 use wire::v1;
@@ -273,12 +273,12 @@ impl State {
         let with_tasks = tasks_of(&self.tasks, id).map(|task| &task.agent);
         let with_executors = executors_of(&self.executors, id).map(|(key, _)| &key.agent);
         let agents = with_tasks.chain(with_executors);
-        agents.chain(stale.iter().map(|(agent, _)| agent)).cloned().collect_tree()
+        agents.chain(stale.iter().map(|(agent, _)| agent)).cloned().collect()
     }
 
     /// Agents with a status update that the framework hasn't acknowledged.
     fn agents_with_updates(&self, id: &FrameworkId) -> BTreeSet<AgentId> {
         let waiting = tasks_of(&self.tasks, id).filter(|task| task.unacknowledged.is_some());
-        waiting.map(|task| task.agent.clone()).collect_tree()
+        waiting.map(|task| task.agent.clone()).collect()
     }
 }

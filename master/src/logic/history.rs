@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{AgentId, CollectTree as _, FrameworkId};
+use model::{AgentId, FrameworkId};
 use wire::link::TellHistory;
 use wire::v1;
 use wire::v1::task_status::Reason;
@@ -83,8 +83,8 @@ pub(super) fn on_history(state: &mut State, link: LinkId, agent: &AgentId, ended
 pub(super) fn merge_history(state: &mut State, agent: &AgentId, mut ended: Vec<ReportedTask>, met: bool) {
     if met {
         let listed = listed_tasks(state, agent, &ended);
-        let launches: BTreeSet<LaunchId> = listed.iter().filter_map(|task| task.launch).collect_tree();
-        let known: BTreeSet<&Bytes> = listed.iter().flat_map(|task| uuids(&task.statuses)).collect_tree();
+        let launches: BTreeSet<LaunchId> = listed.iter().filter_map(|task| task.launch).collect();
+        let known: BTreeSet<&Bytes> = listed.iter().flat_map(|task| uuids(&task.statuses)).collect();
         ended.retain(|task| {
             let is_launch_listed = task.launch.is_some_and(|launch| launches.contains(&launch));
             !is_launch_listed && !uuids(&task.statuses).any(|uuid| known.contains(uuid))
@@ -100,7 +100,7 @@ pub(super) fn merge_history(state: &mut State, agent: &AgentId, mut ended: Vec<R
 
 /// Returns this agent's tasks that are in the lists of completed tasks already, of the same frameworks as `ended`.
 fn listed_tasks(state: &State, agent: &AgentId, ended: &[ReportedTask]) -> Vec<Arc<Task>> {
-    let frameworks: BTreeSet<&FrameworkId> = ended.iter().map(|task| &task.key.framework).collect_tree();
+    let frameworks: BTreeSet<&FrameworkId> = ended.iter().map(|task| &task.key.framework).collect();
     let listed = frameworks.into_iter().filter_map(|id| state.frameworks.completed_tasks(id)).flatten();
     listed.filter(|task| task.agent == *agent).cloned().collect()
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{AgentId, CollectTree as _, CowMap, FrameworkId, OfferId, Resources, Role};
+use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Role};
 
 use super::networks::NetworkTable;
 use super::state::State;
@@ -249,7 +249,7 @@ impl State {
             .allocator
             .allocations()
             .map(|(role, framework, sum)| ((role.clone(), framework.clone()), sum.clone()))
-            .collect_tree();
+            .collect();
         if held == believed {
             Ok(())
         } else {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, Instant, Role};
+use model::{AgentId, Instant, Role};
 use wire::link::{TeamDiskQuota, TeamDiskQuotas, TeamDiskUsage};
 
 use super::ids::LinkId;
@@ -62,12 +62,12 @@ pub(super) fn on_usage(state: &mut State, link: LinkId, usage: TeamDiskUsage) {
             state.team_disk.remove(&agent);
         }
     }
-    let elsewhere = state.team_disk.replace(&agent, usage.bytes.into_iter().take(MAX_TEAMS).collect_tree());
+    let elsewhere = state.team_disk.replace(&agent, usage.bytes.into_iter().take(MAX_TEAMS).collect());
     let teams = elsewhere.into_iter().map(|(team, used_elsewhere)| {
         let limit = limit_of(&state.roles.stored, &team);
         (team, TeamDiskQuota { limit, used_elsewhere })
     });
-    let quotas = TeamDiskQuotas { teams: teams.collect_tree() };
+    let quotas = TeamDiskQuotas { teams: teams.collect() };
     state.send_to_agent(&agent, quotas);
 }
 

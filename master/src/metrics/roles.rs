@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{CollectTree as _, Role};
+use model::Role;
 use serving::metrics::{MetricKind, Snapshot};
 
 use crate::allocator::Quantities;
@@ -16,7 +16,7 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
         snapshot.labelled(key, (MetricKind::Gauge, value), &family, labels);
     };
     let subscribed = view.frameworks.values().flat_map(|framework| &framework.roles);
-    let subscribed: BTreeSet<&Role> = subscribed.chain(view.refusals.keys()).collect_tree();
+    let subscribed: BTreeSet<&Role> = subscribed.chain(view.refusals.keys()).collect();
     let usage = role_usage(&view.agents, subscribed.iter().copied().chain(view.roles.keys()));
     let capacity = Quantities::of(view.agents.values().flat_map(|agent| &agent.total));
     let capacity = view.sharing.allocator.counted_in_shares(capacity);
@@ -33,7 +33,7 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
         }
         let Some(quota) = config.and_then(|config| config.quota.as_ref()) else { continue };
         let consumed = usage.consumed();
-        for name in quota.guarantees.keys().chain(quota.limits.keys()).collect_tree::<BTreeSet<_>>() {
+        for name in quota.guarantees.keys().chain(quota.limits.keys()).collect::<BTreeSet<_>>() {
             let values = [
                 ("guarantee", quota.guarantees.get(name).copied()),
                 ("limit", quota.limits.get(name).copied()),

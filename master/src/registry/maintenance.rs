@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{AgentId, CollectTree as _, Timestamp};
+use model::{AgentId, Timestamp};
 use serde_json::{Value, json};
 use wire::{V1Message, v1};
 
@@ -44,7 +44,7 @@ pub(super) fn from_json(all: &Value) -> Result<MaintenanceRecords, String> {
         let drain = Some(&entry["drain"]).filter(|drain| !drain.is_null()).map(drain_in).transpose()?;
         Ok((id, Arc::new(Deactivation { drain })))
     };
-    let deactivated = list("deactivated").map(agent).collect_tree::<Result<_, String>>()?;
+    let deactivated = list("deactivated").map(agent).collect::<Result<_, String>>()?;
     Ok(MaintenanceRecords { schedule: Arc::new(schedule), deactivated })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{AgentId, CollectTree as _};
+use model::AgentId;
 use serde_json::{Value, json};
 
 use crate::logic::{Network, NetworkMember, NetworkTable};
@@ -65,7 +65,7 @@ fn network(entry: &Value) -> Result<Network, String> {
         gateway: text("gateway")?.parse().map_err(|_| "its gateway is not a valid address")?,
         range: text("range")?.parse()?,
         labels: labels.unwrap_or_default(),
-        agents: agents.map(member).collect_tree::<Result<_, _>>()?,
+        agents: agents.map(member).collect::<Result<_, _>>()?,
     })
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use model::named_volumes::{VolumePath, is_volume_id};
 use model::networks::MAX_HOST_ADDRESSES;
-use model::{AgentId, CollectTree as _, ExecutorId, FrameworkId, TaskState};
+use model::{AgentId, ExecutorId, FrameworkId, TaskState};
 use security::access::AccessRecord;
 use wire::InvalidInput;
 use wire::link;
@@ -89,7 +89,7 @@ pub(super) fn valid_volumes(mut held: link::HeldVolumes) -> Box<link::HeldVolume
 /// Validates an agent's needs in overlay networks. The logic refuses invalid addresses one by one, with the reason.
 fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     let names = needs.networks.iter().map(|need| &need.network);
-    if names.clone().collect_tree::<BTreeSet<_>>().len() < needs.networks.len() {
+    if names.clone().collect::<BTreeSet<_>>().len() < needs.networks.len() {
         return Err("a network is listed twice".to_owned());
     }
     if needs.networks.len().max(needs.cni_networks.len()).max(needs.held.len()) > MAX_NETWORKS {

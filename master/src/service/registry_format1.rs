@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 
 const ADMITTED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("admitted");
@@ -48,7 +47,7 @@ pub(super) fn old_tables(transaction: &WriteTransaction) -> Result<BTreeMap<Stri
     transaction.delete_table(UNREACHABLE)?;
     transaction.delete_table(GONE)?;
     let encoded = records.into_iter().map(|(agent, record)| (agent, prost::Message::encode_to_vec(&record)));
-    Ok(encoded.collect_tree())
+    Ok(encoded.collect())
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use coordination::RecordChange;
+use model::AgentId;
 use model::networks::{AddressRange, Subnet};
-use model::{AgentId, CollectTree as _};
 
 use super::registry_store::{Record, record_change};
 use crate::logic::{Network, NetworkMember, NetworkTable};
@@ -112,8 +112,8 @@ impl From<NetworkRecord> for Network {
         let range =
             |range: RangeRecord| AddressRange { first: address(range.first), last: address(range.last) };
         let member = |member: MemberRecord| {
-            let blocks = member.blocks.into_iter().map(range).collect_tree();
-            let chosen = member.chosen.into_iter().map(address).collect_tree();
+            let blocks = member.blocks.into_iter().map(range).collect();
+            let chosen = member.chosen.into_iter().map(address).collect();
             (AgentId::new(member.agent), NetworkMember { endpoint: member.endpoint, blocks, chosen })
         };
         Network {
@@ -122,7 +122,7 @@ impl From<NetworkRecord> for Network {
             gateway: address(record.gateway),
             range: range(record.range.unwrap_or_default()),
             labels: record.labels,
-            agents: record.agents.into_iter().map(member).collect_tree(),
+            agents: record.agents.into_iter().map(member).collect(),
         }
     }
 }

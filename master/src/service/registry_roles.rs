@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordination::RecordChange;
-use model::{CollectTree as _, Role};
+use model::Role;
 use wire::v1::quota::QuotaConfig;
 
 use super::registry_store::{Record, record_change};
@@ -28,7 +28,7 @@ pub(super) struct RolesRecord {
 pub(super) fn change_of(table: &RoleTable) -> RecordChange {
     let quotas = table.iter().filter_map(|(role, config)| Some(config.quota.as_ref()?.to_wire(role)));
     let weights = table.iter().filter_map(|(role, config)| Some((role.to_string(), config.weight?)));
-    let roles = Some(RolesRecord { quotas: quotas.collect(), weights: weights.collect_tree() });
+    let roles = Some(RolesRecord { quotas: quotas.collect(), weights: weights.collect() });
     record_change(KEY.to_owned(), (!table.is_empty()).then(|| Record { roles, ..Record::default() }))
 }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use coordination::RecordChange;
 use model::virtual_addresses::VirtualName;
-use model::{CollectTree as _, FrameworkId, Timestamp};
+use model::{FrameworkId, Timestamp};
 
 use super::registry_store::{Record, record_change};
 use crate::logic::{RegistryOperation, StoredVip, VipOwner, VipTable};
@@ -41,7 +41,7 @@ pub(super) fn changes(operations: &[RegistryOperation], table: &VipTable) -> Vec
         RegistryOperation::ChangeVips(changes) => changes.as_slice(),
         _ => &[],
     });
-    let names: BTreeSet<&VirtualName> = changed.map(|change| &change.name).collect_tree();
+    let names: BTreeSet<&VirtualName> = changed.map(|change| &change.name).collect();
     names.into_iter().map(|name| change_of(name, table.get(name))).collect()
 }
 

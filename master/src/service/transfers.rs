@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::StatusCode;
+use model::AgentId;
 use model::volumes::backups::{LONGEST_PAUSE, Share, Target};
 use model::volumes::transfers::{Member, Order, Progress, Replacement, Step, Transfer, VolumeRef};
-use model::{AgentId, CollectTree as _};
 use security::Sealed;
 use serde_json::json;
 use serving::clock;
@@ -324,7 +324,7 @@ impl Transfers {
     /// Has the connected agents set their due seals: all, or that of one volume.
     pub(super) async fn seal_due(&self, only: Option<&VolumeRef>) {
         let Ok(view) = self.handle.view().await else { return };
-        let mut due: BTreeSet<&VolumeRef> = view.volumes.due_seals().map(|(_, volume)| volume).collect_tree();
+        let mut due: BTreeSet<&VolumeRef> = view.volumes.due_seals().map(|(_, volume)| volume).collect();
         due.retain(|volume| only.is_none_or(|only| only == *volume));
         let mut orders = Vec::new();
         for row in view.agents.values() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{CollectTree as _, CowMap, FrameworkId, Resource, Resources, Role};
+use model::{CowMap, FrameworkId, Resource, Resources, Role};
 use security::access::{Action, Object, Path, Rights};
 use wire::v1;
 
@@ -150,7 +150,7 @@ impl View {
         view.virtual_ports = filtered(&self.virtual_ports, |_, port| {
             port.has_only(|task| view.tasks.contains(task) || view.unreachable_tasks.contains(task))
         });
-        let names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect_tree();
+        let names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
         Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| names.contains(name));
         view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));
         Some(view)
@@ -159,7 +159,7 @@ impl View {
     /// Keeps the frameworks that are shown themselves, or that have a task in `view`.
     fn hide_frameworks(&self, view: &mut View, visible: Visibility<'_>) {
         let with_tasks: BTreeSet<&FrameworkId> =
-            view.tasks.keys().chain(view.unreachable_tasks.keys()).map(|key| &key.framework).collect_tree();
+            view.tasks.keys().chain(view.unreachable_tasks.keys()).map(|key| &key.framework).collect();
         let shown = |framework: &Arc<Framework>| {
             let row = visible.framework_row(framework);
             let has_tasks = with_tasks.contains(&row.id) || !row.completed.is_empty();

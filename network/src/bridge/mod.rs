@@ -21,7 +21,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use model::networks::BUILT_IN_NETWORK;
-use model::{CollectTree as _, ContainerId, error_chain};
+use model::{ContainerId, error_chain};
 use runtime::{NetworkNamespace, Runtime};
 use serde::{Deserialize, Serialize};
 use serving::logging::warn_once;
@@ -127,7 +127,7 @@ impl Bridge {
                 state.containers.insert(ContainerId::new(name), member);
             }
         }
-        state.connected = state.containers.keys().cloned().collect_tree();
+        state.connected = state.containers.keys().cloned().collect();
         state.last = state.containers.values().map(|member| member.network.address).max();
         let gateway = watch::Sender::new(state.gateway());
         Bridge { config, runtime, records, state: Mutex::new(state), gateway }
@@ -154,7 +154,7 @@ impl Bridge {
         let state = self.state.blocking_lock();
         let own = state.containers.values().flat_map(|member| &member.network.ports);
         let others = state.published.values().flat_map(|published| &published.ports);
-        own.chain(others).map(|port| (port.protocol, port.host_port)).collect_tree()
+        own.chain(others).map(|port| (port.protocol, port.host_port)).collect()
     }
 
     /// The network of a container, if it uses this one.
@@ -198,7 +198,7 @@ impl Bridge {
         request: BridgeRequest,
     ) -> Result<Member, Error> {
         let taken: BTreeSet<Ipv4Addr> =
-            state.containers.values().map(|member| member.network.address).collect_tree();
+            state.containers.values().map(|member| member.network.address).collect();
         let last = state.last;
         let (host, ipv6) = self.prepare(state)?;
         let network = host.veth(last, |address| taken.contains(&address), request.ports);

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use atomic_file::AtomicFile;
+use model::ContainerId;
 use model::file_names::{decode, encode};
-use model::{CollectTree as _, ContainerId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -51,7 +51,7 @@ impl Records {
         let entries =
             self.directories.iter().filter_map(|directory| fs::read_dir(directory).ok()).flatten().flatten();
         let names: BTreeSet<String> =
-            entries.filter_map(|entry| decode(entry.file_name().to_str()?)).collect_tree();
+            entries.filter_map(|entry| decode(entry.file_name().to_str()?)).collect();
         names.into_iter().map(ContainerId::new).collect()
     }
 

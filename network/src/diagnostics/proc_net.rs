@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
-use model::CollectTree as _;
 use procfs_core::net::{ARPFlags, ArpEntries, TcpNetEntries, TcpState, UdpNetEntries, UdpState};
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI};
 
@@ -44,9 +43,7 @@ impl Listeners {
             .filter(|socket| socket.state == UdpState::Close)
             .map(|socket| (Protocol::Udp, socket.local_address));
         Listeners(
-            tcp.chain(udp)
-                .map(|(protocol, own)| (protocol, own.port(), own.ip().to_canonical()))
-                .collect_tree(),
+            tcp.chain(udp).map(|(protocol, own)| (protocol, own.port(), own.ip().to_canonical())).collect(),
         )
     }
 
@@ -95,7 +92,7 @@ impl Listeners {
             );
         }
         let others = same_protocol.filter(|(.., address)| is_reached(address)).map(|(_, number, _)| number);
-        let others: BTreeSet<&u16> = others.collect_tree();
+        let others: BTreeSet<&u16> = others.collect();
         let others: Vec<String> = others.into_iter().take(MAX_SHOWN).map(ToString::to_string).collect();
         let remedy = match others.is_empty() {
             true => "`tepui task logs` shows whether the server in the task has started".to_owned(),

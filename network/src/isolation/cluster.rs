@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use model::CollectTree as _;
 use wire::link;
 
 use super::table::{IsolatedTeam, IsolationRules};
@@ -59,7 +58,7 @@ impl OpenPort {
 impl ClusterAddresses {
     pub(super) fn apply(&mut self, message: link::Isolation) {
         if !message.teams.is_empty() {
-            self.teams = message.teams.into_iter().collect_tree();
+            self.teams = message.teams.into_iter().collect();
             self.vip_range = message.vip_range;
         }
         if message.replaces_ports {
@@ -111,17 +110,17 @@ impl ClusterAddresses {
     ) -> IsolationRules {
         let open = |team: &str| {
             let ports = self.ports.get(team).into_iter().flatten();
-            ports.filter(|port| !port.is_shadowed(own)).map(|port| port.service).collect_tree()
+            ports.filter(|port| !port.is_shadowed(own)).map(|port| port.service).collect()
         };
         let teams = containers.into_iter().map(|(name, containers)| {
             let team = IsolatedTeam { containers, open: open(&name), reaches_outside: self.has_team(&name) };
             (name, team)
         });
         IsolationRules {
-            teams: teams.collect_tree(),
+            teams: teams.collect(),
             open: open(ALL_TEAMS),
             hosts: self.hosts.clone(),
-            ranges: parse_range(&self.vip_range).into_iter().collect_tree(),
+            ranges: parse_range(&self.vip_range).into_iter().collect(),
         }
     }
 }

@@ -15,9 +15,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use model::ContainerId;
 use model::networks::MAX_HOST_ADDRESSES;
 use model::problems::{Problem, Subject};
-use model::{CollectTree as _, ContainerId};
 use prost::Message as _;
 use security::access::{AccessPolicy, AccessRecord, Path, Rule};
 use tokio::sync::watch;
@@ -118,7 +118,7 @@ impl State {
 
     fn problems(&self) -> Vec<Problem> {
         let paths = self.held.iter().filter_map(|container| self.paths.get(container));
-        let teams: BTreeSet<String> = paths.map(|path| path.top_level().to_string()).collect_tree();
+        let teams: BTreeSet<String> = paths.map(|path| path.top_level().to_string()).collect();
         let problem = |team: &String| {
             let name = team.trim_start_matches('/');
             let cause = "its workload policy is newer than the restored backup. Running containers stay isolated, but new ones would not be";
@@ -143,7 +143,7 @@ impl Isolation {
             if name == CLUSTER_FILE {
                 state.cluster.apply(link::Isolation::decode(&*content).unwrap_or_default());
             } else if name == HELD_FILE {
-                state.held = String::from_utf8_lossy(&content).lines().map(ContainerId::from).collect_tree();
+                state.held = String::from_utf8_lossy(&content).lines().map(ContainerId::from).collect();
                 state.saved_held.clone_from(&state.held);
             } else {
                 state.paths.insert(ContainerId::new(name), Path::of(&String::from_utf8_lossy(&content)));
@@ -246,7 +246,7 @@ impl Isolation {
         addresses.retain(|address| !self.config.settings.ranges.iter().any(|range| range.contains(*address)));
         let mut state = lock(&self.state);
         let teams: BTreeSet<String> =
-            state.paths.keys().filter_map(|container| state.team_of(&grants, container)).collect_tree();
+            state.paths.keys().filter_map(|container| state.team_of(&grants, container)).collect();
         state.cluster.retain(&teams);
         if state.teams != teams {
             state.teams = teams;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use model::CollectTree as _;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
@@ -142,7 +141,7 @@ fn create_switched(all: &mut Transaction<'_>, subnet: Subnet) {
 }
 
 fn containers(rules: &IsolationRules) -> BTreeSet<Ipv4Addr> {
-    rules.teams.values().flat_map(|team| &team.containers).copied().collect_tree()
+    rules.teams.values().flat_map(|team| &team.containers).copied().collect()
 }
 
 /// The name of the outer end of a container's interface, padded to `IFNAMSIZ`.

@@ -2,7 +2,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use model::CollectTree as _;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
@@ -77,7 +76,7 @@ pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
         },
     )?;
     let of_containers = routes.iter().filter(|route| route.protocol == PROTOCOL && !route.is_for_vips());
-    let of_containers: BTreeSet<u32> = of_containers.filter_map(|route| route.device).collect_tree();
+    let of_containers: BTreeSet<u32> = of_containers.filter_map(|route| route.device).collect();
     routes.retain(|route| route.device.is_none_or(|device| !of_containers.contains(&device)));
     Ok(routes)
 }

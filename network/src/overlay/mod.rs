@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use model::networks::WantedInterface;
-use model::{CollectTree as _, ContainerId, error_chain};
+use model::{ContainerId, error_chain};
 use prost::Message as _;
 use runtime::Runtime;
 use serving::logging::warn_once;
@@ -250,7 +250,7 @@ impl Overlay {
 
     /// The other agents in this one's networks.
     pub(crate) fn peers(&self) -> BTreeSet<Ipv4Addr> {
-        self.networks().iter().flat_map(|network| &network.peers).map(|peer| *peer.ip()).collect_tree()
+        self.networks().iter().flat_map(|network| &network.peers).map(|peer| *peer.ip()).collect()
     }
 
     /// The networks that have devices on this host.

@@ -8,7 +8,6 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-use model::CollectTree as _;
 use runtime::wait_until;
 use rustix::io::Errno;
 
@@ -109,7 +108,7 @@ impl Tunnel<'_> {
 
 /// The other agents of the network.
 fn others(network: &OverlayNetwork) -> BTreeSet<SocketAddrV4> {
-    network.peers.iter().copied().filter(|peer| *peer != network.endpoint).collect_tree()
+    network.peers.iter().copied().filter(|peer| *peer != network.endpoint).collect()
 }
 
 /// Whether the kernel may learn which agent has a container.
@@ -132,7 +131,7 @@ fn restore_entries(socket: &Netlink, index: u32, network: &OverlayNetwork) -> Re
     let entries = entries(socket, index, network.endpoint.port())?;
     let is_unknown = |mac: &[u8]| mac == UNKNOWN;
     let present: BTreeSet<SocketAddrV4> =
-        entries.iter().filter(|(mac, _)| is_unknown(mac)).map(|(_, peer)| *peer).collect_tree();
+        entries.iter().filter(|(mac, _)| is_unknown(mac)).map(|(_, peer)| *peer).collect();
     let header = neighbour_header(BRIDGE, index, OF_DEVICE);
     if present != wanted {
         // Learned entries are removed as well: an agent that has joined may have a container that another one had before.

@@ -14,9 +14,9 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
+use model::ContainerId;
 use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
 use model::problems::{Problem, Subject};
-use model::{CollectTree as _, ContainerId};
 use serde::{Deserialize, Serialize};
 use wire::{link, v1};
 
@@ -48,12 +48,12 @@ pub(crate) struct ContainerPorts {
 impl ContainerPorts {
     /// None without ports. A label can restrict only the container's own ports.
     pub(crate) fn new(ports: &[PortMapping], labels: Option<&v1::Labels>) -> Option<ContainerPorts> {
-        let mapped: Ports = ports.iter().map(|port| (port.protocol, port.host_port)).collect_tree();
+        let mapped: Ports = ports.iter().map(|port| (port.protocol, port.host_port)).collect();
         let listed = |key: &str| -> Ports {
             let labels = labels.into_iter().flat_map(|all| &all.labels).filter(|label| label.key == key);
             let words = labels.flat_map(|label| label.value().split(','));
-            let numbers: BTreeSet<u16> = words.filter_map(|word| word.trim().parse().ok()).collect_tree();
-            mapped.iter().copied().filter(|(_, port)| numbers.contains(port)).collect_tree()
+            let numbers: BTreeSet<u16> = words.filter_map(|word| word.trim().parse().ok()).collect();
+            mapped.iter().copied().filter(|(_, port)| numbers.contains(port)).collect()
         };
         let internal = listed(INTERNAL_PORTS_LABEL);
         let unpublished = listed(FIREWALLED_PORTS_LABEL);
@@ -130,7 +130,7 @@ impl PortFilter {
     pub(crate) fn backends(&self) -> Ports {
         let state = lock(&self.state);
         let of_container = |ports: &ContainerPorts| &(&ports.internal | &ports.unpublished) - &ports.local;
-        state.containers.values().flat_map(of_container).collect_tree()
+        state.containers.values().flat_map(of_container).collect()
     }
 
     pub(crate) fn containers(&self) -> Vec<ContainerId> {
@@ -155,7 +155,7 @@ impl PortFilter {
         let mut state = lock(&self.state);
         let hosts = lock(&self.hosts).clone();
         let settings = &self.config.settings;
-        let published = state.published.iter().map(|port| (port.protocol, port.host_port)).collect_tree();
+        let published = state.published.iter().map(|port| (port.protocol, port.host_port)).collect();
         let mut rules = Rules { mapped, published, ..Rules::default() };
         rules.mapped.extend(&rules.published);
         rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));

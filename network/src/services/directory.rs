@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use model::CollectTree as _;
 use model::endpoints::EndpointStatus;
 use model::networks::Subnet;
 use model::services::Publication;
@@ -104,7 +103,7 @@ fn serving<'a, T: Copy>(all: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceIns
 
 impl Directory {
     pub(super) fn from_snapshot(snapshot: link::Services) -> Directory {
-        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect_tree();
+        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect();
         Directory { instances, ..Directory::default() }
     }
 
@@ -115,7 +114,7 @@ impl Directory {
     /// A copy with the instances that have published ports.
     pub(super) fn with_ports(&self) -> Directory {
         let instances = self.instances().filter(|one| !one.ports.is_empty());
-        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect_tree();
+        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect();
         Directory { instances, warming: self.warming.clone(), stopped: BTreeMap::new() }
     }
 
@@ -185,7 +184,7 @@ impl Directory {
             .filter(|(one, _)| !matches!(status(one), EndpointStatus::Down | EndpointStatus::Unreachable));
         Backends {
             serving: best.iter().map(|(_, receiver)| *receiver).collect(),
-            connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect_tree(),
+            connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect(),
         }
     }
 
@@ -204,7 +203,7 @@ impl Directory {
         }
         let running = services.values().flatten().filter(|(one, _)| status(one) != EndpointStatus::Down);
         let holders: BTreeMap<Ipv4Addr, &str> =
-            running.map(|(one, address)| (*address, one.path.as_str())).collect_tree();
+            running.map(|(one, address)| (*address, one.path.as_str())).collect();
         // The own stack comes first, so that no other one can take an address from it.
         let mut taken = BTreeSet::new();
         let visible = services.into_iter().filter_map(|((_, path), instances)| {

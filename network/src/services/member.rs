@@ -9,7 +9,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Weak};
 
-use model::CollectTree as _;
 use model::docker::Parameters;
 use model::networks::wanted;
 use model::services::{RESOLVER, is_external_network, stack_domain, stack_of};
@@ -87,7 +86,7 @@ impl Member {
             stack: stack.to_owned(),
             networks: networks
                 .map(|(index, one)| (one.network, is_external_network(request.labels, index)))
-                .collect_tree(),
+                .collect(),
             upstreams: if names.servers.is_empty() { cluster_servers.clone() } else { names.servers },
             cluster_servers,
         };
@@ -139,7 +138,7 @@ impl OpenMember {
             .iter()
             .flat_map(|one| [one.address].into_iter().chain(one.moved()).map(move |address| (address, one)));
         let mut wanted: Addresses =
-            addresses.map(|(address, one)| (address, directory.backends(&one.instances))).collect_tree();
+            addresses.map(|(address, one)| (address, directory.backends(&one.instances))).collect();
         wanted.retain(|_, backends| !backends.serving.is_empty());
         let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
         if exists && self.written.as_ref() == Some(&wanted) {
@@ -153,7 +152,7 @@ impl OpenMember {
         all.flush("services");
         // Only few containers ever need these chains. Adding one again has no effect.
         let moved = |all: &Addresses| -> BTreeSet<Ipv4Addr> {
-            all.keys().copied().filter(|address| !address_range().contains(*address)).collect_tree()
+            all.keys().copied().filter(|address| !address_range().contains(*address)).collect()
         };
         let changed = &moved(&wanted) | &before.as_ref().map(moved).unwrap_or_default();
         if !changed.is_empty() || exists && before.is_none() {

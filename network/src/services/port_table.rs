@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
-use model::CollectTree as _;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
@@ -34,10 +33,7 @@ pub(super) struct PortTable {
 }
 
 fn held_in(filter: &Netlink, table: &str) -> Result<BTreeSet<TransportAddress>, Errno> {
-    Ok(nftables::elements(filter, IPV4, table, HELD)?
-        .iter()
-        .filter_map(|(key, _)| read_key(key))
-        .collect_tree())
+    Ok(nftables::elements(filter, IPV4, table, HELD)?.iter().filter_map(|(key, _)| read_key(key)).collect())
 }
 
 impl PortTable {
@@ -74,7 +70,7 @@ impl PortTable {
             if handle.is_none() {
                 self.create(&mut all);
             }
-            all.update_set(HELD, &before, &routes.keys().copied().collect_tree(), service_key);
+            all.update_set(HELD, &before, &routes.keys().copied().collect(), service_key);
             all.flush("ports");
             routes.iter().for_each(|(port, backends)| distribute(&mut all, *port, &backends.serving));
             all.commit(filter)?;

@@ -14,7 +14,6 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 
-use model::CollectTree as _;
 use model::problems::{Problem, Subject};
 use model::services::{MAX_CHECKED_PORTS, PortReport, Publication};
 use wire::link::ServiceInstance;
@@ -69,7 +68,7 @@ impl Backends<SocketAddrV4> {
     fn filter_map(&self, change: impl Fn(SocketAddrV4) -> Option<SocketAddrV4>) -> Self {
         Backends {
             serving: self.serving.iter().copied().filter_map(&change).collect(),
-            connected: self.connected.iter().copied().filter_map(&change).collect_tree(),
+            connected: self.connected.iter().copied().filter_map(&change).collect(),
         }
     }
 }
@@ -117,13 +116,11 @@ impl Publisher {
             }
         }
         // Ports are filtered before they are redirected, also after a flush of the ruleset.
-        networks
-            .ports
-            .set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect_tree());
+        networks.ports.set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect());
         networks.filter_ports()?;
         let elsewhere = |to: SocketAddrV4| (!host.is_here(*to.ip())).then_some(to);
         let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(elsewhere)));
-        let remote: Routes = remote.filter(|(_, backends)| !backends.connected.is_empty()).collect_tree();
+        let remote: Routes = remote.filter(|(_, backends)| !backends.connected.is_empty()).collect();
         let relay = (!remote.is_empty()).then(|| self.write_relay(networks, remote));
         for (port, backends) in &mut routes {
             *backends = backends.filter_map(|to| match elsewhere(to) {

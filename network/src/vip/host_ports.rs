@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use model::CollectTree as _;
 use rustix::io::Errno;
 
 use super::table::Instances;
@@ -32,7 +31,7 @@ impl HostPorts {
         own: Option<Ipv4Addr>,
         published: &[PublishedPorts],
     ) -> Result<Self, Errno> {
-        let addresses = links::addresses(socket)?.iter().map(|one| one.address).collect_tree();
+        let addresses = links::addresses(socket)?.iter().map(|one| one.address).collect();
         let mut mapped = BTreeMap::new();
         for table in nftables::tables(filter, INET)? {
             if table.starts_with(nat::TABLES) {
@@ -57,7 +56,7 @@ impl HostPorts {
     /// The addresses at which this host reaches instances.
     pub(super) fn locate_all(&self, protocol: Protocol, instances: &Instances) -> Instances {
         let locate =
-            |all: &BTreeSet<SocketAddrV4>| all.iter().map(|one| self.locate(protocol, *one)).collect_tree();
+            |all: &BTreeSet<SocketAddrV4>| all.iter().map(|one| self.locate(protocol, *one)).collect();
         Instances { backends: locate(&instances.backends), draining: locate(&instances.draining) }
     }
 

@@ -13,7 +13,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Mutex;
 
-use model::{CollectTree as _, error_chain};
+use model::error_chain;
 use serving::logging::warn_once;
 use tokio::sync::Notify;
 use wire::link;
@@ -107,7 +107,7 @@ fn read(message: link::VirtualAddresses) -> VipChanges {
         })
         .ok()
     });
-    VipChanges { range, is_complete: message.complete, services: services.collect_tree() }
+    VipChanges { range, is_complete: message.complete, services: services.collect() }
 }
 
 fn read_service(one: &link::VirtualAddress) -> Result<(TransportAddress, Option<Instances>), String> {
@@ -137,7 +137,7 @@ fn instances(all: &[String]) -> BTreeSet<SocketAddrV4> {
         let address = instance.parse::<SocketAddrV4>();
         address.map_err(|_| warn_once(&format!("VIPs can't route to {instance}: it isn't IPv4"))).ok()
     };
-    all.iter().filter_map(read).collect_tree()
+    all.iter().filter_map(read).collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use model::CollectTree as _;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
@@ -71,7 +70,7 @@ fn translate_senders(all: &mut Transaction<'_>) {
 }
 
 fn addresses(services: &Services) -> BTreeSet<Ipv4Addr> {
-    services.keys().map(|service| service.address).collect_tree()
+    services.keys().map(|service| service.address).collect()
 }
 
 /// Writes the addresses of this host's containers in CNI networks, if they have changed.
@@ -112,7 +111,7 @@ pub(super) fn update(
     before: &Services,
     after: &Services,
 ) -> Result<(), Errno> {
-    let services: BTreeSet<&TransportAddress> = before.keys().chain(after.keys()).collect_tree();
+    let services: BTreeSet<&TransportAddress> = before.keys().chain(after.keys()).collect();
     let changes = services.into_iter().map(|service| {
         let [before, after] = [before, after].map(|all| all.get(service).map(|all| &all.backends));
         (*service, before, after)

@@ -10,7 +10,6 @@ use std::sync::LazyLock;
 
 use cluster::Defaults;
 use command_line::flags::{ComponentFlag, ComponentFlags};
-use model::CollectTree as _;
 use model::flags::{BadFlag, Flag, FlagValues};
 
 use catalog::{DERIVED, Derived, FROM_MESOS_VARIABLES, IMPORTANT, PARTS, Part, SHARED, VAGUE};
@@ -144,14 +143,14 @@ fn refused() -> BTreeMap<String, String> {
         sources.into_iter().map(|(name, all)| (name, format!("can't be given: {}", all.join("; "))));
     let ambiguous =
         choices.into_iter().map(|(name, all)| (name, format!("is ambiguous; give {}", all.join(" or "))));
-    derived.chain(ambiguous).collect_tree()
+    derived.chain(ambiguous).collect()
 }
 
 pub fn component_flags() -> &'static ComponentFlags {
     static FLAGS: LazyLock<ComponentFlags> = LazyLock::new(|| ComponentFlags {
         accepted: accepted(),
         refused: refused(),
-        from_mesos_variables: FROM_MESOS_VARIABLES.split_whitespace().collect_tree(),
+        from_mesos_variables: FROM_MESOS_VARIABLES.split_whitespace().collect(),
     });
     &FLAGS
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use coordination::HostPort;
-use model::CollectTree as _;
 
 use crate::logic::configuration::MemberSettings;
 use crate::logic::log_line::Severity;
@@ -65,7 +64,7 @@ impl DataCopy {
             snapshots: 3,
             listens_everywhere: false,
             is_secure: true,
-            others: tls.settings().into_iter().collect_tree(),
+            others: tls.settings().into_iter().collect(),
         };
         let directory = copy.path().to_string_lossy();
         let configuration = scratch.join("zoo.cfg");

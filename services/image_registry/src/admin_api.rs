@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use model::CollectTree as _;
 use model::cluster_images::{
     HOST, ImageList, LIST_PATH, MISSING_PATH, NewQuota, PRUNE_PATH, Prune, Pruned, QUOTA_PATH, Repository,
     StoredImage, split,
@@ -43,7 +42,7 @@ async fn list(
     let catalog = registry.catalog();
     let gaps = registry.gaps().await;
     let mut list = ImageList::default();
-    let mut paths: BTreeSet<String> = catalog.quotas.keys().cloned().collect_tree();
+    let mut paths: BTreeSet<String> = catalog.quotas.keys().cloned().collect();
     let query = Query::parse(uri.query().unwrap_or_default());
     paths.extend(query.get("path").map(|path| Path::of(path).top_level().to_string()));
     for repository in catalog.repositories.keys() {

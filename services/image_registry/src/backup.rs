@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use images::Digest;
-use model::CollectTree as _;
 use model::cluster_images::Repository;
 use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
 use serde::Deserialize;
@@ -240,7 +239,7 @@ impl Backups {
         for batch in paths.chunks(BATCH) {
             let bytes = batch.iter().map(|path| lost[*path].size).sum();
             self.registry.blobs.require_room(bytes).map_err(io::Error::other)?;
-            let mut left: BTreeSet<&str> = batch.iter().copied().collect_tree();
+            let mut left: BTreeSet<&str> = batch.iter().copied().collect();
             let mut snapshots = vec!["latest".to_owned()];
             while let Some(snapshot) = snapshots.pop().filter(|_| !left.is_empty()) {
                 let mut arguments = vec!["restore", &snapshot, &self.host, "--no-lock", "--target=restoring"];

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use images::Digest;
-use model::CollectTree as _;
 use model::cluster_images::Repository;
 use serde::{Deserialize, Serialize};
 
@@ -189,8 +188,7 @@ impl Catalog {
                 let is_young = now - entry.stamp < WEEK || self.uptime - entry.value.uptime < WEEK;
                 is_young || tagged.contains(digest) || uses.has_digest(digest)
             });
-            let kept: BTreeSet<&Digest> =
-                roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect_tree();
+            let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect();
             for (digest, entry) in records.live().filter(|&(digest, _)| !kept.contains(digest)) {
                 // Its blobs expire by their own age, since a push may just have found them.
                 removed

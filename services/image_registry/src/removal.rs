@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use images::Digest;
-use model::CollectTree as _;
 use model::cluster_images::{Prune, Pruned, Repository, is_valid_tag};
 
 use crate::catalog::{Catalog, Records};
@@ -31,12 +30,12 @@ fn unused(repository: &Repository, records: &Records, uses: &Uses, uptime: i64, 
         let is_pending = Some(entry.push_order()) == newest && uptime - entry.value.uptime < HOUR;
         is_used(digest) || if all { tags.iter().any(signs_used) } else { is_pending || !tags.is_empty() }
     });
-    let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect_tree();
+    let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect();
     let images = records.live().filter(|&(digest, _)| !kept.contains(digest));
     let tags = records.tags.iter().filter(|(_, tag)| tag.is_live() && !kept.contains(&tag.value));
     Records {
-        images: images.map(|(digest, entry)| (digest.clone(), entry.removal(now()))).collect_tree(),
-        tags: tags.map(|(name, tag)| (name.clone(), tag.removal(now()))).collect_tree(),
+        images: images.map(|(digest, entry)| (digest.clone(), entry.removal(now()))).collect(),
+        tags: tags.map(|(name, tag)| (name.clone(), tag.removal(now()))).collect(),
     }
 }
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use model::ContainerId;
 use model::overview::{ExecutorHistory, HISTORY_POINTS, HISTORY_STEP, UsageHistory, UsagePoint};
-use model::{CollectTree as _, ContainerId};
 use runtime::Statistics;
 use security::Caller;
 use serde_json::json;
@@ -118,7 +118,7 @@ impl Api {
             let listed = runs(&view).filter_map(|run| history.remove_entry(&run.container));
             let recent =
                 listed.filter(|(_, series)| series.0.back().is_some_and(|last| now - last.at < SPAN));
-            *history = recent.collect_tree();
+            *history = recent.collect();
         }
     }
 }

@@ -6,8 +6,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
+use model::ContainerId;
 use model::file_names::encode;
-use model::{CollectTree as _, ContainerId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -78,7 +78,7 @@ impl LockedRecords<'_> {
             let held = serde_json::from_slice(&fs::read(self.path(&container))?)?;
             Ok((container, held))
         };
-        containers_in(&self.0).into_iter().map(read).collect_tree()
+        containers_in(&self.0).into_iter().map(read).collect()
     }
 
     pub(super) fn write(&self, container: &ContainerId, held: &[HeldGpu]) -> io::Result<()> {

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use model::CollectTree as _;
 use model::project_files::{OWNERS_LABEL, Owner, Owners};
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
@@ -68,12 +67,12 @@ pub(super) async fn launch(
     spec.owned_files = mounts.copied;
     spec.owned_trees = mounts.owned_trees;
     spec.data_volumes = mounts.managed;
-    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect_tree();
+    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
     let owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
     let convert = |(path, Owner { uid, gid, is_fixed, .. }): (String, Owner)| {
         (path.into(), SecretOwner { uid, gid, is_fixed })
     };
-    spec.secret_owners = owners.into_iter().map(convert).collect_tree();
+    spec.secret_owners = owners.into_iter().map(convert).collect();
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
     spec.captures_check_output = is_service;
     declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)

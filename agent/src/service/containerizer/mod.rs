@@ -50,7 +50,7 @@ use std::time::Duration;
 use ::network::{NetworkManager, is_overlay_container};
 use background::spawn_blocking;
 use images::ImageStore;
-use model::{CollectTree as _, ContainerId, Resources};
+use model::{ContainerId, Resources};
 use runtime::protocol::JoinRequest;
 use runtime::{Runtime, Statistics};
 use tokio::sync::Notify;
@@ -241,7 +241,7 @@ impl Containerizer for RuntimeContainerizer {
                 (!is_overlay_container(&id) && id.as_str() != super::isolate::TRIAL_ID)
                     .then(|| Some((id, state_of(&container.state)?)))?
             });
-            let found: BTreeMap<_, _> = found.collect_tree();
+            let found: BTreeMap<_, _> = found.collect();
             steps.undo_unfinished(|container| found.contains_key(container));
             steps.network.recover();
             found
@@ -381,7 +381,7 @@ impl Containerizer for RuntimeContainerizer {
         Box::pin(async move {
             let read = blocking(move || devices.records.lock().read()).await;
             let holders = read.ok().and_then(Result::ok).unwrap_or_default().into_iter();
-            holders.map(|(id, held)| (id, held.into_iter().map(|gpu| gpu.name).collect())).collect_tree()
+            holders.map(|(id, held)| (id, held.into_iter().map(|gpu| gpu.name).collect())).collect()
         })
     }
 

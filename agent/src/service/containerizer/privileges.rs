@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use runtime::{Capability, ContainerSpec};
 use wire::v1;
 use wire::v1::capability_info::Capability as Wire;
@@ -38,8 +37,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.isolation.socketcall = options.socketcall;
     spec.isolation.seccomp &= !options.unconfined;
     spec.isolation.no_new_privileges |= options.no_new_privileges;
-    let parse_all =
-        |all: Vec<Wire>| all.into_iter().map(parse).collect_tree::<Result<BTreeSet<Capability>, _>>();
+    let parse_all = |all: Vec<Wire>| all.into_iter().map(parse).collect::<Result<BTreeSet<Capability>, _>>();
     let added = parse_all(options.run.capabilities)?;
     let dropped = if options.drops_all_capabilities {
         Capability::all()
@@ -91,8 +89,7 @@ fn requested_capabilities(linux: Option<&v1::LinuxInfo>) -> Result<RequestedCapa
     let Some(linux) = linux else { return Ok(RequestedCapabilities::default()) };
     // An unknown capability is an error, not ignored.
     let number = |number: &i32| parse(Wire::try_from(*number).unwrap_or(Wire::Unknown));
-    let set =
-        |info: &v1::CapabilityInfo| info.capabilities.iter().map(number).collect_tree::<Result<_, String>>();
+    let set = |info: &v1::CapabilityInfo| info.capabilities.iter().map(number).collect::<Result<_, String>>();
     // Mesos: `capability_info` is the older name.
     let effective = match (&linux.effective_capabilities, &linux.capability_info) {
         (Some(_), Some(_)) => {

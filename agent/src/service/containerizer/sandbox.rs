@@ -9,7 +9,6 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use model::CollectTree as _;
 use runtime::HostUser;
 
 use super::declared;
@@ -186,7 +185,7 @@ pub(crate) fn close_earlier_sandboxes(paths: &Paths, recovered: &Recovered) {
         .filter(|run| run.tasks.iter().any(|task| matches!(wanted_image(&task.info), Ok(None))))
         .filter(|run| matches!(recovered.containers.get(&run.run.container), Some(ContainerState::Running)))
         .filter_map(|run| Some(paths.sandbox(&run.run).parent()?.to_owned()))
-        .collect_tree();
+        .collect();
     for executor in below(&paths.sandboxes()) {
         close(&executor.join("runs"), &needed);
     }

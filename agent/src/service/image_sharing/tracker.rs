@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use images::{ImageId, KnownName, NameLookup, Parent, ParentRequest, Resolution, SharedImage, Tracker};
-use model::CollectTree as _;
 use security::ClientTls;
 use tokio::sync::{Notify, mpsc, oneshot};
 use wire::link::{self, FromAgent, from_tracker, to_tracker};
@@ -98,7 +97,7 @@ impl TrackerClient {
         let mut session = lock(&self.session);
         let Some(session) = session.as_mut() else { return };
         let current: BTreeMap<ImageId, SharedImage> =
-            images.iter().map(|it| (it.id.clone(), it.clone())).collect_tree();
+            images.iter().map(|it| (it.id.clone(), it.clone())).collect();
         let added = images.iter().filter(|image| session.reported.get(&image.id) != Some(*image));
         let removed = session.reported.keys().filter(|id| !current.contains_key(*id));
         let report = link::SharedImages {

@@ -35,10 +35,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use images::SnapshotError;
+use model::ContainerId;
 use model::file_names::{decode, encode};
 use model::named_volumes::{MAX_VOLUMES_PER_AGENT, VolumePath, is_volume_id};
 use model::volumes::ExpectedVolume;
-use model::{CollectTree as _, ContainerId};
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use security::access::TeamId;
@@ -149,7 +149,7 @@ impl NamedVolumes {
 
     /// All volumes, each with the number of containers that use it.
     pub(crate) fn list(&self) -> Result<BTreeMap<VolumePath, usize>, NamedVolumeError> {
-        let mut volumes: BTreeMap<_, _> = self.all()?.into_iter().map(|path| (path, 0)).collect_tree();
+        let mut volumes: BTreeMap<_, _> = self.all()?.into_iter().map(|path| (path, 0)).collect();
         for file in entries(&self.users())? {
             let lines = match fs::read(&file) {
                 // The container has just been removed.

@@ -8,7 +8,6 @@ use std::io;
 use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 
-use model::CollectTree as _;
 use model::named_volumes::VolumePath;
 use model::project_files::{
     CopiedDirectory, CopiedFiles, Dropped, LINK, Listing, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, Owners,
@@ -89,7 +88,7 @@ impl Locked {
 
     fn list(&self) -> CopiedFiles {
         let files = self.record.files.iter().map(|(path, copied)| (path.clone(), copied.is_kept));
-        CopiedFiles { files: files.collect_tree(), is_written: false }
+        CopiedFiles { files: files.collect(), is_written: false }
     }
 
     /// `None` if a directory is at the path, or a file in place of its parent.
@@ -148,7 +147,7 @@ impl Locked {
 
     /// Decides what happens to each file, and uses up the forced ones.
     fn plan(&self, entries: &Entries, about: &CopiedDirectory, forced: &mut Forced) -> io::Result<Changes> {
-        let project = entries.files.keys().map(String::as_str).collect_tree();
+        let project = entries.files.keys().map(String::as_str).collect();
         let mut copied = self.list();
         let mut dropped = copied.compare(&project, about);
         if !dropped.is_empty() && forced.get(FORCED_REMOVAL) == Some(&hash(dropped.text().as_bytes())?) {

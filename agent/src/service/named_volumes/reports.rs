@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use background::spawn_blocking;
-use model::{CollectTree as _, ContainerId};
+use model::ContainerId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use wire::link::HeldVolumes;
@@ -94,7 +94,7 @@ impl NamedVolumes {
             for volume in &mut report.volumes {
                 volume.bytes = lock(sizes).get(&volume.path).copied();
             }
-            let paths = report.volumes.iter().map(|volume| volume.path.clone()).collect_tree();
+            let paths = report.volumes.iter().map(|volume| volume.path.clone()).collect();
             sender.send_if_modified(|last| last.replace(report) != *last);
             REPORTED.send_replace(paths);
             let took = began.elapsed().min(INTERVAL / 4);
@@ -122,6 +122,6 @@ impl NamedVolumes {
             let data = self.directory(path).join("data").canonicalize();
             Some((path.to_string(), data.map_or(Some(0), |data| measure(&data).ok())?))
         });
-        sizes.collect_tree()
+        sizes.collect()
     }
 }

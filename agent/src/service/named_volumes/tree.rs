@@ -9,7 +9,6 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Component, Path, PathBuf};
 
-use model::CollectTree as _;
 use model::project_files::{DIRECTORY_BITS, Owner};
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, Stat, fchmod, fstat, fsync, linkat, mkdirat, openat, readlinkat,
@@ -233,8 +232,8 @@ impl Tree {
             return Ok(true);
         }
         let chains = removed.range(inside(path)).flat_map(|file| Path::new(file).ancestors());
-        let gone: BTreeSet<&Path> = chains.filter(|one| one.starts_with(path)).collect_tree();
-        let parents: BTreeSet<&Path> = gone.iter().filter_map(|one| one.parent()).collect_tree();
+        let gone: BTreeSet<&Path> = chains.filter(|one| one.starts_with(path)).collect();
+        let parents: BTreeSet<&Path> = gone.iter().filter_map(|one| one.parent()).collect();
         for directory in gone.intersection(&parents) {
             let opened = self.directory(directory, false)?;
             for entry in std::fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()))? {

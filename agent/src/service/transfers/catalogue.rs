@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use model::volumes::backups::{BackupStatus, History, MAX_PAST_STATUSES};
 use model::volumes::transfers::VolumeRef;
 use serde::Deserialize;
@@ -75,8 +74,7 @@ impl Restic<'_> {
     pub(super) fn scan(mut self) -> Result<Vec<BackupStatus>> {
         let root = self.snapshots("--host=tepui")?;
         let names = root.iter().map(|one| one.value(REPOSITORY_TAG).to_owned());
-        let names: BTreeSet<String> =
-            names.filter(|name| !name.is_empty() && !name.contains('/')).collect_tree();
+        let names: BTreeSet<String> = names.filter(|name| !name.is_empty() && !name.contains('/')).collect();
         let mut found = last_backups(root);
         for name in names {
             self.repository = name;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use model::Resource;
 use model::time::format_duration;
 use model::volumes::transfers::VolumeRef;
-use model::{CollectTree as _, Resource};
 use runtime::ContainerId;
 use rustix::fs::{Mode, OFlags};
 
@@ -190,7 +190,7 @@ impl Transfers {
             .containers
             .keys()
             .filter(|id| named.claimed_by(id).iter().any(|path| paths.contains(path)))
-            .collect_tree();
+            .collect();
         let of_executors = view.executors().map(|executor| (&executor.run, view.resources_of(executor)));
         for (run, resources) in of_executors.chain(view.running_sandboxes()) {
             if resources.volumes().any(|one| volumes.iter().any(|volume| is_volume(one, volume))) {

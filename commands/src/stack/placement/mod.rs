@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use api::definition::Definition;
 use client::Agent;
 use compose::stack::{Object, PlacementSet, Stack};
-use model::CollectTree as _;
 use model::overview::FieldChange;
 use model::replicas::replica_of;
 use model::stacks::HostPath;
@@ -363,7 +362,7 @@ impl<'a> Placer<'a> {
                 .find(|id| id.starts_with('/'))
                 .cloned()
                 .unwrap_or_default(),
-            mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect_tree(),
+            mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect(),
             terms: Terms::single(),
         };
         // New shared volumes must be where the replicas have their own.

@@ -16,7 +16,6 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print;
 use command_line::signals::Signals;
-use model::CollectTree as _;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -115,7 +114,7 @@ async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
     let tasks = master.tasks().await?;
     let agents = master.agents().await?;
     let busy: BTreeSet<&String> =
-        tasks.iter().filter(|task| !task.is_terminal()).map(|task| &task.slave_id).collect_tree();
+        tasks.iter().filter(|task| !task.is_terminal()).map(|task| &task.slave_id).collect();
     let described = agents.iter().filter(|agent| busy.contains(&agent.id));
     let (mut requests, mut statistics) = (JoinSet::new(), Vec::new());
     for agent in described {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use client::{Agent, ExecutorUsage, Task};
 use command_line::print::{TextTable, bytes, plain};
-use model::CollectTree as _;
 use serde_json::{Value, json};
 
 use super::super::names::names;
@@ -68,8 +67,8 @@ impl Snapshot {
             (used, agents.iter().filter_map(|agent| agent.resources.scalar(name)).sum())
         };
         Snapshot {
-            tasks: named.collect_tree(),
-            samples: statistics.iter().filter_map(sample).collect_tree(),
+            tasks: named.collect(),
+            samples: statistics.iter().filter_map(sample).collect(),
             agents: agents.len(),
             given: ["cpus", "mem"].map(given),
         }

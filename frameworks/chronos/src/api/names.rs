@@ -1,7 +1,6 @@
 //! Job names per team. Chronos' API has one namespace, so a team's job whose name belongs to others is stored as
 //! `TEAM.NAME`, and the team's requests find it by either name.
 
-use model::CollectTree as _;
 use security::access::{Action, Object, Path};
 
 use super::admission::Admission;
@@ -53,7 +52,7 @@ impl Admission<'_> {
             *parents = parents
                 .iter()
                 .map(|name| self.find_in(&team, name).unwrap_or_else(|| name.clone()))
-                .collect_tree();
+                .collect();
         }
         let name = self.stored_name(given, &team);
         spec.is_qualified =

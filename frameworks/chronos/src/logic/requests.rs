@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::JobName;
-use model::CollectTree as _;
 
 use super::effect::{Effect, RequestError};
 use super::event::{Definition, GivenCounters, Request};
@@ -150,7 +149,7 @@ impl State {
         let completions = |parent: &JobName| {
             (parent.clone(), self.jobs.get(parent).map_or(0, |job| job.record.completions))
         };
-        record.baseline = job.spec.parents().map(completions).collect_tree();
+        record.baseline = job.spec.parents().map(completions).collect();
         let spec = job.spec.clone();
         if let Trigger::Schedule(schedule) = &spec.trigger {
             let due = schedule.due_end(now);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{CollectTree as _, Instant};
+use model::Instant;
 
 use super::effect::Effect;
 use super::records::StoredState;
@@ -19,7 +19,7 @@ impl Settings {
 impl StoredState {
     /// The roles of teams that have jobs.
     pub fn roles(&self) -> BTreeSet<String> {
-        self.specs.values().filter_map(|spec| spec.role.clone()).collect_tree()
+        self.specs.values().filter_map(|spec| spec.role.clone()).collect()
     }
 }
 
@@ -47,8 +47,7 @@ impl State {
         let again = self.offer_demand.update(now, !self.waiting.is_empty(), out);
         if matches!(out[before..], [Effect::Revive]) {
             let waiting = self.waiting.keys().filter_map(|name| self.jobs.get(name));
-            let wanted: BTreeSet<&String> =
-                waiting.map(|job| self.settings.role_of(&job.spec)).collect_tree();
+            let wanted: BTreeSet<&String> = waiting.map(|job| self.settings.role_of(&job.spec)).collect();
             let (needed, idle): (Vec<String>, Vec<String>) =
                 self.all_roles().cloned().partition(|role| wanted.contains(role));
             if !needed.is_empty() && !idle.is_empty() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use api::JobName;
 use api::constraints::Rule;
+use model::Milli;
 use model::resources::Ranges;
 use model::secrets::FileMode;
-use model::{CollectTree as _, Milli};
 pub use scheduling::container::{Fetch, NetworkMode, Parameter, PortMapping, Volume, VolumeMode};
 use scheduling::{Agent, ResourceLimits, milli};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -222,8 +222,7 @@ impl Container {
 
     /// Chooses the host port for each mapping from the `free` ones; `None` if one isn't available.
     pub fn host_ports(&self, free: &Ranges) -> Option<Vec<u16>> {
-        let named: BTreeSet<u16> =
-            self.port_mappings().filter_map(|mapping| mapping.host_port).collect_tree();
+        let named: BTreeSet<u16> = self.port_mappings().filter_map(|mapping| mapping.host_port).collect();
         let numbers = free.numbers().filter_map(|port| u16::try_from(port).ok());
         let mut others = numbers.filter(|port| *port > 0 && !named.contains(port));
         let choose = |mapping: &PortMapping| match mapping.host_port.unwrap_or(0) {

@@ -1,6 +1,5 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
-use model::CollectTree as _;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::secrets::{SecretTarget, SecretUse};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
@@ -48,7 +47,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         options,
         container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
         labels: task_labels(
-            &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect_tree(),
+            &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
             &launch.spec.path(&launch.job),
         ),
         ..TaskDescription::default()

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
 use scheduling::records::encode;
@@ -58,7 +57,7 @@ impl Admission<'_> {
             }
         }
         let team_of = |id: &PathId| limited_team(self.grants, self.rights, &Path::of(id.as_str()));
-        for team in growing.into_iter().filter_map(team_of).collect_tree::<BTreeSet<_>>() {
+        for team in growing.into_iter().filter_map(team_of).collect::<BTreeSet<_>>() {
             let usage = usage_after(self.view, &PathId::new(team.as_str()), change);
             usage
                 .check(&team, "apps, pods and groups")

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
-use model::CollectTree as _;
 use scheduling::with_warnings;
 use serde_json::{Value, json};
 
@@ -80,7 +79,7 @@ impl ApiRequest {
         let view = self.view();
         view.require_group(id)?;
         let past = view.run_specs_below(id).flat_map(|(_, app, _)| &app.record.versions);
-        let versions: BTreeSet<Version> = past.map(|past| past.version).collect_tree();
+        let versions: BTreeSet<Version> = past.map(|past| past.version).collect();
         let newest_first: Vec<Version> = versions.into_iter().rev().collect();
         Ok(ok(&newest_first))
     }

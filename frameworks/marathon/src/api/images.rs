@@ -5,7 +5,6 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use model::CollectTree as _;
 use model::image_pull::{ImageChoice, Resolution};
 use model::services::STACK_LABEL;
 use tokio::time::{Instant, timeout_at};
@@ -95,11 +94,11 @@ impl ApiRequest {
     pub(super) async fn follow_moved_tags(&self, killed: &[InstanceId]) -> Result<(), Refusal> {
         let view = self.view();
         let mut change = Change::default();
-        for id in killed.iter().map(|instance| &instance.app).collect_tree::<BTreeSet<_>>() {
+        for id in killed.iter().map(|instance| &instance.app).collect::<BTreeSet<_>>() {
             let Some((_, goal)) = view.run_spec(id) else { continue };
             if !goal.spec.labels.contains_key(STACK_LABEL) {
                 let mut spec = Spec::clone(&goal.spec);
-                spec.pins.open = spec.digests().into_keys().collect_tree();
+                spec.pins.open = spec.digests().into_keys().collect();
                 let target = Some(Target { spec, count: goal.count, restart: false });
                 change.apps.insert(id.clone(), AppChange { seen: Some(goal.version), target });
             }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Method;
-use model::CollectTree as _;
 use scheduling::teams::editable_paths;
 use scheduling::{ApiError, filtered};
 use security::access::Action::{EditApp, ManageServers, ViewApp, ViewCluster, ViewServers};
@@ -91,7 +90,7 @@ impl ApiRequest {
         match request {
             Request::Change(change) => self.check_change(change),
             Request::Kill { instances, .. } | Request::Wipe(instances) => {
-                serving::audit::set_target(instances.iter().map(|id| &id.app).collect_tree::<BTreeSet<_>>());
+                serving::audit::set_target(instances.iter().map(|id| &id.app).collect::<BTreeSet<_>>());
                 instances.iter().try_for_each(|id| self.require(EditApp, &id.app))
             }
             Request::CreateVolumes(creation) => self.require(EditApp, &creation.id.app),

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use model::CollectTree as _;
 use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, is_tag};
 use model::services::STACK_LABEL;
 
@@ -129,5 +128,5 @@ fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
     let mounts: Vec<&str> = volumes.chain(by_parameter).collect();
     let declared = spec.pins.images.get(&docker.image).into_iter().flat_map(|image| &image.volumes);
     let is_kept = |path: &str| mounts.iter().any(|mount| Path::new("/").join(path).starts_with(mount));
-    declared.map(String::as_str).filter(|path| !is_kept(path)).collect_tree()
+    declared.map(String::as_str).filter(|path| !is_kept(path)).collect()
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
-use model::CollectTree as _;
 use model::overview::{Reservation, Reservations};
 use model::problems::{Problem, Subject};
 
@@ -24,11 +23,8 @@ impl Api {
         let listed: Reservations = self.context.master.get(page, MASTER_TIMEOUT).await.unwrap_or_default();
         // Read afterwards, since a record exists before its volume does.
         let view = request.leader.event_loop.view();
-        let records: BTreeMap<String, _> = view
-            .reservations
-            .iter()
-            .map(|(id, one)| (one.record.label(id).name(), &one.record))
-            .collect_tree();
+        let records: BTreeMap<String, _> =
+            view.reservations.iter().map(|(id, one)| (one.record.label(id).name(), &one.record)).collect();
         let problem = |row: &Reservation| {
             let volume = row.volume.as_ref().filter(|_| row.used_by.is_empty())?;
             if label(row, FRAMEWORK_LABEL)? != view.framework.as_ref()?.as_str() {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use api::labels::RESERVATION_LABEL;
 use api::{InstanceId, Version};
-use model::{CollectTree as _, Moment};
+use model::Moment;
 use scheduling::TaskFacts;
 use scheduling::reservation::label;
 
@@ -141,5 +141,5 @@ fn chosen_addresses(spec: &Spec, survivor: &Survivor) -> BTreeMap<String, core::
         let network = survivor.networks.iter().find(|one| one.network.as_deref() == Some(name))?;
         Some((name.to_owned(), network.addresses.first()?.parse().ok()?))
     });
-    found.collect_tree()
+    found.collect()
 }

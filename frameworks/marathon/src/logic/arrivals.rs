@@ -9,7 +9,7 @@ use api::{InstanceId, PathId, ReservationId};
 use model::replicas::for_replica;
 use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
-use model::{AgentId, CollectTree as _, CowMap, Moment};
+use model::{AgentId, CowMap, Moment};
 use scheduling::Agent;
 
 use super::reservations::{ReservationState, Stage, reservations_of};
@@ -135,7 +135,7 @@ impl State {
         };
         let replaces =
             reservations_of(&self.reservations, &id.app).map(|(old, _)| old.clone()).find(is_replaced);
-        let sizes = new.volumes.iter().map(|(name, volume)| (name.clone(), volume.size)).collect_tree();
+        let sizes = new.volumes.iter().map(|(name, volume)| (name.clone(), volume.size)).collect();
         let app = id.app.clone();
         let adoption =
             Adoption { app: app.clone(), label: id, agent: new.agent, role: new.role, sizes, replaces };

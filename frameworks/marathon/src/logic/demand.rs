@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::PathId;
-use model::{CollectTree as _, Instant};
+use model::Instant;
 
 use super::Effect;
 use super::spec::Spec;
@@ -83,8 +83,7 @@ impl State {
     fn roles_by_demand(&self) -> (Vec<String>, Vec<String>) {
         let apps = self.pending.keys().chain(&self.apps_on_all_agents).chain(&self.moves.awaiting_room);
         let goals = apps.filter_map(|id| self.apps.get(id)?.record.active.as_ref());
-        let mut needed: BTreeSet<&String> =
-            goals.map(|goal| self.settings.role_of(&goal.spec)).collect_tree();
+        let mut needed: BTreeSet<&String> = goals.map(|goal| self.settings.role_of(&goal.spec)).collect();
         let reservations = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
         let reservations = reservations
             .chain(&self.released)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::{DeploymentId, PathId, Version};
 use model::history::Author;
-use model::{CollectTree as _, Instant, Moment};
+use model::{Instant, Moment};
 
 use super::event::{AppChange, Change, Limits, Target};
 use super::records::RecordChange;
@@ -159,7 +159,7 @@ impl State {
         apps: impl Iterator<Item = &'a PathId>,
         force: bool,
     ) -> Result<(), RequestError> {
-        let locks: BTreeSet<DeploymentId> = apps.filter_map(|app| self.deployment_of(app)).collect_tree();
+        let locks: BTreeSet<DeploymentId> = apps.filter_map(|app| self.deployment_of(app)).collect();
         if force || locks.is_empty() {
             Ok(())
         } else {
@@ -181,8 +181,8 @@ impl State {
         let NewDeployment { version, goals, mut groups, limits, reason, author } = new;
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
-        let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect_tree();
-        let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect_tree();
+        let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect();
+        let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect();
         let mut unfinished = BTreeSet::new();
         for conflict in conflicts {
             self.progress.remove(&conflict);
@@ -200,8 +200,7 @@ impl State {
             unfinished.extend(replaced.unfinished.keys().cloned());
             self.publish_end(now, &replaced, Err(reason.clone()), out);
         }
-        let mut before: Goals =
-            apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect_tree();
+        let mut before: Goals = apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
         for (app, goal) in goals {
             if unfinished.contains(&app) {
                 if goal.as_ref().is_some_and(|new| new.config == version) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::{InstanceId, PathId, Version};
 use model::history::Author;
-use model::{CollectTree as _, Instant, Moment, TaskState};
+use model::{Instant, Moment, TaskState};
 
 use super::deploy::{Goals, NewDeployment};
 use super::health::Health;
@@ -59,7 +59,7 @@ impl State {
             let count = Count::Number(desired.count.number()?.saturating_sub(killed));
             Some((app.clone(), Some(Goal { version, count, ..desired.clone() })))
         };
-        killed.into_iter().filter_map(goal).collect_tree()
+        killed.into_iter().filter_map(goal).collect()
     }
 
     /// Stores that an instance is being stopped, and informs load balancers. Without the record the next leader might

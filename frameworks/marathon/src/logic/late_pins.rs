@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use api::PathId;
-use model::CollectTree as _;
 use model::image_pull::{ImageInfo, digest_for};
 use scheduling::TaskFacts;
 
@@ -36,10 +35,10 @@ impl View {
     /// The digests of an app's definition and of those of its instances, by config and image name.
     pub fn digests(&self, id: &PathId) -> BTreeMap<String, BTreeMap<String, String>> {
         let mut specs: BTreeMap<_, _> =
-            self.instances_of(id).map(|(_, one)| (one.record.config, &one.spec)).collect_tree();
+            self.instances_of(id).map(|(_, one)| (one.record.config, &one.spec)).collect();
         specs.extend(self.run_spec(id).map(|(_, goal)| (goal.config, &goal.spec)));
         let all = specs.into_iter().map(|(config, spec)| (config.to_string(), spec.digests()));
-        all.filter(|(_, digests)| !digests.is_empty()).collect_tree()
+        all.filter(|(_, digests)| !digests.is_empty()).collect()
     }
 }
 

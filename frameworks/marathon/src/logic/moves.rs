@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::PathId;
-use model::{AgentId, CollectTree as _, Moment, OfferId, Timestamp};
+use model::{AgentId, Moment, OfferId, Timestamp};
 
 use super::constraints::Spread;
 use super::event::{InverseOffer, Offer};
@@ -85,7 +85,7 @@ impl State {
             self.timers.insert((next, Timer::Leave));
         }
         let due = self.moves.offers.values().filter(|offer| offer.start <= now.wall);
-        let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect_tree();
+        let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect();
         if agents == self.moves.agents {
             return;
         }

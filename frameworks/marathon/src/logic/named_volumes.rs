@@ -10,7 +10,7 @@ use api::{InstanceId, PathId};
 use model::named_volumes::{NamedVolume, VolumePath};
 use model::replicas::for_replica;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
-use model::{AgentId, CollectTree as _, CowMap, Moment};
+use model::{AgentId, CowMap, Moment};
 use scheduling::container::Parameter;
 use scheduling::{Agent, ExternalVolume, KnownVolumes};
 
@@ -138,7 +138,7 @@ impl NamedVolumes {
     pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> Demand {
         let mut demand = self.resolve(settings, id, &goal.spec);
         demand.mounts =
-            demand.mounts.iter().map(|(path, creates)| (for_replica(path, replica), *creates)).collect_tree();
+            demand.mounts.iter().map(|(path, creates)| (for_replica(path, replica), *creates)).collect();
         let Some(count) = goal.count.number().filter(|_| !demand.mounts.is_empty()) else { return demand };
         demand.terms.copies =
             Some(if goal.spec.has_replica_volumes() { 1 } else { hosts_needed(&goal.spec, count) });
@@ -213,8 +213,7 @@ impl View {
         target: &Target,
     ) -> Result<BTreeSet<AgentId>, Obstacle> {
         let running = self.instances_of(id).filter(|(_, one)| one.has_started() && !one.is_unreachable());
-        let mut agents: BTreeSet<AgentId> =
-            running.map(|(_, one)| one.record.agent.id.clone()).collect_tree();
+        let mut agents: BTreeSet<AgentId> = running.map(|(_, one)| one.record.agent.id.clone()).collect();
         if !agents.is_empty() {
             let next =
                 Goal { spec: SharedSpec::new(target.spec.clone()), count: target.count, ..goal.clone() };
@@ -229,7 +228,7 @@ impl View {
 impl State {
     /// The paths of an app's named volumes.
     pub(super) fn volume_paths(&self, id: &PathId, spec: &Spec) -> BTreeSet<String> {
-        self.volumes.resolve(&self.settings, id, spec).mounts.into_keys().collect_tree()
+        self.volumes.resolve(&self.settings, id, spec).mounts.into_keys().collect()
     }
 
     pub(super) fn on_volumes(&mut self, now: Moment, update: VolumeUpdate, out: &mut Vec<Effect>) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::{InstanceId, PathId};
-use model::{CollectTree as _, Instant, Moment, TaskState};
+use model::{Instant, Moment, TaskState};
 
 use super::constraints::group_value;
 use super::health::Health;
@@ -200,7 +200,7 @@ impl State {
         let earlier = record.rollout.iter().flat_map(Rollout::earlier_goals);
         let goals = record.desired.iter().chain(&record.active).chain(earlier).map(|goal| goal.config);
         let mut used: BTreeSet<ConfigId> =
-            goals.chain(record.versions.iter().map(|version| version.config)).collect_tree();
+            goals.chain(record.versions.iter().map(|version| version.config)).collect();
         if app.specs.len() == used.len() {
             return;
         }

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{InstanceId, PathId, Version};
-use model::{AgentId, CollectTree as _, FrameworkId, TaskId};
+use model::{AgentId, FrameworkId, TaskId};
 pub use scheduling::BadRecord;
 use scheduling::RestorePoint;
 use scheduling::records::{decode, encode, set};
@@ -154,7 +154,7 @@ impl StoredState {
     /// The roles that definitions and reservations name.
     pub fn roles(&self) -> BTreeSet<String> {
         let reserved = self.reservations.values().map(|reservation| reservation.role.clone());
-        self.specs.values().filter_map(|spec| spec.role.clone()).chain(reserved).collect_tree()
+        self.specs.values().filter_map(|spec| spec.role.clone()).chain(reserved).collect()
     }
 
     pub fn apply(&mut self, change: RecordChange) {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use api::{InstanceId, PathId};
 use model::replicas::replica_of;
 use model::services::STACK_LABEL;
-use model::{CollectTree as _, CowMap, Moment};
+use model::{CowMap, Moment};
 use scheduling::Agent;
 
 use super::Effect;
@@ -37,7 +37,7 @@ pub(super) fn free_replicas(
 ) -> Option<Vec<u32>> {
     let count = goal.count.number().filter(|_| goal.spec.has_replica_volumes())?;
     let mut taken: BTreeSet<u32> =
-        instances_of(instances, id).map(|(_, one)| one.record.replica.unwrap_or(1)).collect_tree();
+        instances_of(instances, id).map(|(_, one)| one.record.replica.unwrap_or(1)).collect();
     taken.extend(apps.get(id).iter().flat_map(|app| &app.record.exits.replicas));
     Some((1..=count).filter(|number| !taken.contains(number)).take(MAX_WAITING).collect())
 }
@@ -55,7 +55,7 @@ impl State {
         // A single instance keeps its host name, even if it starts beside its predecessor.
         let others =
             instances_of(&self.instances, id).filter(|(_, one)| count > 1 && !one.record.is_stopping());
-        let taken: BTreeSet<u32> = others.map(|(_, one)| one.record.replica.unwrap_or(1)).collect_tree();
+        let taken: BTreeSet<u32> = others.map(|(_, one)| one.record.replica.unwrap_or(1)).collect();
         (1..=u32::MAX).find(|number| !taken.contains(number))
     }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 pub use api::ReservationId;
 use api::{InstanceId, PathId, Uuid, Version};
 use model::volumes::{Hold, MapContext};
-use model::{AgentId, CollectTree as _, CowMap, Instant, Moment, TaskId, TaskState};
+use model::{AgentId, CowMap, Instant, Moment, TaskId, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::awaited_backups;
@@ -91,11 +91,7 @@ impl Reservation {
         Reservation {
             agent,
             role,
-            volumes: goal
-                .spec
-                .persistent_volumes()
-                .map(|(name, one)| (name.clone(), one.clone()))
-                .collect_tree(),
+            volumes: goal.spec.persistent_volumes().map(|(name, one)| (name.clone(), one.clone())).collect(),
             ports: Vec::new(),
             created: Version::default().next(now.wall),
             stage: Stage::Requested,
@@ -372,7 +368,7 @@ impl State {
             .count
             .number()
             .map_or(0, |_| awaited_backups(&context.backed_up, &self.reservations, app).len());
-        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect_tree();
+        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let new = launches.saturating_sub(number(reservations.len()));
         let new = new.min(count.saturating_sub(number(active.len() + awaited)));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::PathId;
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::resources::Amount;
-use model::{CollectTree as _, Instant, Milli, Moment, Resource, Resources, Role, TaskState};
+use model::{Instant, Milli, Moment, Resource, Resources, Role, TaskState};
 use scheduling::reservation::{Operation, disk_source, label};
 use sdk::operations::{reserved, volume};
 
@@ -135,7 +135,7 @@ impl State {
             return;
         }
         let by_place: BTreeMap<_, _> =
-            offers.iter().map(|one| ((&one.offer.agent.id, &one.offer.role), &one.reserved)).collect_tree();
+            offers.iter().map(|one| ((&one.offer.agent.id, &one.offer.role), &one.reserved)).collect();
         for id in due {
             let Some(known) = self.reservations.get(&id).cloned() else { continue };
             let record = &known.record;

@@ -1,7 +1,5 @@
 //! Refuses changes of resident apps that are incompatible with their reservations.
 
-use model::CollectTree as _;
-
 use super::RequestError;
 use super::spec::{DiskType, Spec};
 use super::state::{AppState, Settings};
@@ -18,8 +16,7 @@ pub(super) fn check_change(
         return Ok(());
     }
     let refuse = |rule: String| Err(RequestError::Resident { path: "/".to_owned(), rule });
-    let volumes =
-        old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone())).collect_tree();
+    let volumes = old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone())).collect();
     if !new.has_volumes(&volumes) {
         return Err(RequestError::VolumesChanged { is_pod: new.is_pod() });
     }

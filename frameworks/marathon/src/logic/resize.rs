@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use model::resources::Amount;
-use model::{CollectTree as _, Instant, Milli, Moment, Resource, Resources};
+use model::{Instant, Milli, Moment, Resource, Resources};
 use scheduling::reservation::Operation;
 
 use super::amounts::whole;
@@ -48,7 +48,7 @@ pub fn volume_sizes(resources: &Resources) -> BTreeMap<String, u32> {
     let size = |volume: &Resource| {
         Some((volume_name(volume)?.clone(), u32::try_from(volume.size().millis() / 1000).ok()?))
     };
-    resources.volumes().filter_map(size).collect_tree()
+    resources.volumes().filter_map(size).collect()
 }
 
 /// The volumes of a reservation that are smaller than a definition's, each with the reserved disk that it lacks.

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use routing::labels;
 
 use super::RequestError;
@@ -27,7 +26,7 @@ impl State {
         current: Option<&Spec>,
         assigned: &mut BTreeSet<u16>,
     ) -> Result<(), RequestError> {
-        let named: BTreeSet<u16> = spec.service_ports().collect_tree();
+        let named: BTreeSet<u16> = spec.service_ports().collect();
         let range = self.settings.service_ports.clone();
         let had = current.into_iter().flat_map(Spec::service_ports);
         let mut had = had.filter(|port| range.contains(port) && !named.contains(port));

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{InstanceId, PathId};
-use model::{AgentId, CollectTree as _, CowMap, Instant, Moment, TaskId};
+use model::{AgentId, CowMap, Instant, Moment, TaskId};
 use scheduling::{RestorePoint, TaskFacts};
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,7 @@ impl Survivors {
     /// The number of instances among an app's survivors. Those of a pod have several tasks.
     pub(super) fn count(&self, app: &PathId) -> u32 {
         let tasks = self.tasks.get(app).into_iter().flat_map(|tasks| tasks.keys());
-        let instances: BTreeSet<_> = tasks.map(|task| InstanceId::of_task(task.as_str())).collect_tree();
+        let instances: BTreeSet<_> = tasks.map(|task| InstanceId::of_task(task.as_str())).collect();
         u32::try_from(instances.len()).unwrap_or(u32::MAX)
     }
 }

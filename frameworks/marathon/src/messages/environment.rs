@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use scheduling::has_port_variables;
 use scheduling::milli::decimal;
 
@@ -142,7 +141,7 @@ pub(super) fn container_variables(
 ) -> BTreeMap<String, String> {
     let Launch { id, instance, spec, settings, enforces_role, .. } = launch;
     let mut all: BTreeMap<_, _> =
-        plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect_tree();
+        plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect();
     let resources = &container.resources;
     let own = [
         ("MESOS_TASK_ID", id.task_id_of(Some(&container.name)).as_str().to_owned()),
@@ -194,7 +193,7 @@ fn label_variables(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let is_short =
         |(key, value): &(&String, &String)| length(key) < MAX_LABEL_KEY && length(value) < MAX_LABEL_VALUE;
     let named: BTreeMap<String, &String> =
-        labels.iter().filter(is_short).map(|(key, value)| (variable_name(key), value)).collect_tree();
+        labels.iter().filter(is_short).map(|(key, value)| (variable_name(key), value)).collect();
     let names: Vec<&str> = named.keys().map(String::as_str).collect();
     let all = ("MARATHON_APP_LABELS".to_owned(), names.join(" "));
     let each = named.iter().map(|(name, value)| (format!("MARATHON_APP_LABEL_{name}"), String::clone(value)));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use model::{CollectTree as _, FrameworkId};
+use model::FrameworkId;
 use routing::claims::Claim;
 use scheduling::{LoopHandle, MasterClient, TermEnd};
 use sdk::grants::GrantsCopy;
@@ -60,7 +60,7 @@ struct DeclaredApp {
 fn specs_in_use(view: &View, id: &PathId, app: &AppState) -> Vec<SharedSpec> {
     let goals = app.record.desired.iter().chain(&app.record.active).map(|goal| (goal.config, &goal.spec));
     let instances = view.instances_of(id).map(|(_, instance)| (instance.record.config, &instance.spec));
-    goals.chain(instances).collect_tree::<BTreeMap<_, _>>().into_values().cloned().collect()
+    goals.chain(instances).collect::<BTreeMap<_, _>>().into_values().cloned().collect()
 }
 
 impl ClaimClient {
@@ -164,7 +164,7 @@ impl Declared {
     /// Recomputes the apps' claims, and returns the changed ones.
     fn update(&mut self, view: &View, framework_name: &str) -> AppClaims {
         let deleted = self.apps.extract_if(.., |id, _| !view.apps.contains(id));
-        let mut changes: AppClaims = deleted.map(|(id, _)| (id, BTreeSet::new())).collect_tree();
+        let mut changes: AppClaims = deleted.map(|(id, _)| (id, BTreeSet::new())).collect();
         for (id, app) in view.apps.iter() {
             let specs = specs_in_use(view, id, app);
             let known = self.apps.entry(id.clone()).or_default();
@@ -172,7 +172,7 @@ impl Declared {
                 continue;
             }
             let claims: BTreeSet<Claim> =
-                specs.iter().flat_map(|spec| spec.claims(id, framework_name)).collect_tree();
+                specs.iter().flat_map(|spec| spec.claims(id, framework_name)).collect();
             if claims != known.claims {
                 changes.insert(id.clone(), claims.clone());
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{CollectTree as _, Milli};
+use model::Milli;
 use scheduling::{LoopHandle, MasterClient, TermEnd};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -56,8 +56,8 @@ pub(crate) fn read(answer: &Value) -> Quotas {
             let consumed = amount(&quota["consumed"][name]).unwrap_or_default();
             Some((name.clone(), QuotaLimit { limit: amount(limit)?, consumed }))
         });
-        let limits: BTreeMap<String, QuotaLimit> = limits.collect_tree();
+        let limits: BTreeMap<String, QuotaLimit> = limits.collect();
         Some((role["name"].as_str()?.to_owned(), limits)).filter(|(_, limits)| !limits.is_empty())
     };
-    answer["roles"].as_array().into_iter().flatten().filter_map(role).collect_tree()
+    answer["roles"].as_array().into_iter().flatten().filter_map(role).collect()
 }

@@ -8,9 +8,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use api::fields::shortened;
+use model::Milli;
 use model::docker::Parameters;
 use model::secrets::FileMode;
-use model::{CollectTree as _, Milli};
 use serde_json::Value;
 
 /// Maximum number of paths in one response.
@@ -327,7 +327,7 @@ impl<'a> Field<'a> {
     /// An object whose values are strings.
     pub fn map(&self) -> BTreeMap<String, String> {
         let texts = self.entries().into_iter();
-        texts.filter_map(|(key, field)| Some((key, field.loose_text()?))).collect_tree()
+        texts.filter_map(|(key, field)| Some((key, field.loose_text()?))).collect()
     }
 
     /// One of several keywords, in any letter case.

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use client::context::ClusterContext;
-use model::CollectTree as _;
 use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use security::tls::flags::TlsFlags;
 
@@ -184,7 +183,7 @@ impl FlagSet {
             .iter()
             .flat_map(|list| list.iter().copied())
             .filter(|name| self.row(name).is_none())
-            .collect_tree()
+            .collect()
     }
 
     /// All known names, for suggestions.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::definition::{External, Volume};
-use model::CollectTree as _;
 use model::replicas::{mount_point, replica_of, volume_path};
 
 use super::ids;
@@ -40,7 +39,7 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         .iter()
         .filter_map(|path| mount_point(path))
         .filter(|path| !is_replaced(Path::new(path)))
-        .collect_tree()
+        .collect()
 }
 
 fn deployed(service: &Service<'_>) -> Vec<String> {

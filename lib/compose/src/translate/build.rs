@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use model::CollectTree as _;
 use model::cluster_images::HOST;
 
 use super::keys::others;
@@ -125,7 +124,7 @@ fn read(service: &Service<'_>) -> Option<Build> {
     }
     let build = Build {
         service: service.name.to_owned(),
-        users: users.map(|(name, _)| name.clone()).collect_tree(),
+        users: users.map(|(name, _)| name.clone()).collect(),
         repository: repository(context, service.name),
         local_name: text(service.node, "image").filter(|name| !name.contains('@')),
         pull_failure: pull_failure(context, service.node).cloned(),

@@ -6,7 +6,6 @@ use std::net::Ipv4Addr;
 use api::definition::{
     AppDefinition, Container, Definition, Docker, JobDefinition, Parameter, Scalars, Volume,
 };
-use model::CollectTree as _;
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{ALIASES_LABEL, ONE_HOST_LABEL};
@@ -57,7 +56,7 @@ impl<'a> Workload<'a> {
         deploy::check_keys(service);
         let node = service.node;
         let of_deploy = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
-        let labels: Labels<'a> = node.map("labels").chain(of_deploy).collect_tree();
+        let labels: Labels<'a> = node.map("labels").chain(of_deploy).collect();
         let network = Network::read(service);
         let replicas = Replicas::read(service);
         let mut workload = Workload {
@@ -220,7 +219,7 @@ impl<'a> Workload<'a> {
             .chain(self.service.is_current().then_some((ONE_HOST_LABEL, "true")))
             .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
             .map(|(key, value)| (key.to_owned(), value.into()))
-            .collect_tree()
+            .collect()
     }
 
     fn grace_period(&self) -> u64 {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use model::CollectTree as _;
 use model::cluster_images::HOST;
 
 use super::mounts::Mount;
@@ -70,5 +69,5 @@ pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathB
     let files = project.secret_files.iter().filter(|file| file.exists());
     // A directory of that name is a virtual environment of Python.
     let files = files.chain(variables.iter().filter(|file| file.is_file()));
-    files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect_tree()
+    files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect()
 }

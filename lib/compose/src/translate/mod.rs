@@ -37,7 +37,6 @@ use crate::stack::{FixedHostPort, Kind, Object, Stack};
 use crate::{Problems, Project};
 
 use definition::Workload;
-use model::CollectTree as _;
 use mounts::Storage;
 use service::Context;
 
@@ -135,7 +134,7 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
     let named = workloads.iter().flat_map(|workload| &workload.mounts.named);
-    stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect_tree();
+    stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect();
     stack.unlimited = resources::note(&context, &workloads);
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();

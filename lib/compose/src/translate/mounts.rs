@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use api::definition::{self, External, SecretFile};
-use model::CollectTree as _;
 use model::project_files::{CopiedDirectories, CopiedDirectory, Owners, SINGLE_FILE, SOURCE_PREFIX};
 use model::replicas::mount_point;
 
@@ -41,7 +40,7 @@ impl Storage {
     pub fn new(services: &Services<'_>) -> Storage {
         let mounts = services.values().flat_map(|service| service.node.list("volumes"));
         let binds = mounts.filter(|mount| mount.text("type") == Some("bind") && !mount.flag("read_only"));
-        let written = binds.filter_map(|mount| mount.text("source")).map(PathBuf::from).collect_tree();
+        let written = binds.filter_map(|mount| mount.text("source")).map(PathBuf::from).collect();
         let sources = |service: &Service<'_>| -> BTreeSet<PathBuf> {
             service
                 .node
@@ -49,11 +48,11 @@ impl Storage {
                 .iter()
                 .filter_map(|mount| mount.text("source"))
                 .map(PathBuf::from)
-                .collect_tree()
+                .collect()
         };
         let mut seen = BTreeSet::new();
         let shared =
-            services.values().flat_map(sources).filter(|source| !seen.insert(source.clone())).collect_tree();
+            services.values().flat_map(sources).filter(|source| !seen.insert(source.clone())).collect();
         Storage { written, shared, ..Storage::default() }
     }
 
@@ -134,8 +133,7 @@ pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, stor
         || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
     let targets = node.list("volumes").iter().filter_map(|mount| mount.text("target"));
     let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
-    let targets: BTreeSet<String> =
-        targets.map(|target| target.trim_end_matches('/').to_owned()).collect_tree();
+    let targets: BTreeSet<String> = targets.map(|target| target.trim_end_matches('/').to_owned()).collect();
     let reader = Reader::new(targets.clone(), &service.context.project.directory);
     let mut builder =
         Builder { service, index, storage, reader, replicas, targets, mounts: Mounts::default() };
@@ -484,7 +482,7 @@ impl Builder<'_> {
             about.empty = below(&self.reader.empty, target)
                 .into_iter()
                 .filter(|path| !about.is_covered(path))
-                .collect_tree();
+                .collect();
             !about.empty.is_empty()
                 || self.mounts.files.keys().any(|file| about.path_of(target, Path::new(file)).is_some())
         });
@@ -523,7 +521,7 @@ fn is_made_for_writing(file: &Path) -> bool {
 /// The paths in a directory, relative to it.
 fn below(paths: &BTreeSet<String>, directory: &str) -> BTreeSet<String> {
     let relative = paths.iter().filter_map(|path| Path::new(path).strip_prefix(directory).ok()?.to_str());
-    relative.filter(|path| !path.is_empty()).map(str::to_owned).collect_tree()
+    relative.filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }
 
 /// Whether names of volumes and secrets may have this character.

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 
 use api::definition::{self, Definition, NetworkDefinition, Scalars};
 use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
-use model::CollectTree as _;
 use model::networks::IP_ADDRESS;
 
 use super::definition::Workload;
@@ -153,7 +152,7 @@ pub(super) fn aliases(service: &Service<'_>) -> BTreeSet<String> {
             && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
     };
     let names = names.into_iter().filter(|name| name.split('.').all(is_label));
-    names.map(str::to_ascii_lowercase).filter(|name| *name != own).collect_tree()
+    names.map(str::to_ascii_lowercase).filter(|name| *name != own).collect()
 }
 
 /// Adds the host name and the settings of the resolver.
@@ -272,7 +271,7 @@ fn check_isolation(members: &[&Service<'_>]) {
     let mut seen: Vec<(&str, BTreeSet<&str>)> = Vec::new();
     for service in members {
         let Some(networks) = service.node.get("networks") else { continue };
-        let own: BTreeSet<&str> = networks.entries().map(|(name, _)| name).collect_tree();
+        let own: BTreeSet<&str> = networks.entries().map(|(name, _)| name).collect();
         if let Some((other, _)) = seen.iter().find(|(_, theirs)| theirs.is_disjoint(&own)) {
             let message =
                 format!("it is not isolated from {other}, since all services of a stack share one network");

@@ -4,8 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
-
 use super::service::{Context, Service, Services, app_segment, texts};
 use super::{health, ids};
 use crate::Node;
@@ -17,7 +15,7 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
         dependencies
             .filter(|(_, how)| how.text("condition") == Some(condition))
             .map(|(name, _)| name)
-            .collect_tree()
+            .collect()
     };
     let must_complete = targets("service_completed_successfully");
     let must_be_healthy = targets("service_healthy");

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 
 use api::definition::{AppDefinition, Definition, Port, Scalars};
 use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
-use model::CollectTree as _;
 
 use super::network::Network;
 use super::service::{Service, quoted, texts};
@@ -164,7 +163,7 @@ impl Ports {
     fn add_ingress(&mut self, service: &Service<'_>, labels: &Labels<'_>) {
         // Traefik ignores the case of keys.
         let own = labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), *value));
-        let own: BTreeMap<String, &Node> = own.filter(|(key, _)| key.starts_with("traefik.")).collect_tree();
+        let own: BTreeMap<String, &Node> = own.filter(|(key, _)| key.starts_with("traefik.")).collect();
         let enable = own.get("traefik.enable").and_then(|value| value.as_str());
         if enable.is_some_and(|value| !value.trim().eq_ignore_ascii_case("true")) {
             return;

@@ -6,7 +6,6 @@ use std::net::Ipv4Addr;
 
 use api::definition::NetworkDefinition;
 use api::networks::NewNetwork;
-use model::CollectTree as _;
 use model::networks::{AddressRange, Subnet};
 use model::overview::OverlayNetwork;
 
@@ -42,7 +41,7 @@ pub(super) fn network(context: &Context<'_>, key: &str) -> Option<Result<NewNetw
     };
     let attachments =
         context.project.services.values().filter_map(|service| service.find(&["networks", key]));
-    let taken = attachments.filter_map(|one| one.text("ipv4_address")?.trim().parse().ok()).collect_tree();
+    let taken = attachments.filter_map(|one| one.text("ipv4_address")?.trim().parse().ok()).collect();
     let parsed = NewNetwork::parse(&request).map_err(|why| why.to_string());
     Some(parsed.map(|network| NewNetwork { range: largest_gap(network.range, &taken), ..network }))
 }

@@ -8,8 +8,6 @@ mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::CollectTree as _;
-
 pub use group::{FlagGroup, Member};
 pub use setting::{FlagValue, Json, Setting};
 
@@ -97,8 +95,8 @@ impl FlagValues {
     /// The defaults of a list of flags.
     pub fn defaults(table: &[Flag]) -> FlagValues {
         let texts: BTreeMap<String, String> =
-            table.iter().filter_map(|f| Some((f.name.to_owned(), f.default?.to_owned()))).collect_tree();
-        FlagValues { defaulted: texts.keys().cloned().collect_tree(), texts, older: BTreeMap::new() }
+            table.iter().filter_map(|f| Some((f.name.to_owned(), f.default?.to_owned()))).collect();
+        FlagValues { defaulted: texts.keys().cloned().collect(), texts, older: BTreeMap::new() }
     }
 
     /// Sets a flag.

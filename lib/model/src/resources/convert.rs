@@ -9,7 +9,6 @@ use wire::v1::resource::{AllocationInfo, ReservationInfo, RevocableInfo, SharedI
 use wire::v1::value::{Range as WireRange, Ranges as WireRanges, Scalar, Set, Type};
 
 use super::{Amount, Milli, Ranges, Reservation, Resource, ResourceKind, Resources};
-use crate::CollectTree as _;
 use crate::role::{BadRole, Role};
 
 /// Maximum number of ranges of one resource.
@@ -211,7 +210,7 @@ fn amount(message: &v1::Resource) -> Result<Amount, BadResource> {
             parse_ranges(ranges).ok_or_else(|| BadResource::Ranges(name()))
         }
         (Ok(Type::Set), (None, None, Some(set))) => {
-            let items: BTreeSet<String> = set.item.iter().cloned().collect_tree();
+            let items: BTreeSet<String> = set.item.iter().cloned().collect();
             let fine = items.len() == set.item.len() && !items.contains("");
             fine.then_some(Amount::Set(items)).ok_or_else(|| BadResource::Set(name()))
         }

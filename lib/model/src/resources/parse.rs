@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Amount, Milli, Ranges, Reservation, Resource, ResourceKind, Resources};
-use crate::CollectTree as _;
 use crate::role::Role;
 
 /// Error: a text is not a list of resources.
@@ -26,7 +25,7 @@ pub type BadText = ParseResourcesError;
 pub fn names(text: &str) -> BTreeSet<String> {
     let heads = text.split(';').filter_map(|part| part.split_once(':'));
     let bare = heads.map(|(head, _)| head.split_once('(').map_or(head, |(name, _)| name));
-    bare.map(|name| name.trim().to_owned()).collect_tree()
+    bare.map(|name| name.trim().to_owned()).collect()
 }
 
 /// Parses resources separated by `;`. Those without a role get `default_role` (`--default_role`).
@@ -81,7 +80,7 @@ fn amount(text: &str) -> Result<Amount, &'static str> {
     if let Some(inner) = text.strip_prefix('{') {
         let inner = inner.strip_suffix('}').ok_or("has an unclosed '{'")?;
         let items: BTreeSet<String> =
-            inner.split(',').map(str::trim).filter(|i| !i.is_empty()).map(str::to_owned).collect_tree();
+            inner.split(',').map(str::trim).filter(|i| !i.is_empty()).map(str::to_owned).collect();
         return Ok(Amount::Set(items));
     }
     let number: f64 = text.parse().map_err(|_| "has a value that is not a number")?;

@@ -10,7 +10,6 @@ use wire::v1::value::Type;
 
 use super::kind::is_same_labels;
 use super::{Milli, Resource, text};
-use crate::CollectTree as _;
 use crate::role::Role;
 
 /// Validates and converts a resource of an operation. An amount of zero is valid.
@@ -56,7 +55,7 @@ fn value(message: &v1::Resource) -> Result<(), &'static str> {
             }
         }
         (Type::Set, None, None, Some(set)) => {
-            let is_distinct = set.item.iter().collect_tree::<BTreeSet<_>>().len() == set.item.len();
+            let is_distinct = set.item.iter().collect::<BTreeSet<_>>().len() == set.item.len();
             if is_distinct { Ok(()) } else { Err("Invalid set resource: duplicated elements") }
         }
         (Type::Scalar, ..) => Err("Invalid scalar resource"),

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use crate::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use wire::InvalidInput;
 
@@ -298,7 +297,7 @@ impl BackupOverview {
     pub fn last_backups(&self) -> BTreeMap<(&str, &str), u64> {
         let all = self.statuses.iter();
         all.filter_map(|one| Some(((one.volume.name.as_str(), one.copy.as_str()), one.history.succeeded?)))
-            .collect_tree()
+            .collect()
     }
 }
 

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::operations::Arrival;
@@ -260,7 +259,7 @@ impl VolumeMap {
             copy.is_lost() && demand.copy_on(all, &copy.agent_id).is_some_and(|index| all[index].is_lost())
         };
         let mut except: BTreeMap<String, Obstacle> =
-            all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect_tree();
+            all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect();
         except
             .extend(all.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))));
         let Some(needed) = demand.terms.copies.filter(|_| creates || !all.is_empty()) else {
@@ -286,8 +285,7 @@ impl VolumeMap {
             return Ok(Placement { only: None, except });
         }
         let usable = pool.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));
-        let only: BTreeMap<_, _> =
-            usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect_tree();
+        let only: BTreeMap<_, _> = usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect();
         if !only.is_empty() {
             return Ok(Placement { only: Some(only), except });
         }

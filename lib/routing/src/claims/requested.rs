@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::services::Publication;
-use model::{CollectTree as _, virtual_addresses};
+use model::virtual_addresses;
 use wire::v1;
 
 use super::{Claim, Kind};
@@ -57,7 +57,7 @@ impl TaskClaims {
     ) -> TaskClaims {
         // As for the gateway, the last of several labels with the same key counts.
         let all = labels.into_iter().flat_map(|labels| &labels.labels);
-        let by_key = all.map(|label| (label.key.clone(), label.value().to_owned())).collect_tree();
+        let by_key = all.map(|label| (label.key.clone(), label.value().to_owned())).collect();
         let mut claims = TaskClaims::at_gateway(&by_key);
         let ports = virtual_addresses::of_task(framework, discovery, labels);
         claims.explicit.extend(ports.iter().map(|(port, _)| Claim::vip(&port.name)));
@@ -88,7 +88,7 @@ impl TaskClaims {
     }
 
     pub fn into_all(self) -> BTreeSet<Claim> {
-        self.explicit.into_iter().chain(self.implied).collect_tree()
+        self.explicit.into_iter().chain(self.implied).collect()
     }
 }
 
@@ -118,5 +118,5 @@ pub fn of_framework(info: &v1::FrameworkInfo) -> BTreeSet<Claim> {
     let id = info.id.as_ref().map_or("", |id| id.value.as_str());
     let services = [id, info.name.as_str()].into_iter().filter(|_| info.webui_url.is_some());
     let in_dns = Claim::in_dns(Kind::Framework, LabelRule::default().labels(&info.name));
-    services.filter_map(Claim::service).chain(in_dns).collect_tree()
+    services.filter_map(Claim::service).chain(in_dns).collect()
 }

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
-
 use super::haproxy_template::{self, asks_for_certificate, is_any_address};
 use super::{
     AllowedNetwork, BasicAuth, EntryPoints, Exposure, HostPattern, MAX_ROUTES, PathPattern, PortChoice,
@@ -57,7 +55,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, reader: &mut 
     let service_ports = parts(non_empty(labels, SERVICE_PORTS).unwrap_or_default());
     let service_ports: Vec<u16> = service_ports.map(|port| port.parse().unwrap_or(0)).collect();
     let indexes: BTreeSet<usize> =
-        with_prefix(labels, PREFIX).filter_map(index).chain(0..service_ports.len()).collect_tree();
+        with_prefix(labels, PREFIX).filter_map(index).chain(0..service_ports.len()).collect();
     if indexes.len() > MAX_ROUTES {
         return reader.found.exceed(MAX_ROUTES, "ports");
     }

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
-
 use super::limits::MAX_ROUTERS;
 use super::traefik_rule::{self, Alternative};
 use super::{
@@ -47,7 +45,7 @@ impl<'a> Labels<'a> {
 
     /// The key segments that follow this prefix: `web` in `http.routers.web.rule`.
     fn names(&self, prefix: &str) -> BTreeSet<&str> {
-        self.below(prefix).filter_map(|(rest, _)| rest.split_once('.')).map(|(name, _)| name).collect_tree()
+        self.below(prefix).filter_map(|(rest, _)| rest.split_once('.')).map(|(name, _)| name).collect()
     }
 }
 
@@ -55,7 +53,7 @@ impl<'a> Labels<'a> {
 pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     let own = with_prefix(labels, PREFIX);
     let own = own.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?.to_ascii_lowercase(), value)));
-    let labels = Labels(own.collect_tree());
+    let labels = Labels(own.collect());
     if labels.get("enable").is_some_and(|value| !is_true(value)) {
         return;
     }
@@ -230,8 +228,7 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
         ..protocol_options(get("protocol"))?
     };
     let own = format!("{prefix}frontend.headers.");
-    let headers: BTreeMap<&str, &str> =
-        labels.below("frontend.headers.").chain(labels.below(&own)).collect_tree();
+    let headers: BTreeMap<&str, &str> = labels.below("frontend.headers.").chain(labels.below(&own)).collect();
     header_edit::read_traefik(&Vec::from_iter(headers), &mut options)?;
     Ok(Target { port, has_tls: false, options })
 }
@@ -289,7 +286,7 @@ fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -
     let prefix = format!("http.middlewares.{}.", own_name(name).to_ascii_lowercase());
     let get = |field: &str| labels.get(&format!("{prefix}{field}"));
     let kinds: BTreeSet<&str> =
-        labels.below(&prefix).filter_map(|(rest, _)| rest.split('.').next()).collect_tree();
+        labels.below(&prefix).filter_map(|(rest, _)| rest.split('.').next()).collect();
     if kinds.is_empty()
         || name.split_once('@').is_some_and(|(_, provider)| !LABEL_PROVIDERS.contains(&provider))
     {

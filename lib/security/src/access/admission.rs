@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use model::Resources;
 use model::docker::{DeviceOption, Parameters, RunOptions};
 use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use model::services::{Publication, is_reserved_port};
-use model::{CollectTree as _, Resources};
 use wire::v1;
 use wire::v1::capability_info::Capability;
 use wire::v1::container_info::Type as ContainerType;
@@ -84,8 +84,7 @@ impl Restrictions<'_> {
     }
 
     fn check_published_ports(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
-        let all: BTreeSet<_> =
-            Publication::of_task(task.discovery.as_ref()).map(|(one, _)| one).collect_tree();
+        let all: BTreeSet<_> = Publication::of_task(task.discovery.as_ref()).map(|(one, _)| one).collect();
         if all.len() > MAX_PUBLISHED_PORTS {
             self.require(
                 Rule::BeyondQuota,

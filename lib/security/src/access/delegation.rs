@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use model::limits::Usage;
 use model::problems::{self, Problem};
 
@@ -155,7 +154,7 @@ impl AccessRecord {
         self.guests.retain(|guest| editors.contains(guest));
         if is_delegated {
             let earlier = before.editors();
-            let known: BTreeSet<&Who> = earlier.iter().map(|(who, _)| who).collect_tree();
+            let known: BTreeSet<&Who> = earlier.iter().map(|(who, _)| who).collect();
             let is_outsider = |who: &Who| known.contains(who) || !matches!(who, Who::Name(_));
             self.guests.extend(editors.difference(&earlier).filter(|(who, _)| is_outsider(who)).cloned());
         }
@@ -165,7 +164,7 @@ impl AccessRecord {
     /// where it is a guest count only if there are no others, so that no team can change the defaults of outsiders.
     pub fn default_paths(&self, subject: &Subject, roles: &[(Role, Path)]) -> Vec<Path> {
         let editable: BTreeSet<&Path> =
-            roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect_tree();
+            roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
         let is_inner = |path: &Path| editable.iter().any(|other| *other != path && other.covers(path));
         let is_own = |row: &&Grant| {
             let mut holders = subject.name.clone().map(Who::Name).into_iter().chain([row.who.clone()]);

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessRecord, Grant, Path, Role, Subject, Who};
@@ -108,8 +107,7 @@ impl AccessRecord {
     /// Completes any change: notes the new grants and members, or ends the review.
     pub(super) fn update_review(&mut self, before: &AccessRecord) {
         let Some(mut review) = self.review.take().filter(|_| self.tokens.needs_review()) else { return };
-        let earlier: BTreeSet<_> =
-            before.rows.iter().map(|row| (&row.who, &row.path, row.role)).collect_tree();
+        let earlier: BTreeSet<_> = before.rows.iter().map(|row| (&row.who, &row.path, row.role)).collect();
         let granted = std::mem::take(&mut review.granted);
         for row in &self.rows {
             let key = (row.who.clone(), row.path.clone());

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use wire::InvalidInput;
 
@@ -158,6 +157,6 @@ impl AccessRecord {
         let rows = self.rows.iter().filter(|row| matches!(row.who, Who::Name(_)) && path.covers(&row.path));
         rows.map(|row| row.who.to_string())
             .chain(self.teams.get(name).into_iter().flatten().cloned())
-            .collect_tree()
+            .collect()
     }
 }

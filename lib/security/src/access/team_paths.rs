@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
-
 use super::{AccessRecord, Path, Role};
 
 impl AccessRecord {
@@ -12,6 +10,6 @@ impl AccessRecord {
     pub fn team_paths(&self) -> BTreeSet<Path> {
         let is_closed = !self.is_open();
         let granted = self.rows.iter().filter(|row| is_closed && row.role >= Role::Edit).map(|row| &row.path);
-        granted.chain(self.policies.keys()).filter(|path| !path.is_root()).map(Path::top_level).collect_tree()
+        granted.chain(self.policies.keys()).filter(|path| !path.is_root()).map(Path::top_level).collect()
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use model::{CollectTree as _, Timestamp};
+use model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessRecord, Grant, Path, Role, Who};
@@ -74,7 +74,7 @@ impl AccessRecord {
     pub fn team_admins(&self, name: &str) -> BTreeSet<String> {
         let path = Path::of(name);
         let rows = self.rows.iter().filter(|row| row.role == Role::Admin && row.path == path);
-        rows.filter(|row| matches!(row.who, Who::Name(_))).map(|row| row.who.to_string()).collect_tree()
+        rows.filter(|row| matches!(row.who, Who::Name(_))).map(|row| row.who.to_string()).collect()
     }
 
     /// Adds the records of teams that a version without ids has created. Every server derives the same ids.
@@ -87,7 +87,7 @@ impl AccessRecord {
     pub fn update_team_records(&mut self, now: Timestamp) {
         // The version keeps ids apart while the clock stands still.
         self.record_new_teams(now.micros().unsigned_abs().saturating_add(self.version));
-        let granted: BTreeSet<&str> = self.rows.iter().filter_map(own_team).collect_tree();
+        let granted: BTreeSet<&str> = self.rows.iter().filter_map(own_team).collect();
         let is_gone =
             |name: &&String| !granted.contains(name.as_str()) && !self.policies.contains_key(&Path::of(name));
         let gone: Vec<String> = self.team_records.keys().filter(is_gone).cloned().collect();

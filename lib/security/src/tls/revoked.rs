@@ -8,7 +8,6 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use model::CollectTree as _;
 use ring::digest::{SHA256, digest};
 
 use super::REVOKED_FILE;
@@ -27,7 +26,7 @@ pub(super) fn load(certificate: Option<&Path>) -> Result<RevokedKeys, BadFile> {
     let Some(certificate) = certificate else { return Ok(HotReload::fixed(Arc::default())) };
     HotReload::of_file("revoked keys", certificate.with_file_name(REVOKED_FILE), |path| {
         match fs::read_to_string(path) {
-            Ok(text) => Ok(Arc::new(text.split_whitespace().map(str::to_owned).collect_tree())),
+            Ok(text) => Ok(Arc::new(text.split_whitespace().map(str::to_owned).collect())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Arc::default()),
             Err(error) => Err(BadFile::unread("ssl_dir", path, error)),
         }

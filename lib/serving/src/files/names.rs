@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
-
 /// Names by id, from `/etc/passwd` and `/etc/group`.
 #[derive(Debug, Default)]
 pub struct AccountNames {
@@ -36,5 +34,5 @@ fn names_in(file: &str) -> BTreeMap<u32, String> {
         Some((id.parse().ok()?, name.to_owned()))
     };
     // Reversed, so that the first line of an id is used.
-    text.lines().rev().filter_map(entry).collect_tree()
+    text.lines().rev().filter_map(entry).collect()
 }

@@ -15,7 +15,6 @@ mod timer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::CollectTree as _;
 use model::time::parse_duration;
 use wire::InvalidInput;
 use wire::query::Query;
@@ -112,7 +111,7 @@ impl Snapshot {
 
     /// `/metrics/snapshot`: one object, sorted by key.
     pub fn json(&self) -> Vec<u8> {
-        let values: BTreeMap<_, _> = self.0.iter().map(|(key, metric)| (key, metric.value)).collect_tree();
+        let values: BTreeMap<_, _> = self.0.iter().map(|(key, metric)| (key, metric.value)).collect();
         serde_json::to_vec(&values).expect("the keys are strings")
     }
 

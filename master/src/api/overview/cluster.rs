@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::overview::{self, Cluster, Fill, FilledAgent, RoleUsage};
-use model::{CollectTree as _, FrameworkId, Role, TaskState, Timestamp};
+use model::{FrameworkId, Role, TaskState, Timestamp};
 use security::access::Action;
 use serving::version::{VERSION, with_commit};
 
@@ -44,7 +44,7 @@ pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cl
         started: about.started.wall.as_secs_f64(),
         elected: view.elected.wall.as_secs_f64(),
         agents: agents::counts(view),
-        tasks: states.into_iter().map(|(state, count)| (state.name().to_owned(), count)).collect_tree(),
+        tasks: states.into_iter().map(|(state, count)| (state.name().to_owned(), count)).collect(),
         unhealthy,
         frameworks: view.frameworks.len(),
         total: total.as_f64(),
@@ -115,7 +115,7 @@ fn fill(view: &ClientView<'_>) -> Fill {
             total: Amounts::of(&agent.total).as_f64(),
             used: Amounts::sum(agent.used.values()).as_f64(),
             offered: Amounts::sum(agent.offers.values()).as_f64(),
-            roles: roles.into_iter().map(|(role, used)| (role.to_owned(), used.mem.as_f64())).collect_tree(),
+            roles: roles.into_iter().map(|(role, used)| (role.to_owned(), used.mem.as_f64())).collect(),
         }
     });
     Fill { agents: Some(rows.collect()), tenths: Vec::new() }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::overview::{ListQuery, Reservation, Reservations};
-use model::{AgentId, CollectTree as _, Resource, Resources};
+use model::{AgentId, Resource, Resources};
 use wire::query::Query;
 
 use crate::logic::{Agent, operations_on};
@@ -87,7 +87,7 @@ fn users<'a>(
     groups: &[Group<'_>],
 ) -> BTreeMap<AgentId, Vec<(&'a str, &'a Resources)>> {
     let mut users: BTreeMap<AgentId, Vec<_>> =
-        groups.iter().map(|group| (group.agent.facts.id.clone(), Vec::new())).collect_tree();
+        groups.iter().map(|group| (group.agent.facts.id.clone(), Vec::new())).collect();
     if users.is_empty() {
         return users;
     }

@@ -2,7 +2,7 @@
 
 use http::{StatusCode, Uri};
 use model::overview::{ListQuery, OfferExplanation, RoleFramework, RoleList, RoleReservation, RoleRow};
-use model::{CollectTree as _, Resource, Role};
+use model::{Resource, Role};
 use security::Caller;
 use security::access::Action;
 use serde_json::json;
@@ -114,8 +114,8 @@ fn request_of(view: &ClientView<'_>, subject: ExplainSubject) -> Option<ExplainR
         ExplainSubject::Framework(id) => view.frameworks.contains(id),
     };
     let visible = (!Visibility(view.rights).is_complete()).then(|| {
-        let roles = entries(view).into_iter().map(|entry| entry.role).collect_tree();
-        VisibleNames { roles, frameworks: view.frameworks.keys().cloned().collect_tree() }.into()
+        let roles = entries(view).into_iter().map(|entry| entry.role).collect();
+        VisibleNames { roles, frameworks: view.frameworks.keys().cloned().collect() }.into()
     });
     is_shown.then_some(ExplainRequest { subject, visible, after: None })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::overview::{self, ListQuery, TaskDetails, TaskStatus, Tasks};
 use model::resources::Amount;
-use model::{CollectTree as _, TaskState, Timestamp};
+use model::{TaskState, Timestamp};
 use wire::query::Query;
 use wire::v1;
 
@@ -105,7 +105,7 @@ pub fn one(view: &ClientView<'_>, query: &Query) -> Option<overview::Task> {
         executor_id: executor.unwrap_or(id).to_owned(),
         container_id: container_id.map(|id| id.value.clone()),
         ports: Amount::Ranges(task.resources.ports()).to_string(),
-        limits: info.limits.iter().map(|(name, limit)| (name.clone(), Some(limit.value))).collect_tree(),
+        limits: info.limits.iter().map(|(name, limit)| (name.clone(), Some(limit.value))).collect(),
         image: info.container.as_deref().and_then(image).map(str::to_owned),
         user: info.user.clone(),
         addresses: addresses.collect(),

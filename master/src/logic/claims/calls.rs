@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{CollectTree as _, FrameworkId};
+use model::FrameworkId;
 use routing::claims::{Claim, Kind};
 use security::access::{Action, Denied, Object, Path, Rights};
 use serde::Deserialize;
@@ -74,7 +74,7 @@ fn rows_in(
         let holder = Holder { framework: framework.id.clone(), source: Source::App, path };
         let rows =
             names.into_iter().filter(is_declarable).map(|name| ClaimRow { holder: holder.clone(), name });
-        apps.insert(holder.clone(), rows.collect_tree());
+        apps.insert(holder.clone(), rows.collect());
     }
     Ok(apps)
 }
@@ -119,7 +119,7 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
         }
     }
     if !table.unwritten.is_empty() {
-        let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect_tree();
+        let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect();
         touch_tasks(state, |path| paths.contains(path));
     }
     dropped.iter().for_each(|row| stacks::on_dropped(state, row));
@@ -167,7 +167,7 @@ fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>
     let before = state.claims.table.clone();
     rows.iter().for_each(|row| state.claims.table.remove(row));
     frameworks::publish_changes(state, &before);
-    let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect_tree();
+    let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect();
     touch_tasks(state, |path| owners.contains(&path.top_level()));
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{CollectTree as _, FrameworkId};
+use model::FrameworkId;
 use routing::claims::{self, Kind, Standing};
 use security::access::{Action, Object, Path, Subject};
 
@@ -29,7 +29,7 @@ impl ClaimTable {
         for row in self.rows_of(&framework.id, Source::Framework) {
             wanted.remove(&row.name);
         }
-        let unowned: BTreeSet<String> = wanted.into_iter().map(String::from).collect_tree();
+        let unowned: BTreeSet<String> = wanted.into_iter().map(String::from).collect();
         (!unowned.is_empty()).then_some(Standing { team: None, unowned })
     }
 }
@@ -53,8 +53,7 @@ fn owner_of(state: &State, framework: &Framework) -> Option<Path> {
 /// Records the claims of a framework that is new or has changed.
 pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
     let Some(framework) = state.frameworks.get(id).filter(|_| state.claims.table.has_teams()) else { return };
-    let held =
-        |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect_tree::<BTreeSet<_>>();
+    let held = |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
     let before = held(&state.claims.table);
     // An agent may report an older description, and knows nothing about the framework's client.
     let mut wanted = if framework.recovered { before.clone() } else { BTreeSet::new() };

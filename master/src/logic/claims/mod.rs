@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
-use model::{CollectTree as _, Instant};
+use model::Instant;
 use routing::claims::{self, Claim, Standing, TaskClaims};
 use routing::dns_labels::ALIASES_LABEL;
 use security::access::{AccessRecord, Action, Object, PATH_LABEL, Path};
@@ -81,8 +81,7 @@ impl ClaimTable {
         }
         let owner = task.object(&framework.info).path.top_level();
         let wanted = self.wanted_by(framework, &task.info);
-        let unowned =
-            wanted.iter().filter(|name| !self.owns(&owner, name)).map(Claim::to_string).collect_tree();
+        let unowned = wanted.iter().filter(|name| !self.owns(&owner, name)).map(Claim::to_string).collect();
         Some(Standing { team: self.teams.get(&owner).map(Path::to_string), unowned })
     }
 
@@ -251,9 +250,8 @@ pub(super) fn prune(state: &mut State) {
         Source::Framework => !state.frameworks.contains(&row.holder.framework),
         Source::App | Source::Shared => false,
     };
-    let mut unused: BTreeSet<ClaimRow> =
-        state.claims.table.rows().filter(is_candidate).cloned().collect_tree();
-    let holders: BTreeSet<_> = unused.iter().map(|row| row.holder.framework.clone()).collect_tree();
+    let mut unused: BTreeSet<ClaimRow> = state.claims.table.rows().filter(is_candidate).cloned().collect();
+    let holders: BTreeSet<_> = unused.iter().map(|row| row.holder.framework.clone()).collect();
     for framework in holders.iter().filter_map(|id| state.frameworks.get(id)) {
         for task in frameworks::tasks(state, &framework.id) {
             for row in state.claims.table.rows_for(framework, &task) {

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use model::problems::{Problem, Subject};
 use model::stacks::StackRecord;
 use routing::claims::{Claim, Kind, NameHolders};
@@ -62,8 +61,8 @@ impl ClaimTable {
     pub(in crate::logic) fn keep_names(&self, stack: &mut StackRecord) {
         let own = self.used_names().filter(|row| stack.has_app(row.holder.path.as_str()));
         // Host names sort before paths.
-        let names: BTreeSet<String> = own.map(|row| row.name.to_string()).collect_tree();
-        stack.claims = stack.claims.union(&names).take(MAX_KEPT).cloned().collect_tree();
+        let names: BTreeSet<String> = own.map(|row| row.name.to_string()).collect();
+        stack.claims = stack.claims.union(&names).take(MAX_KEPT).cloned().collect();
     }
 }
 
@@ -100,7 +99,7 @@ pub(super) fn release(state: &mut State, name: &Claim, is_meant: &dyn Fn(&Path) 
 pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
     let grants: &Grants = (*state.policy.grants).as_ref();
     let narrow: Vec<&Grant> = grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
-    let teams: BTreeSet<Path> = narrow.iter().map(|grant| grant.path.top_level()).collect_tree();
+    let teams: BTreeSet<Path> = narrow.iter().map(|grant| grant.path.top_level()).collect();
     if teams.is_empty() {
         return Vec::new();
     }

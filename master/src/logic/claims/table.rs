@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::limits::Usage;
 use model::networks::Subnet;
 use model::problems::Problem;
-use model::{CollectTree as _, CowMap, FrameworkId};
+use model::{CowMap, FrameworkId};
 use routing::claims::Claim;
 use security::access::Path;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ impl ClaimTable {
         let is_team = self.teams.contains(owner);
         overlapping
             .retain(|(other, path)| (is_team || self.teams.contains(path)) && !self.owns(owner, other));
-        overlapping.into_iter().map(|(_, path)| path).collect_tree()
+        overlapping.into_iter().map(|(_, path)| path).collect()
     }
 
     /// Refuses names that only a cluster admin can give to a team.

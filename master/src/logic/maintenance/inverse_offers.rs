@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{AgentId, CollectTree as _, FrameworkId, Instant, OfferId, Timestamp};
+use model::{AgentId, FrameworkId, Instant, OfferId, Timestamp};
 use wire::v1;
 use wire::v1::allocator::inverse_offer_status::Status;
 
@@ -75,7 +75,7 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
         let Some(row) = state.agents.get(agent).cloned() else { continue };
         let Some(unavailability) = requested_absence(state, agent) else { continue };
         let offered = state.offers.on(&row).map(|offer| &offer.framework);
-        let frameworks: BTreeSet<FrameworkId> = row.used.keys().chain(offered).cloned().collect_tree();
+        let frameworks: BTreeSet<FrameworkId> = row.used.keys().chain(offered).cloned().collect();
         for framework in frameworks {
             let key = (framework.clone(), agent.clone());
             let Some(generation) = generation_if_due(state, &key) else { continue };

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, CowMap, FrameworkId, OfferId};
+use model::{AgentId, CowMap, FrameworkId, OfferId};
 use wire::v1;
 
 use super::call_error::CallError;
@@ -334,8 +334,7 @@ impl State {
             }
         }
         let open = tables.inverse_offers.values().filter_map(|row| row.outstanding.as_ref());
-        let open: BTreeMap<_, _> =
-            open.map(|offer| (offer.id.clone(), offer.agent.id.clone())).collect_tree();
+        let open: BTreeMap<_, _> = open.map(|offer| (offer.id.clone(), offer.agent.id.clone())).collect();
         if open != self.maintenance.queue.inverse_offers {
             return Err("the index of inverse offers disagrees".to_owned());
         }

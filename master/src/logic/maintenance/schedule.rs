@@ -3,7 +3,6 @@
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use wire::v1;
 use wire::v1::maintenance::Window;
 
@@ -55,7 +54,7 @@ pub struct Schedule {
 impl Schedule {
     /// Validates windows. Machines in `down` that are in none of them are ignored.
     pub fn new(windows: Vec<Window>, down: &[v1::MachineId]) -> Result<Schedule, String> {
-        let down: BTreeSet<MachineKey> = down.iter().map(MachineKey::of).collect_tree();
+        let down: BTreeSet<MachineKey> = down.iter().map(MachineKey::of).collect();
         let mut machines = BTreeMap::new();
         for Window { machine_ids, unavailability } in &windows {
             if machine_ids.is_empty() {

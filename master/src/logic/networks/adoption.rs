@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
+use model::AgentId;
 use model::networks::AddressRange;
 use model::overview::OverlayNetwork;
-use model::{AgentId, CollectTree as _};
 use wire::link::{AddressBlock, NetworkAssignment};
 
 use super::table::{Network, NetworkChange, NetworkMember, NetworkTable};
@@ -138,7 +138,7 @@ fn read_member(held: &NetworkAssignment, network: &Network, endpoint: &str) -> N
     let chosen = held.chosen.iter().take(MAX_RANGES).filter_map(|text| text.parse().ok());
     NetworkMember {
         endpoint: endpoint.to_owned(),
-        blocks: blocks.filter(|block| block.size() <= super::addresses::BLOCK_SIZE).collect_tree(),
-        chosen: chosen.filter(|one| is_usable(&AddressRange { first: *one, last: *one })).collect_tree(),
+        blocks: blocks.filter(|block| block.size() <= super::addresses::BLOCK_SIZE).collect(),
+        chosen: chosen.filter(|one| is_usable(&AddressRange { first: *one, last: *one })).collect(),
     }
 }

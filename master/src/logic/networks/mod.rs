@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, CowMap};
+use model::{AgentId, CowMap};
 use wire::link;
 use wire::link::from_master::Body;
 
@@ -206,7 +206,7 @@ pub(super) fn on_timer(state: &mut State) {
 /// Releases the addresses of agents that the registry has removed or marked gone.
 pub(super) fn on_agents_removed(state: &mut State, agents: &[AgentId]) {
     agents.iter().for_each(|agent| isolation::on_agent_changed(state, agent));
-    let removed: BTreeSet<&AgentId> = agents.iter().collect_tree();
+    let removed: BTreeSet<&AgentId> = agents.iter().collect();
     let is_removed = |agent: &AgentId| removed.contains(agent);
     let networks = networks_with(state, is_removed);
     if !networks.is_empty() {
@@ -226,7 +226,7 @@ pub(super) fn on_agent_lost(state: &mut State, agent: &AgentId) {
 
 fn networks_with(state: &State, is_member: impl Fn(&AgentId) -> bool) -> BTreeSet<String> {
     let networks = state.networks.table.iter().filter(|(_, network)| network.agents.keys().any(&is_member));
-    networks.map(|(name, _)| name.clone()).collect_tree()
+    networks.map(|(name, _)| name.clone()).collect()
 }
 
 fn proceed(state: &mut State) {
@@ -356,7 +356,7 @@ impl NetworkRound {
 
 /// Puts a round into effect.
 fn finish_round(state: &mut State, round: NetworkRound) {
-    let changed = round.changes.iter().filter_map(|change| apply(state, change)).collect_tree();
+    let changed = round.changes.iter().filter_map(|change| apply(state, change)).collect();
     let answers = round.answers.into_iter().map(|(call, outcome)| Effect::Answer { call, outcome });
     state.effects.extend(answers);
     round.decisions.into_iter().for_each(|decision| answer(state, decision));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::networks::{MAX_VNI, NewNetwork};
-use model::{AgentId, CollectTree as _};
+use model::AgentId;
 
 use super::table::{Network, NetworkChange, NetworkTable};
 use crate::logic::call_error::CallError;
@@ -43,8 +43,7 @@ pub(in crate::logic) fn create(
     if networks.len() >= MAX_NETWORKS {
         return Err(CallError::Conflict(format!("there are {MAX_NETWORKS} networks, which is the maximum")));
     }
-    let used: BTreeMap<u32, &String> =
-        networks.iter().map(|(name, network)| (network.vni, name)).collect_tree();
+    let used: BTreeMap<u32, &String> = networks.iter().map(|(name, network)| (network.vni, name)).collect();
     if let Some((vni, other)) = new.vni.and_then(|vni| used.get_key_value(&vni)) {
         return Err(CallError::Conflict(format!("network '{other}' has the vni {vni}; choose another one")));
     }
@@ -64,7 +63,7 @@ pub(super) fn free_vni(state: &State, networks: &NetworkTable) -> u32 {
     const SERIES: u64 = 8000;
     let series = state.policy.grants.restored_at.map_or(0, |seconds| 1 + seconds % SERIES);
     let first = FIRST_VNI + u32::try_from(series * MAX_NETWORKS as u64).unwrap_or(0);
-    let used: BTreeSet<u32> = networks.values().map(|network| network.vni).collect_tree();
+    let used: BTreeSet<u32> = networks.values().map(|network| network.vni).collect();
     // More numbers than networks are possible.
     (first..=MAX_VNI).find(|vni| !used.contains(vni)).unwrap_or(first)
 }
@@ -76,7 +75,7 @@ pub(in crate::logic) fn remove(
     hostname: impl Fn(&AgentId) -> String,
 ) -> Result<NetworkChange, CallError> {
     let network = networks.get(name).ok_or_else(|| CallError::UnknownNetwork(name.to_owned()))?;
-    let users: BTreeSet<String> = network.agents.keys().map(hostname).collect_tree();
+    let users: BTreeSet<String> = network.agents.keys().map(hostname).collect();
     if users.is_empty() {
         return Ok(NetworkChange::Remove(name.to_owned()));
     }

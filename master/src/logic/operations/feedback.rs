@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use model::{AgentId, CollectTree as _, FrameworkId};
+use model::{AgentId, FrameworkId};
 use wire::v1::OperationState;
 use wire::v1::scheduler::call::reconcile_operations;
 use wire::{link, v1};
@@ -48,8 +48,7 @@ pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: 
         let uuid = <[u8; 16]>::try_from(&*message.uuid.value).ok()?;
         Some((OperationKey { agent: agent.clone(), uuid }, message))
     };
-    let reported: BTreeMap<OperationKey, v1::Operation> =
-        reported.into_iter().filter_map(with_key).collect_tree();
+    let reported: BTreeMap<OperationKey, v1::Operation> = reported.into_iter().filter_map(with_key).collect();
     for (key, row) in state.operations.on(agent).into_iter().filter(|(key, _)| !reported.contains_key(key)) {
         if row.is_pending() {
             let why = "The agent reregistered without the operation, so it was not applied";
@@ -218,7 +217,7 @@ pub(in crate::logic) fn reconcile(
     }
     // Mesos: an operation is found by its id alone.
     let by_id: BTreeMap<&str, &Arc<Operation>> =
-        rows.iter().filter_map(|(_, row)| Some((&*row.message.info.id.as_ref()?.value, row))).collect_tree();
+        rows.iter().filter_map(|(_, row)| Some((&*row.message.info.id.as_ref()?.value, row))).collect();
     for request in requested {
         let status = match by_id.get(&*request.operation_id.value) {
             Some(row) => latest(row),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::resources::{Conversion, message_text, resources_of_operation, validate_message};
-use model::{CollectTree as _, Milli, Resource, Resources, Role};
+use model::{Milli, Resource, Resources, Role};
 use prost::Message as _;
 use security::Caller;
 use security::access::Path;
@@ -427,8 +427,7 @@ pub(in crate::logic) fn disk_info(resource: &Resource) -> Result<(), String> {
 
 /// Mesos: an empty list breaks this rule as well.
 fn one_provider(resources: &[Resource]) -> Result<(), String> {
-    let providers: BTreeSet<Option<&str>> =
-        resources.iter().map(|it| it.kind.provider.as_deref()).collect_tree();
+    let providers: BTreeSet<Option<&str>> = resources.iter().map(|it| it.kind.provider.as_deref()).collect();
     match providers.len() {
         1 => Ok(()),
         _ if providers.contains(&None) => {
@@ -487,7 +486,7 @@ fn volumes_stay_apart(agent: &Agent, steps: &[Conversion]) -> Result<(), String>
     let gives_volume = |step: &&Conversion| step.given.volumes().next().is_some();
     let moved: Vec<&Resource> =
         steps.iter().filter(gives_volume).flat_map(|step| step.taken.volumes()).collect();
-    if moved.iter().map(|volume| volume.volume_id()).collect_tree::<BTreeSet<_>>().len() < moved.len() {
+    if moved.iter().map(|volume| volume.volume_id()).collect::<BTreeSet<_>>().len() < moved.len() {
         return Err("Volumes with the same id must have their reservations updated one at a time".to_owned());
     }
     checkpoint_fits(agent, &total)

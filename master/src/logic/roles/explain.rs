@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use model::overview::{NamedAmounts, OfferExplanation, OfferObstacle, amount_text, amounts_text};
-use model::{AgentId, CollectTree as _, FrameworkId, Instant, Milli, Role};
+use model::{AgentId, FrameworkId, Instant, Milli, Role};
 
 use crate::allocator::{Obstacle, Quantities, counted};
 use crate::logic::state::State;
@@ -109,16 +109,14 @@ impl State {
             }
         };
         let chains = roles.iter().flat_map(|role| std::iter::successors(Some((*role).clone()), Role::parent));
-        for role in
-            chains.collect_tree::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role))
-        {
+        for role in chains.collect::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role)) {
             let Some(quota) = self.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
                 continue;
             };
             let consumed = self.allocator.consumed(&role);
             for (kind, amounts) in [("guarantee", &quota.guarantees), ("limit", &quota.limits)] {
                 let has: NamedAmounts =
-                    amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect_tree();
+                    amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect();
                 if !has.is_empty() {
                     let amounts = amounts_text(amounts);
                     let has = amounts_text(&has);

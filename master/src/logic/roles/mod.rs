@@ -7,7 +7,7 @@ mod validate;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{CollectTree as _, CowMap, OfferId, Role};
+use model::{CowMap, OfferId, Role};
 use security::access::TeamChange;
 use wire::v1;
 
@@ -194,7 +194,7 @@ pub(super) fn on_written(state: &mut State, write: RoleWrite) {
     if let Some(call) = write.call {
         state.answer(call, Ok(()));
     }
-    let changed: BTreeSet<&Role> = write.changes.iter().map(|(role, _)| role).collect_tree();
+    let changed: BTreeSet<&Role> = write.changes.iter().map(|(role, _)| role).collect();
     let has_frameworks =
         state.frameworks.values().flat_map(|it| &it.roles).any(|role| changed.contains(role));
     // Mesos: a weight for a role that has frameworks rescinds all offers, so that it takes effect at once.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use model::overview::{NamedAmounts, amounts_text};
-use model::{CollectTree as _, Milli, Role};
+use model::{Milli, Role};
 use wire::v1;
 use wire::v1::quota::QuotaConfig;
 
@@ -66,7 +66,7 @@ impl RoleQuota {
     /// Mesos: a guarantee that is zero with three decimals is none.
     pub fn from_wire(config: &QuotaConfig) -> RoleQuota {
         let amounts = |scalars: &BTreeMap<String, v1::value::Scalar>| -> NamedAmounts {
-            scalars.iter().map(|(name, scalar)| (name.clone(), scalar.value)).collect_tree()
+            scalars.iter().map(|(name, scalar)| (name.clone(), scalar.value)).collect()
         };
         let mut guarantees = amounts(&config.guarantees);
         guarantees.retain(|_, value| Milli::from_f64(*value) != Some(Milli::ZERO));
@@ -75,10 +75,7 @@ impl RoleQuota {
 
     pub fn to_wire(&self, role: &Role) -> QuotaConfig {
         let scalars = |amounts: &NamedAmounts| {
-            amounts
-                .iter()
-                .map(|(name, value)| (name.clone(), v1::value::Scalar { value: *value }))
-                .collect_tree()
+            amounts.iter().map(|(name, value)| (name.clone(), v1::value::Scalar { value: *value })).collect()
         };
         QuotaConfig {
             role: role.to_string(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{AgentId, CollectTree as _, CowMap, Role};
+use model::{AgentId, CowMap, Role};
 
 use crate::allocator::{Quantities, counted};
 use crate::logic::tables::Agent;
@@ -37,7 +37,7 @@ pub(crate) fn role_usage<'a>(
     listed: impl Iterator<Item = &'a Role>,
 ) -> BTreeMap<Role, RoleUsage> {
     let mut own: BTreeMap<Role, RoleUsage> =
-        listed.map(|role| (role.clone(), RoleUsage::default())).collect_tree();
+        listed.map(|role| (role.clone(), RoleUsage::default())).collect();
     for agent in agents.values() {
         // A shared volume counts once, however many frameworks use it.
         let mut shared = Vec::new();

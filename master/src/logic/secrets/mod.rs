@@ -11,8 +11,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::secrets::SecretPath;
-use model::{CollectTree as _, Timestamp};
 use security::access::{AccessRecord, Path};
 use security::{Caller, Sealed, SecretsKeys};
 
@@ -171,7 +171,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
     let own =
         state.secrets.table.iter().chain(pending).filter(|(path, _)| team.covers(&Path::of(path.folder())));
     let mut sizes: BTreeMap<&SecretPath, usize> =
-        own.map(|(path, it)| (path, it.sealed.bytes.len())).collect_tree();
+        own.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
     let size = new.sealed.bytes.len();
     let grows = sizes.insert(&change.path, size).is_none_or(|before| before < size);
     if grows && (sizes.len() > MAX_TEAM_SECRETS || sizes.values().sum::<usize>() > MAX_TEAM_BYTES) {

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{AgentId, CollectTree as _, CowMap, ExecutorId, FrameworkId, Resources};
+use model::{AgentId, CowMap, ExecutorId, FrameworkId, Resources};
 use wire::v1;
 
 use super::indexed::{IndexedMap, Row};
@@ -105,7 +105,7 @@ impl Deref for Executors {
 
 impl Executors {
     pub fn keys_on(&self, agent: &AgentId) -> BTreeSet<ExecutorKey> {
-        self.rows.keys_of(agent).cloned().collect_tree()
+        self.rows.keys_of(agent).cloned().collect()
     }
 
     /// The executors on an agent whose shutdown was requested.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use security::access::{AccessChange, AccessRecord, Grant, Path, Role, Subject, Who};
 
 use super::TeamRequest;
@@ -31,7 +30,7 @@ pub(super) fn close(
         if is_scheduler { Role::Edit } else { Role::View }
     };
     let mut roles: BTreeMap<&String, Role> =
-        request.followers.iter().map(|name| (name, role(name))).collect_tree();
+        request.followers.iter().map(|name| (name, role(name))).collect();
     // Members must not get a role for the whole cluster because they happen to run a server.
     roles.retain(|name, _| draft.teams.values().all(|members| !members.contains(*name)));
     roles.insert(admin, Role::Admin);

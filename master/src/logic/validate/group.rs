@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{CollectTree as _, Resources};
+use model::Resources;
 use wire::v1;
 use wire::v1::container_info::Type as ContainerType;
 use wire::v1::executor_info::Type;
@@ -118,7 +118,7 @@ pub(in crate::logic) fn tasks_in<'a>(
 fn same_cgroups(launch: &LaunchGroup, running: &[&Task]) -> Result<(), String> {
     let new = launch.task_group.tasks.iter().map(|task| container::shares_cgroups(task.container.as_ref()));
     let running = running.iter().map(|task| container::shares_cgroups(task.info.container.as_deref()));
-    if new.chain(running).collect_tree::<BTreeSet<bool>>().len() < 2 {
+    if new.chain(running).collect::<BTreeSet<bool>>().len() < 2 {
         return Ok(());
     }
     let text = "If set, the value of 'share_cgroups' must be the same for all tasks in each task group and under a \

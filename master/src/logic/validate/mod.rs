@@ -10,7 +10,7 @@ mod networks;
 use std::collections::BTreeSet;
 
 use model::resources::Resource;
-use model::{CollectTree as _, Resources, Role, TaskId};
+use model::{Resources, Role, TaskId};
 use security::access::Path;
 use wire::v1;
 
@@ -218,11 +218,11 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
     if used.scalar("gpus").millis() % 1000 != 0 {
         return Err("The 'gpus' resource must be an unsigned integer".to_owned());
     }
-    let revocable: BTreeSet<_> = used.iter().filter(|r| r.kind.revocable).map(|r| &r.name).collect_tree();
+    let revocable: BTreeSet<_> = used.iter().filter(|r| r.kind.revocable).map(|r| &r.name).collect();
     if let Some(both) = used.iter().find(|r| !r.kind.revocable && revocable.contains(&r.name)) {
         return Err(format!("{owner} uses both revocable and non-revocable '{}'", both.name));
     }
-    let providers: BTreeSet<_> = used.iter().map(|r| &r.kind.provider).collect_tree();
+    let providers: BTreeSet<_> = used.iter().map(|r| &r.kind.provider).collect();
     if providers.len() > 1 {
         return Err(format!("{owner} uses resources of more than one resource provider"));
     }

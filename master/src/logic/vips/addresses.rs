@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::networks::Subnet;
 use model::virtual_addresses::VirtualName;
-use model::{CollectTree as _, FrameworkId, Instant};
+use model::{FrameworkId, Instant};
 
 use super::table::{Instance, StoredVip, VipChange, VipOwner, address_in, instances_of, ports_of};
 use crate::logic::pending_writes::PendingWrite;
@@ -177,7 +177,7 @@ impl FreeAddresses {
         });
         let kept = state.vips.addresses.values().map(|kept| kept.address);
         let rest = range.first().to_bits()..=range.last().to_bits();
-        FreeAddresses { taken: kept.chain(fixed).collect_tree(), rest }
+        FreeAddresses { taken: kept.chain(fixed).collect(), rest }
     }
 
     fn take_next(&mut self, state: &State) -> Option<IpAddr> {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::virtual_addresses::{self, VirtualPort, may_have_labels};
 use routing::claims::Claim;
@@ -55,7 +54,7 @@ fn of_unreachable_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualP
         let known = state.vips.ports.get(port)?.instances.get(key)?;
         Some((port.clone(), Instance { status, ..(**known).clone() }))
     };
-    Some(ports.filter_map(kept).collect_tree())
+    Some(ports.filter_map(kept).collect())
 }
 
 /// The network in which a task listens.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::virtual_addresses::{VirtualPort, may_have_labels};
-use model::{AgentId, CollectTree as _, CowMap, FrameworkId, Instant};
+use model::{AgentId, CowMap, FrameworkId, Instant};
 
 use super::networks::isolation::Source;
 use super::state::State;
@@ -161,7 +161,7 @@ fn update_task(state: &mut State, key: &TaskKey) {
     let found = instances::of_task(state, key);
     let is_watched = found.is_some();
     let mut found = found.unwrap_or_default();
-    let ports: BTreeSet<VirtualPort> = found.keys().cloned().collect_tree();
+    let ports: BTreeSet<VirtualPort> = found.keys().cloned().collect();
     let before = state.vips.watched.remove(key).unwrap_or_default();
     for port in before.union(&ports) {
         update_instance(state, port, key, found.remove(port));

@@ -4,12 +4,12 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::Timestamp;
 use model::named_volumes::is_volume_id;
 use model::volumes::backups::{BackupStatus, DuePurge, History, MAX_PAST_STATUSES, Schedule, ShareLimit};
 use model::volumes::operations::Plan;
 use model::volumes::transfers::{Member, Replacement, VolumeRef};
 use model::volumes::{Presence, VolumeRecord};
-use model::{CollectTree as _, Timestamp};
 use security::access::{Action, Object, Path};
 
 use super::entries::{
@@ -197,7 +197,7 @@ impl VolumeTable {
                 && !history.is_replaced
                 && !history.is_given_up
         });
-        awaited.map(|status| (status.volume.name.clone(), status.history.is_foreign)).collect_tree()
+        awaited.map(|status| (status.volume.name.clone(), status.history.is_foreign)).collect()
     }
 
     pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
@@ -210,7 +210,7 @@ impl VolumeTable {
         let named = |record: &VolumeRecord| {
             let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
             // Unrelated tasks of `tepui run` share this path.
-            let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect_tree();
+            let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect();
             BackupSource {
                 is_in_use: record.containers > 0,
                 ..source(&record.agent_id, volume, &record.id, users)
@@ -222,7 +222,7 @@ impl VolumeTable {
             for resource in agent.total.volumes() {
                 let name = resource.volume_id().unwrap_or_default().to_owned();
                 let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
-                let users = volume.instance().map(|(app, _)| app).into_iter().collect_tree();
+                let users = volume.instance().map(|(app, _)| app).into_iter().collect();
                 let mut one = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
                 let mut used = agent.used.values().flat_map(model::Resources::volumes);
                 one.member.is_idle = !used.any(|it| it.volume_id() == resource.volume_id());
@@ -362,11 +362,11 @@ fn trim_statuses(state: &mut State, repository: &str) {
         return;
     }
     let sources = table.sources(state.agents.values().map(|row| &**row));
-    let live: BTreeSet<_> = sources.iter().map(|one| (&one.member.volume, &one.member.copy)).collect_tree();
+    let live: BTreeSet<_> = sources.iter().map(|one| (&one.member.volume, &one.member.copy)).collect();
     past.retain(|one| !live.contains(&(&one.volume, &one.copy)));
     past.sort_by_key(|one| one.history.ended.max(one.history.since));
     let oldest = past.iter().rev().skip(MAX_PAST_STATUSES);
-    let keys: BTreeSet<String> = oldest.map(|one| status_key(&one.volume, &one.copy)).collect_tree();
+    let keys: BTreeSet<String> = oldest.map(|one| status_key(&one.volume, &one.copy)).collect();
     remove(state, |entry| keys.contains(&entry.key()));
 }
 

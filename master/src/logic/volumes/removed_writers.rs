@@ -7,10 +7,10 @@
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeSet;
 
+use model::AgentId;
 use model::problems::{Problem, Subject};
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{HostFence, RemovedWriter};
-use model::{AgentId, CollectTree as _};
 use wire::link;
 
 use super::entries::{BackupEntry, put, remove};
@@ -33,7 +33,7 @@ impl VolumeTable {
             IpAddr::V4(address) => Some(address),
             IpAddr::V6(_) => None,
         });
-        HostFence { hosts: hosts.collect_tree(), open_ports: open_ports.clone() }
+        HostFence { hosts: hosts.collect(), open_ports: open_ports.clone() }
     }
 }
 
@@ -59,7 +59,7 @@ fn volumes_in_use(state: &State, agent: &AgentId) -> BTreeSet<VolumeRef> {
         copy.agent_id == agent.as_str() && (is_mounted || !is_registered && !copy.workloads.is_empty())
     });
     let mut all: BTreeSet<VolumeRef> =
-        named.map(|copy| VolumeRef { role: copy.role().to_owned(), name: copy.path.clone() }).collect_tree();
+        named.map(|copy| VolumeRef { role: copy.role().to_owned(), name: copy.path.clone() }).collect();
     let unreachable = state.tasks.unreachable_keys_on(agent);
     let unreachable = unreachable.iter().filter_map(|key| state.tasks.unreachable().get(key));
     for task in state.tasks.on(agent).filter(|task| !task.latest_state.is_terminal()).chain(unreachable) {

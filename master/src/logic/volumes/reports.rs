@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::AgentId;
 use model::volumes::MAX_WORKLOADS;
 use model::volumes::{Origin, Presence, VolumeRecord};
-use model::{AgentId, CollectTree as _};
 use wire::link::{HeldVolume, HeldVolumes};
 
 use super::replacements::{adopt_claims, is_replaced, note_outdated};
@@ -52,12 +52,12 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         is_polled,
         follows_restore,
         origin: if is_first { Origin::Adopted } else { Origin::Created },
-        deleted: report.deleted.iter().collect_tree(),
+        deleted: report.deleted.iter().collect(),
     };
     let (outdated, current): (Vec<&HeldVolume>, Vec<&HeldVolume>) =
         report.volumes.iter().partition(|one| is_replaced(state.volumes.map.copies(&one.path), &one.id));
     note_outdated(state, &agent, &outdated);
-    let held: BTreeMap<&String, &HeldVolume> = current.into_iter().map(|one| (&one.path, one)).collect_tree();
+    let held: BTreeMap<&String, &HeldVolume> = current.into_iter().map(|one| (&one.path, one)).collect();
     let mut paths = state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default();
     paths.extend(report.volumes.iter().map(|one| one.path.clone()));
     let last_restored = state.volume_work.last_restored;

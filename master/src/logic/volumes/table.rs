@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::volumes::{VolumeMap, VolumeRecord};
-use model::{AgentId, CollectTree as _, CowMap};
+use model::{AgentId, CowMap};
 
 use super::entries::BackupEntry;
 use super::operations::OperationOrder;
@@ -102,8 +102,7 @@ impl State {
             return;
         }
         let work = &mut self.volume_work;
-        let mut stale: BTreeMap<u64, &VolumeRecord> =
-            before.iter().map(|copy| (copy.number, copy)).collect_tree();
+        let mut stale: BTreeMap<u64, &VolumeRecord> = before.iter().map(|copy| (copy.number, copy)).collect();
         let mut written = Vec::new();
         for copy in &mut copies {
             if copy.number == 0 {

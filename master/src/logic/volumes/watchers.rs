@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
-use model::{AgentId, CollectTree as _, FrameworkId};
+use model::{AgentId, FrameworkId};
 use security::access::{Action, Object, Path};
 
 use super::operations;
@@ -28,7 +28,7 @@ pub(in crate::logic) fn watched_paths(framework: &Framework) -> Option<&str> {
 /// Sends all records to a framework that asks for them.
 pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId, stream: StreamId) {
     let Some(watched) = state.frameworks.get(framework).and_then(|row| watched_paths(row)) else { return };
-    let paths = (watched != "*").then(|| watched.lines().map(str::to_owned).collect_tree());
+    let paths = (watched != "*").then(|| watched.lines().map(str::to_owned).collect());
     let watchers = &mut state.volume_work.watchers;
     watchers.retain(|stream, _| state.frameworks.by_stream().contains_key(stream));
     watchers.insert(stream, paths);
@@ -49,7 +49,7 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     if has_new_context {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
-        let restricted = restricted.map(Path::to_string).collect_tree();
+        let restricted = restricted.map(Path::to_string).collect();
         let context = Arc::make_mut(&mut state.volumes.map.context);
         context.unlisted = unlisted;
         context.has_backups = has_backups;
@@ -132,7 +132,7 @@ fn updates<'a>(
     let rights = state.policy.rights(state.subject_of(framework));
     let sees_all = rights.may(Action::ViewApp, &Object::cluster());
     // Tasks may also mount the volumes of the directories above their path.
-    let own: BTreeSet<Path> = framework.paths().collect_tree();
+    let own: BTreeSet<Path> = framework.paths().collect();
     let sees = |directory: &str| {
         sees_all || {
             let directory = Path::of(directory);
@@ -157,7 +157,7 @@ fn updates<'a>(
         });
     }
     let event = |paths: &[&String]| {
-        let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect_tree();
+        let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect();
         let update = VolumeUpdate { paths, context: context.clone() };
         Effect::ToFramework { stream, event: SchedulerEvent::Message(Box::new(update.to_message())) }
     };

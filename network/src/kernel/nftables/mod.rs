@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
-use model::CollectTree as _;
 use rustix::io::Errno;
 
 use super::netfilter::*;
@@ -163,7 +162,7 @@ pub(crate) fn addresses(
     set: &str,
 ) -> Result<BTreeSet<Ipv4Addr>, Errno> {
     let all = elements(filter, family, table, set)?;
-    Ok(all.iter().filter_map(|(key, _)| key.first_chunk::<4>().copied().map(Ipv4Addr::from)).collect_tree())
+    Ok(all.iter().filter_map(|(key, _)| key.first_chunk::<4>().copied().map(Ipv4Addr::from)).collect())
 }
 
 fn read_element(element: &[u8]) -> Option<Element> {

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
+use model::ContainerId;
 use model::networks::{AddressRange, Subnet};
 use model::problems::{Problem, Subject};
-use model::{CollectTree as _, ContainerId};
 use wire::link;
 
 use crate::range::parse_range;
@@ -201,7 +201,7 @@ impl Ipam {
         }
         let needed = self.networks.iter().filter(|(_, network)| network.is_needed(now));
         let mut needs: BTreeMap<&str, link::NetworkNeed> =
-            needed.map(|(name, network)| (name.as_str(), network.need(name))).collect_tree();
+            needed.map(|(name, network)| (name.as_str(), network.need(name))).collect();
         for name in &self.cni_networks {
             // Without a need the answer tells only whether an operator has created a network with this name.
             let network = name.clone();
@@ -236,7 +236,7 @@ impl Ipam {
         }
         self.is_answered = true;
         let is_created = |name: &&String| !find(all, name).subnet.is_empty();
-        self.created = self.cni_networks.iter().filter(is_created).cloned().collect_tree();
+        self.created = self.cni_networks.iter().filter(is_created).cloned().collect();
         let mut change = Change::Addresses;
         for (name, network) in &mut self.networks {
             if network.assign(find(all, name), self.endpoint) {
@@ -300,7 +300,7 @@ impl Network {
         self.blocks = assigned.blocks.iter().filter_map(block).collect();
         self.blocks.sort_unstable();
         self.is_recalled |= assigned.is_recalled && self.containers.is_empty();
-        self.chosen = assigned.chosen.iter().filter_map(|address| address.parse().ok()).collect_tree();
+        self.chosen = assigned.chosen.iter().filter_map(|address| address.parse().ok()).collect();
         if !assigned.subnet.is_empty() {
             self.held =
                 Some(link::NetworkAssignment { peers: Vec::new(), refusals: Vec::new(), ..assigned.clone() });
@@ -309,7 +309,7 @@ impl Network {
         let (Ok(subnet), Ok(gateway)) = (parse_range(&assigned.subnet), assigned.gateway.parse()) else {
             return false;
         };
-        let peers = assigned.peers.iter().filter_map(|peer| peer.parse().ok()).collect_tree();
+        let peers = assigned.peers.iter().filter_map(|peer| peer.parse().ok()).collect();
         let link::NetworkAssignment { network: name, vni, .. } = assigned;
         let settings = Some(OverlayNetwork { name, vni, subnet, gateway, endpoint, peers });
         let is_change = self.settings != settings;
@@ -342,7 +342,7 @@ impl Network {
         if !self.is_needed(now) {
             self.blocks.clear();
         }
-        let used: BTreeSet<Ipv4Addr> = self.addresses().collect_tree();
+        let used: BTreeSet<Ipv4Addr> = self.addresses().collect();
         self.chosen.retain(|address| used.contains(address));
     }
 
@@ -356,7 +356,7 @@ impl Network {
     }
 
     fn need(&self, name: &str) -> link::NetworkNeed {
-        let known: BTreeSet<Ipv4Addr> = self.addresses().collect_tree();
+        let known: BTreeSet<Ipv4Addr> = self.addresses().collect();
         let (own, chosen): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
             known.into_iter().partition(|address| self.is_in_block(*address));
         let any = self.containers.values().filter(|claim| **claim == Claim::Waits(None)).count();
@@ -392,7 +392,7 @@ impl Network {
 
     /// The next free address after the one assigned last, wrapping around: so an address is reused as late as possible.
     fn next_free(&self) -> Option<Ipv4Addr> {
-        let taken: BTreeSet<Ipv4Addr> = self.addresses().collect_tree();
+        let taken: BTreeSet<Ipv4Addr> = self.addresses().collect();
         let all = || self.blocks.iter().flat_map(|block| block.first..=block.last);
         let later = all().filter(|address| self.last.is_none_or(|last| *address > last));
         later.chain(all()).find(|address| !taken.contains(address))

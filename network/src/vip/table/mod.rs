@@ -12,7 +12,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
-use model::CollectTree as _;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
@@ -141,9 +140,9 @@ impl VipTable {
             .map_err(Error::of("read the mapped ports of this host"))?;
         let services = self.wanted.iter().flat_map(|(_, services)| services);
         let services: Services =
-            services.map(|(service, all)| (*service, ports.locate_all(service.protocol, all))).collect_tree();
+            services.map(|(service, all)| (*service, ports.locate_all(service.protocol, all))).collect();
         self.write(&filter, range, services).map_err(Error::of_nftables)?;
-        let containers = published.iter().map(|ports| ports.address).collect_tree();
+        let containers = published.iter().map(|ports| ports.address).collect();
         rules::set_cni_containers(&filter, &self.name, &containers).map_err(Error::of_nftables)?;
         self.drop_stale_connections(&filter).map_err(Error::of("drop connections to former instances"))?;
         let source = self.own.filter(|own| ports.is_of_interface(*own));

@@ -8,7 +8,6 @@ use base64::prelude::BASE64_STANDARD;
 use cluster::{Handle, Keys};
 use commands::backup::Summary;
 use coordination::{FencedStore, StoreContents};
-use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::server::{Component, Stores};
@@ -42,7 +41,7 @@ pub(super) struct EncodedStore {
 impl From<StoreContents> for EncodedStore {
     fn from(StoreContents { epoch, records }: StoreContents) -> EncodedStore {
         let records = records.into_iter().map(|(key, value)| (key, BASE64_STANDARD.encode(value)));
-        EncodedStore { epoch, records: records.collect_tree() }
+        EncodedStore { epoch, records: records.collect() }
     }
 }
 
@@ -79,7 +78,7 @@ impl Snapshot {
         let name = component.name();
         let store = self.stores.get(name).with_context(|| format!("the backup lacks the {name} store"))?;
         let decode = |(key, value): (&String, &String)| Ok((key.clone(), BASE64_STANDARD.decode(value)?));
-        let records = store.records.iter().map(decode).collect_tree::<anyhow::Result<_>>();
+        let records = store.records.iter().map(decode).collect::<anyhow::Result<_>>();
         let records = records.with_context(|| format!("the backup's {name} store is invalid"))?;
         Ok(StoreContents { epoch: store.epoch, records })
     }

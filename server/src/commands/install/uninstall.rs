@@ -14,7 +14,6 @@ use command_line::invocation::{CommandResult, Invocation, failed, usage};
 use command_line::legacy_arguments::read_variables;
 use command_line::logging::Level;
 use command_line::print;
-use model::CollectTree as _;
 use runtime::protocol::Command as KeeperCommand;
 use runtime::{Isolation, KeeperHandle, Runtime, RuntimeConfig};
 
@@ -132,7 +131,7 @@ fn configured(flag: &str) -> BTreeSet<PathBuf> {
         let value = value.or_else(|| fs::read_to_string(format!("{CONFIG_DIR}/{daemon}/{flag}")).ok())?;
         Some(PathBuf::from(unquoted(clean(&value)))).filter(|dir| dir.is_absolute())
     };
-    DAEMONS.iter().filter_map(find).collect_tree()
+    DAEMONS.iter().filter_map(find).collect()
 }
 
 /// A package's units stay, disabled.

@@ -7,7 +7,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use anyhow::anyhow;
 use cluster::{Defaults, Membership, Ports, Storage};
 use command_line::invocation::{CommandError, failed, usage};
-use model::CollectTree as _;
 use model::flags::{BadFlag, FlagValues, Setting};
 
 use super::flags::ServerFlags;
@@ -136,7 +135,7 @@ pub(super) fn changed(mut former: Ports, mut new: Ports) -> Settings {
     let flags = PortFlags::default();
     let pairs = flags.pair(&mut former).into_iter().zip(flags.pair(&mut new));
     let changed = pairs.filter(|((_, former), (_, new))| former != new);
-    changed.map(|((flag, former), _)| (flag.name(), former.to_string())).collect_tree()
+    changed.map(|((flag, former), _)| (flag.name(), former.to_string())).collect()
 }
 
 /// `in_use` are the ports of the service that this server replaces.

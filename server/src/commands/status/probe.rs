@@ -12,7 +12,6 @@ use cluster::{ClusterView, Ensemble, Handle, HostInfo, Server};
 use coordination::HostPort;
 use ensemble::EnsembleStatus;
 use http::StatusCode;
-use model::CollectTree as _;
 use model::overview::{Agent, Agents};
 use model::problems::{PROBLEMS_PATH, Problem, ProblemList};
 use sdk::http::{HttpClient, HttpRequest, HttpResponse};
@@ -231,7 +230,7 @@ pub(super) fn parse(text: &str) -> Metrics {
         let (name, value) = line.split_once(' ').filter(|(name, _)| !name.contains(['#', '{']))?;
         Some((name.to_owned(), value.parse().ok()?))
     };
-    text.lines().filter_map(sample).collect_tree()
+    text.lines().filter_map(sample).collect()
 }
 
 #[cfg(test)]

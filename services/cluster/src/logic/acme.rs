@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use authority::acme::{AcmeAction, AcmeCall, AcmeFile, AcmeReply};
-use model::CollectTree as _;
 
 use super::table::Table;
 use crate::{Reason, Refusal};
@@ -47,9 +46,9 @@ impl Acme {
                     .filter_map(|(key, file)| {
                         Some((key.strip_prefix(&prefix)?.to_owned(), file.version.clone()))
                     })
-                    .collect_tree();
+                    .collect();
                 let issuers = self.gateways.values().map(|known| known.issuer.clone());
-                reply.issuers = issuers.filter(|issuer| !issuer.is_empty()).collect_tree();
+                reply.issuers = issuers.filter(|issuer| !issuer.is_empty()).collect();
             }
             AcmeAction::Get(name) => reply.file = self.files.rows().get(&format!("{prefix}{name}")).cloned(),
             AcmeAction::Put(name, file) => self.put(format!("{prefix}{name}"), file, now)?,

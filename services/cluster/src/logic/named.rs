@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use authority::{Names, PublicKey};
-use model::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Host, Ledger, REVOCATION_MARGIN, RemovedHost};
@@ -120,11 +119,7 @@ impl Records {
             let member = self.revoked.get(hash).or_else(|| self.members.get(&host.address))?;
             Some((hash.clone(), member.clone()))
         });
-        Records {
-            members: members.collect_tree(),
-            tokens: tokens.collect_tree(),
-            revoked: revoked.collect_tree(),
-        }
+        Records { members: members.collect(), tokens: tokens.collect(), revoked: revoked.collect() }
     }
 }
 

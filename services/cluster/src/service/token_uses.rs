@@ -12,7 +12,7 @@ use axum::Extension;
 use axum::extract::State;
 use background::JoinSet;
 use http::{HeaderMap, Uri};
-use model::{CollectTree as _, error_chain};
+use model::error_chain;
 use sdk::http::HttpRequest;
 use security::{Caller, RequestGuard};
 use serving::{Json, token_uses};
@@ -33,7 +33,7 @@ fn file(handle: &Handle) -> PathBuf {
 
 fn local() -> Uses {
     let uses = token_uses::all().into_iter();
-    uses.map(|(id, last)| (id, TokenUse { time: last.time, address: last.address })).collect_tree()
+    uses.map(|(id, last)| (id, TokenUse { time: last.time, address: last.address })).collect()
 }
 
 /// Loads the file, and then keeps it up to date; never returns.

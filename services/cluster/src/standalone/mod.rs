@@ -20,7 +20,6 @@ use authority::{
     CaError, Issued, JoinRequest, Names, PublicKey, RenewRequest, Signer, Subject, files, hash, now,
 };
 use coordination::HostPort;
-use model::CollectTree as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -93,7 +92,7 @@ impl Authority {
         Ok(rows
             .into_iter()
             .filter_map(|(path, row)| Some((path.file_stem()?.to_str()?.to_owned(), row)))
-            .collect_tree())
+            .collect())
     }
 
     /// The keys are hashes or canonical names, so they have no slash.

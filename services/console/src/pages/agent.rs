@@ -8,7 +8,6 @@ use axum::response::Response;
 use client::delegated::RequestError;
 use client::{ExecutorUsage, NamedVolumeRow, NamedVolumes, Pressure};
 use http::StatusCode;
-use model::CollectTree as _;
 use model::overview::{Agent, AgentMoves, Agents, InstanceMove, Reservations, Tasks};
 use sdk::http::HttpResponse;
 use wire::query::encode;
@@ -121,7 +120,7 @@ impl AgentPage {
             Vec::new()
         });
         let used: BTreeMap<&str, &ExecutorUsage> =
-            containers.iter().map(|container| (container.source.as_str(), container)).collect_tree();
+            containers.iter().map(|container| (container.source.as_str(), container)).collect();
         let rows = tasks.tasks.iter().map(|task| {
             let row = TaskRow::new(task, now);
             match used.get(task.id.as_str()) {

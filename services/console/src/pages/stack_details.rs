@@ -7,7 +7,6 @@ use client::delegated::RequestError;
 use client::stack_apps::{StackApps, history, ports_of, stopped_count};
 use client::{App, History, WithJson, escape};
 use futures_util::future::join_all;
-use model::CollectTree as _;
 use model::overview::{Apps, Jobs, Task};
 use model::stacks::{StackList, StackRecord, StackResult};
 
@@ -41,7 +40,7 @@ impl Details {
         let mut ports = Vec::new();
         for app in apps {
             let instances = app.tasks.iter().map(Some).chain([None]);
-            for port in instances.flat_map(|instance| ports_of(app, instance)).collect_tree::<BTreeSet<_>>() {
+            for port in instances.flat_map(|instance| ports_of(app, instance)).collect::<BTreeSet<_>>() {
                 let serving = app.tasks.iter().filter(|one| ports_of(app, Some(one)).contains(&port));
                 let hosts = serving.map(|one| one.host.as_str()).collect::<Vec<_>>().join(", ");
                 let hosts = match port.address {

@@ -6,7 +6,6 @@ use askama::Template;
 use axum::response::Response;
 use client::Volumes;
 use http::StatusCode;
-use model::CollectTree as _;
 use model::overview::Reservations;
 use model::overview::VolumeState;
 use model::volumes::backups::History;
@@ -123,7 +122,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64
     });
     let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
     let mut histories: BTreeMap<(String, String), &History> =
-        statuses.map(|one| ((one.volume.name.clone(), one.copy.clone()), &one.history)).collect_tree();
+        statuses.map(|one| ((one.volume.name.clone(), one.copy.clone()), &one.history)).collect();
     let mut rows: Vec<Row> = named.chain(persistent).collect();
     // The master doesn't know the reservations of a lost agent.
     let lost = of_apps.into_values().filter(|(one, _)| list.down.contains(&one.agent_id));

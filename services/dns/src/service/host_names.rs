@@ -6,7 +6,6 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 
 use background::JoinSet;
-use model::CollectTree as _;
 use tokio::sync::Semaphore;
 
 /// Maximum concurrent lookups. They can't be cancelled, and each occupies a thread.
@@ -70,7 +69,7 @@ async fn addresses(host: String, permits: Arc<Semaphore>) -> (String, io::Result
     let name = host.clone();
     let look_up = move || -> io::Result<BTreeSet<IpAddr>> {
         let _permit = permit;
-        Ok((name.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect_tree())
+        Ok((name.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect())
     };
     let found = background::spawn_blocking(look_up).await;
     (host, found.unwrap_or_else(|error| Err(error.into())))

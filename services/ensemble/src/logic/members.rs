@@ -5,8 +5,6 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use model::CollectTree as _;
-
 /// Maximum number of servers in a list. ZooKeeper allows ids up to 255.
 const MAX_SERVERS: usize = 99;
 
@@ -169,7 +167,7 @@ impl Membership {
     /// Whether both have the same hosts, in any order.
     pub fn has_hosts_of(&self, other: &Membership) -> bool {
         let hosts = |members: &Membership| -> BTreeSet<String> {
-            members.servers.iter().map(|server| server.host.to_ascii_lowercase()).collect_tree()
+            members.servers.iter().map(|server| server.host.to_ascii_lowercase()).collect()
         };
         hosts(self) == hosts(other)
     }

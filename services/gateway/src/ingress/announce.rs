@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use coordination::Leader;
 use http::StatusCode;
-use model::CollectTree as _;
 use model::networks::{INGRESS_PATH, IngressPorts, MAX_HOST_ADDRESSES};
 use sdk::grants::GrantsCopy;
 use sdk::http::{HttpClient, HttpRequest};
@@ -90,7 +89,7 @@ impl Listeners {
         let ip = if self.ip.is_unspecified() { Ipv4Addr::UNSPECIFIED.into() } else { self.ip };
         let IpAddr::V4(host) = advertised_ip(ip) else { return None };
         let addresses = if ip.is_unspecified() { own_addresses() } else { [host].into() };
-        let addresses = addresses.into_iter().take(MAX_HOST_ADDRESSES).collect_tree();
+        let addresses = addresses.into_iter().take(MAX_HOST_ADDRESSES).collect();
         (!ip.is_loopback()).then_some(IngressPorts { host, addresses, ports })
     }
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
-use model::CollectTree as _;
 use security::cookies;
 use serving::body::Body;
 use serving::responses::text;
@@ -202,7 +201,7 @@ fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
         return;
     }
     // A client must not undo an edit: `Connection` removes the headers that it names, and CGI reads `_` as `-`.
-    let edited: BTreeSet<String> = edits.iter().map(|edit| edit.name.replace('_', "-")).collect_tree();
+    let edited: BTreeSet<String> = edits.iter().map(|edit| edit.name.replace('_', "-")).collect();
     let is_edited = |name: &str| edited.contains(&name.trim().to_ascii_lowercase().replace('_', "-"));
     let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
     if named.flat_map(|value| value.split(',')).any(is_edited) {

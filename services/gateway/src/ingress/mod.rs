@@ -39,7 +39,6 @@ use std::time::{Duration, Instant};
 use background::JoinSet;
 use discovery::Directory;
 use instant_acme::ChallengeType;
-use model::CollectTree as _;
 use routing::labels;
 use rustls::server::ResolvesServerCert;
 use security::ServerTls;
@@ -167,7 +166,7 @@ impl Ingress {
         let own = serving::address::own_addresses();
         let ports = settings.http_port.into_iter().chain(settings.https_port);
         builder.own_listeners =
-            ports.flat_map(|port| own.iter().map(move |ip| SocketAddr::from((*ip, port)))).collect_tree();
+            ports.flat_map(|port| own.iter().map(move |ip| SocketAddr::from((*ip, port)))).collect();
         parts.spawn(follow_directory(directory, builder, tables));
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
@@ -190,14 +189,14 @@ impl Ingress {
         let mut servers = JoinSet::new();
         let (stop, stopped) = watch::channel(());
         let tcp = TcpPorts::new(settings.ip, shared.clone());
-        let fixed = addresses.iter().flatten().map(SocketAddr::port).collect_tree();
+        let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
         let mut listeners = Listeners { ip: settings.ip, fixed, of_apps: tcp.open_ports() };
         servers.spawn(tcp.run(stopped.clone()));
         let mut second = None;
         if let Some(ip) = settings.second_ip {
             second = addresses[0].map(|first| open("ingress_http_port", ip, first.port())).transpose()?;
             let tcp = TcpPorts::new(ip, shared.clone());
-            let fixed = second.iter().map(|(_, address)| address.port()).collect_tree();
+            let fixed = second.iter().map(|(_, address)| address.port()).collect();
             listeners = Listeners { ip, fixed, of_apps: tcp.open_ports() };
             servers.spawn(tcp.run(stopped.clone()));
         }

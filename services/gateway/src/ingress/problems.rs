@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use background::JoinSet;
 use discovery::DirectoryWatch;
-use model::CollectTree as _;
 use serving::problems::{self, Problem, Subject};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -51,7 +50,7 @@ pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingT
         for address in suspects(&table, &failures).into_iter().take(MAX_PROBES) {
             probes.spawn(probe(address));
         }
-        failures = probes.join_all().await.into_iter().flatten().collect_tree();
+        failures = probes.join_all().await.into_iter().flatten().collect();
         problems::set("ingress upstreams", unreachable_apps(&table, &failures));
     }
 }
@@ -59,7 +58,7 @@ pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingT
 fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BTreeSet<SocketAddr> {
     let instances = table.upstreams.iter().flat_map(|(_, instances)| instances);
     let suspects = instances.filter(|one| one.load.has_failed() || failures.contains_key(&one.address));
-    suspects.map(|one| one.address).collect_tree()
+    suspects.map(|one| one.address).collect()
 }
 
 async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::JoinSet;
-use model::CollectTree as _;
 use serving::problems::{self, Problem};
 use serving::server::ProxyProtocol;
 use tokio::net::{TcpListener, TcpStream};
@@ -106,7 +105,7 @@ impl TcpPorts {
                 sockets::close_inherited(|_| true);
             }
             if !self.numbers.borrow().iter().eq(self.open.keys()) {
-                self.numbers.send_replace(self.open.keys().copied().collect_tree());
+                self.numbers.send_replace(self.open.keys().copied().collect());
             }
         }
         self.open.clear();

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::file_names::{decode, encode};
-use model::{AgentId, CollectTree as _, ContainerId, Timestamp};
+use model::{AgentId, ContainerId, Timestamp};
 use wire::v1;
 
 use super::disk::{
@@ -159,7 +159,7 @@ impl FileStore {
     /// Finds sandboxes without a checkpoint.
     fn strays(&self, recovered: &Recovered) -> Result<Vec<(Timestamp, Arc<RunId>)>, CheckpointError> {
         let known: BTreeSet<&RunId> =
-            recovered.frameworks.values().flat_map(|f| f.runs.iter().map(|r| &*r.run)).collect_tree();
+            recovered.frameworks.values().flat_map(|f| f.runs.iter().map(|r| &*r.run)).collect();
         let mut strays = Vec::new();
         let root = self.paths.sandboxes();
         for agent in file_names(&root)?.into_iter().filter(|agent| !self.is_of_mesos(agent)) {
@@ -197,7 +197,7 @@ impl FileStore {
         let id = recovered.agent.as_ref().and_then(|info| info.id.as_ref()).map(AgentId::from);
         let current = id.or(recovered.id_without_info.clone()).map(|id| encode(id.as_str()));
         let waiting: BTreeSet<String> =
-            recovered.strays.iter().map(|(_, run)| encode(run.agent.as_str())).collect_tree();
+            recovered.strays.iter().map(|(_, run)| encode(run.agent.as_str())).collect();
         let meta = self.paths.meta().join("slaves");
         // Sandboxes first, since the checkpoints show whose they are.
         for root in [&self.paths.sandboxes(), &meta] {

@@ -11,7 +11,7 @@ use model::replicas::replica_of;
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
 use model::volumes::{ExpectedVolumes, IDS_LABEL, TERMS_LABEL, read_label};
-use model::{CollectTree as _, Role, error_chain};
+use model::{Role, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
 use wire::v1::volume::Mode;
 
@@ -152,7 +152,7 @@ impl WantedNamedVolumes {
                 let inside = others.filter_map(|other| {
                     Path::new(&other.container_path).strip_prefix(&target).ok()?.to_str()
                 });
-                let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect_tree();
+                let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect();
                 copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
                 mounts.owned_trees.push(directory.clone());
             } else if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target))
@@ -205,7 +205,7 @@ fn take_files(
     owners: &Owners,
 ) -> BTreeMap<String, ProjectFile> {
     let modes: BTreeMap<PathBuf, u32> =
-        FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect_tree();
+        FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
     let mut files = BTreeMap::new();
     mounts.volumes.retain(|volume| {
         let VolumeSource::Secret(secret) = &volume.source else { return true };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use model::{CollectTree as _, ContainerId};
+use model::ContainerId;
 use wire::link::TeamDiskQuota;
 
 /// Growth of a sandbox or volume that stops no task, so that a few log lines don't make one an offender.
@@ -84,7 +84,7 @@ impl Budget {
         let mut verdict = Verdict { used, exceeded: limit.filter(|_| used > allowed), ..Verdict::default() };
         let offender = self.find_offender(items).filter(|_| total > allowed);
         if total <= allowed || offender.is_some() || self.marks.is_none() {
-            self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect_tree());
+            self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
         }
         if let Some(offender) = offender {
             let mut garbage: Vec<&Item> = items.iter().filter(|item| item.is_garbage).collect();

@@ -6,8 +6,6 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use model::CollectTree as _;
-
 use super::super::measure::INODE_BYTES;
 
 /// The types of tmpfs and hugetlbfs. Their files, which include shared memory, count as memory.
@@ -22,7 +20,7 @@ pub(super) fn measure_deleted(processes: impl IntoIterator<Item = i32>, sandbox:
     let files: BTreeMap<(u64, u64), u64> = links
         .filter_map(|link| deleted_file(&link.path(), &sandbox))
         .map(|file| ((file.dev(), file.ino()), file.blocks().saturating_mul(512).max(INODE_BYTES)))
-        .collect_tree();
+        .collect();
     files.values().sum()
 }
 

@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use background::{JoinSet, spawn_blocking};
-use model::CollectTree as _;
 use model::problems::{Problem, Subject};
 use runtime::Runtime;
 use security::access::{Path, Restrictions, Rule};
@@ -157,7 +156,7 @@ impl TeamDisks {
         let mut was_empty = true;
         loop {
             let role = |team: &Path| team.as_str().trim_start_matches('/').to_owned();
-            let bytes = lock(&self.teams).iter().map(|(path, team)| (role(path), team.used)).collect_tree();
+            let bytes = lock(&self.teams).iter().map(|(path, team)| (role(path), team.used)).collect();
             let usage = TeamDiskUsage { bytes };
             if !std::mem::replace(&mut was_empty, usage.bytes.is_empty()) || !was_empty {
                 let Some(outbox) = outbox.upgrade() else { return };

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use model::CollectTree as _;
 use serde_json::{Value, json};
 
 use super::history::outcome_words;
@@ -45,7 +44,7 @@ impl View {
 
     /// `GET /graph/dot`: for Graphviz.
     pub fn graph_dot(&self) -> String {
-        let numbers: BTreeMap<&JobName, usize> = self.jobs.keys().zip(1..).collect_tree();
+        let numbers: BTreeMap<&JobName, usize> = self.jobs.keys().zip(1..).collect();
         let mut text = "digraph G {\n".to_owned();
         for (name, number) in &numbers {
             let _ = writeln!(text, "  {number} [ label=\"{name}\" ];");

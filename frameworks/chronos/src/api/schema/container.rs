@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
@@ -55,7 +54,7 @@ fn pairs(field: &Field<'_>) -> BTreeMap<String, String> {
     if !field.is_list() {
         return field.map();
     }
-    field.objects().iter().map(parameter_text).collect_tree()
+    field.objects().iter().map(parameter_text).collect()
 }
 
 fn parameter_text(item: &Field<'_>) -> (String, String) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{CollectTree as _, Milli};
+use model::Milli;
 use scheduling::ExternalVolume;
 use scheduling::ResourceLimits;
 use scheduling::json::{Field, shortened};
@@ -115,7 +115,7 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
             let read = |parent: &str| {
                 JobName::new(parent).map_err(|why| job.refuse_at("/parents", &why.to_string())).ok()
             };
-            Some(Trigger::Parents(parents.into_iter().filter_map(read).collect_tree()))
+            Some(Trigger::Parents(parents.into_iter().filter_map(read).collect()))
         }
         (_, false) => {
             job.refuse("a job can have a 'schedule' or 'parents', not both");
@@ -205,7 +205,7 @@ fn env(field: &Field<'_>) -> BTreeMap<String, String> {
         }
         Some((text?, item.get("value").loose_text().unwrap_or_default()))
     };
-    field.objects().iter().filter_map(variable).collect_tree()
+    field.objects().iter().filter_map(variable).collect()
 }
 
 /// `fetch`, or `uris` of older versions. Responses have both.

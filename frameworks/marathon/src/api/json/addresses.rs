@@ -3,7 +3,6 @@
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use model::overview::VirtualAddresses;
 use model::virtual_addresses::{self, DOMAIN, VirtualName, VirtualPort};
 use routing::dns_labels::{ALIASES_LABEL, LabelRule, alias_names};
@@ -55,7 +54,7 @@ pub fn vip_ports(spec: &Spec, framework: &str) -> BTreeSet<VirtualPort> {
     let ports = spec.named_tasks().into_iter().flat_map(|task| {
         virtual_addresses::of_task(framework, Some(&task.discovery()), launch::labels(&task.labels).as_ref())
     });
-    ports.map(|(port, _)| port).collect_tree()
+    ports.map(|(port, _)| port).collect()
 }
 
 fn vip_json(port: &VirtualPort, known: &VirtualAddresses) -> Value {

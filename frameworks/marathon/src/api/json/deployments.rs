@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use serde_json::{Value, json};
 
 use crate::logic::{Action, ActionKind, DeploymentPlan, PathId, View};
@@ -71,7 +70,7 @@ impl View {
                 .flatten()
                 .filter(|action| action.is_pod)
                 .map(|action| &action.app)
-                .collect_tree();
+                .collect();
             let apps: Vec<&PathId> = deployment.apps.iter().filter(|app| !pods.contains(app)).collect();
             json!({
                 "id": id,

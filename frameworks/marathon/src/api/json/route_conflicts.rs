@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use routing::labels::{self, EntryPoints, HostPattern, PathPattern};
 use serde_json::{Value, json};
 
@@ -32,7 +31,7 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
     }
     let age = Reverse(app.record.versions.last().map(|past| past.version));
     let mut winners: BTreeMap<_, _> =
-        own.into_iter().map(|(place, weight)| (place, (weight, age, Reverse(id)))).collect_tree();
+        own.into_iter().map(|(place, weight)| (place, (weight, age, Reverse(id)))).collect();
     let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
     for (other, app) in view.apps.iter() {
         let Some(goal) = &app.record.desired else { continue };

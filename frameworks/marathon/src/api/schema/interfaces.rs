@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use model::networks::INTERFACE_NAME;
 use scheduling::json::Field;
 
@@ -55,5 +54,5 @@ fn read_interface(item: &Field<'_>, cluster: &Cluster) -> Network {
     }
     let labels = [(INTERFACE_NAME, value(item, "interfaceName")), (IP_ADDRESS, address)];
     let labels = labels.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
-    Network { mode: NetworkMode::Container, name, labels: labels.collect_tree::<BTreeMap<_, _>>() }
+    Network { mode: NetworkMode::Container, name, labels: labels.collect::<BTreeMap<_, _>>() }
 }

@@ -11,7 +11,6 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use scheduling::json::{Field, shortened};
 
 use super::app::{Cluster, Definition};
@@ -212,7 +211,7 @@ fn check(app: &Field<'_>, networks: &[Network]) {
     }
     let containers = of(NetworkMode::Container).count();
     let names: BTreeSet<Option<&str>> =
-        of(NetworkMode::Container).map(|network| network.name.as_deref()).collect_tree();
+        of(NetworkMode::Container).map(|network| network.name.as_deref()).collect();
     if names.len() < containers {
         field.refuse("Duplicate networks are not allowed");
     }

@@ -1,6 +1,5 @@
 //! Reads `resolvedImages`, with which a client chooses the images of an app or a pod itself.
 
-use model::CollectTree as _;
 use model::image_pull::{ImageInfo, RESOLVED_FIELD};
 use scheduling::json::Field;
 
@@ -8,7 +7,7 @@ use crate::logic::Spec;
 
 /// The field has an image for each name, or is `"pull"`. Entries of other names are ignored.
 pub(super) fn read(definition: &Field<'_>, spec: &mut Spec) {
-    spec.pins.open = spec.images().map(str::to_owned).collect_tree();
+    spec.pins.open = spec.images().map(str::to_owned).collect();
     let field = definition.get(RESOLVED_FIELD);
     if field.is_text() {
         spec.pins.pull = field.word(&[("pull", ())]).is_some();

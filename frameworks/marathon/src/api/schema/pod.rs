@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{CollectTree as _, Milli};
+use model::Milli;
 use scheduling::json::{self, Field};
 use serde_json::Value;
 
@@ -190,8 +190,8 @@ fn read_volume(field: &Field<'_>) -> Option<PodVolume> {
 fn check_volumes(field: &Field<'_>, pod: &Pod) {
     let (volumes, containers) = (field.get("volumes"), field.get("containers").objects());
     let mounts = pod.containers.iter().flat_map(|container| &container.volume_mounts);
-    let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).collect_tree();
-    let known: BTreeSet<&str> = pod.volumes.iter().map(|volume| volume.name.as_str()).collect_tree();
+    let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).collect();
+    let known: BTreeSet<&str> = pod.volumes.iter().map(|volume| volume.name.as_str()).collect();
     if known.len() < pod.volumes.len() {
         volumes.refuse("volume names must be unique");
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::CollectTree as _;
 use scheduling::json::Field;
 
 use super::app::{amount, env};
@@ -160,7 +159,7 @@ fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
             .get("containerPort")
             .ignore("has no effect in the host's network, the default for a pod without networks");
     }
-    let protocols: BTreeSet<&String> = endpoint.protocol.iter().collect_tree();
+    let protocols: BTreeSet<&String> = endpoint.protocol.iter().collect();
     if protocols.len() < endpoint.protocol.len() {
         field.refuse_at("/protocol", "Duplicate protocols within the same endpoint are not allowed");
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::services::{PUBLISH_LABEL, STACK_LABEL, searches_stack};
-use model::{CollectTree as _, virtual_addresses};
+use model::virtual_addresses;
 use routing::labels::{self, PortChoice};
 
 use super::{HealthCheck, Spec};
@@ -36,7 +36,7 @@ impl Spec {
             PortChoice::Number(number) if self.is_on_host_network() && !self.is_pod() => Some(number),
             _ => None,
         });
-        let fixed: BTreeSet<u16> = fixed.collect_tree();
+        let fixed: BTreeSet<u16> = fixed.collect();
         if !fixed.is_empty() {
             return fixed.into_iter().collect();
         }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::CollectTree as _;
 use model::image_pull::{ImageInfo, ResolvedImages, is_local, is_tag, may_hold_credentials};
 use model::secrets::{SecretTarget, SecretUse};
 use scheduling::container::ContainerType;
@@ -80,14 +79,14 @@ impl Spec {
     /// The known digests by image name.
     pub(crate) fn digests(&self) -> BTreeMap<String, String> {
         let known = self.pins.images.iter().filter(|(_, image)| !image.digest.is_empty());
-        known.map(|(name, image)| (name.clone(), image.digest.clone())).collect_tree()
+        known.map(|(name, image)| (name.clone(), image.digest.clone())).collect()
     }
 
     /// An entry for each image, so that a definition with these gets none from another version.
     pub(crate) fn resolved_images(&self) -> ResolvedImages {
         self.images()
             .map(|name| (name.to_owned(), self.pins.images.get(name).cloned().unwrap_or_default()))
-            .collect_tree()
+            .collect()
     }
 
     /// The images that agents pull for it from registries.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::CollectTree as _;
 use model::secrets::{SecretTarget, SecretUse};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +44,7 @@ impl Spec {
             return Vec::new();
         }
         let own = container.into_iter().flat_map(|container| &container.environment);
-        let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(own).collect_tree();
+        let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(own).collect();
         let variables = variables.into_iter().filter_map(|(name, value)| match value {
             EnvValue::Secret(one) => Some((&one.secret, SecretTarget::Variable(name.clone()))),
             EnvValue::Text(_) => None,

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::PathId;
-use model::CollectTree as _;
 
 use crate::logic::state::View;
 
@@ -25,6 +24,6 @@ impl View {
         let apps = self.run_specs_below(id).filter(|(app, ..)| app.segments().count() > depth);
         apps.map(|(app, ..)| child(app))
             .chain(self.groups.range(id.below()).map(|(group, _)| child(group)))
-            .collect_tree()
+            .collect()
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use model::{AgentId, CollectTree as _, Instant};
+use model::{AgentId, Instant};
 use security::access::Rule;
 use wire::link;
 
@@ -117,7 +117,7 @@ pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
         return;
     }
     let wanted = sources::stated_needs(state, agent).filter(|needs| !needs.teams.is_empty()).map(|needs| {
-        Subscription { teams: needs.teams.iter().cloned().collect_tree(), generation: needs.generation }
+        Subscription { teams: needs.teams.iter().cloned().collect(), generation: needs.generation }
     });
     let Some(active) = &mut state.networks.isolation.active else { return };
     active.touched.insert(Source::Agent(agent.clone()));

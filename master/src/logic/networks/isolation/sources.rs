@@ -3,10 +3,10 @@
 use core::net::{IpAddr, Ipv4Addr};
 use std::collections::BTreeSet;
 
+use model::AgentId;
 use model::endpoints::EndpointStatus;
 use model::networks::IngressPorts;
 use model::virtual_addresses::VirtualPort;
-use model::{AgentId, CollectTree as _};
 use wire::link;
 
 use super::table::{ALL_TEAMS, Entry, OpenPort};
@@ -70,7 +70,7 @@ pub(super) fn stated_needs<'a>(state: &'a State, agent: &AgentId) -> Option<&'a 
 }
 
 fn of_servers(state: &State, servers: &ClusterServers) -> BTreeSet<Entry> {
-    let mut entries: BTreeSet<Entry> = servers.hosts.iter().copied().map(Entry::Blocked).collect_tree();
+    let mut entries: BTreeSet<Entry> = servers.hosts.iter().copied().map(Entry::Blocked).collect();
     for GatewayPorts { ingress: IngressPorts { host, addresses, ports }, sender } in &servers.gateways {
         let allowed = sender.map(|sender| addresses_of_host(state, servers, sender));
         for address in allowed.as_ref().unwrap_or(addresses).intersection(addresses) {
@@ -94,7 +94,7 @@ fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -
         .flat_map(|needs| &needs.addresses)
         .map(|bits| Ipv4Addr::from_bits(*bits))
         .chain([address])
-        .collect_tree()
+        .collect()
 }
 
 fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) -> Option<BTreeSet<Entry>> {
@@ -129,7 +129,7 @@ fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
         let port = u16::try_from(mapping.host_port).ok()?;
         Some(Entry::Open(OpenPort { team: team.clone(), address, port, is_udp: mapping.is_udp, gateway: 0 }))
     });
-    Some(entries.collect_tree())
+    Some(entries.collect())
 }
 
 /// A VIP is open to the teams of its instances, and to all teams if all of its instances share it.
@@ -140,7 +140,7 @@ fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
     let row = state.vips.ports.get(port)?;
     let teams: BTreeSet<String> = match row.is_shared(kept) {
         true => [ALL_TEAMS.to_owned()].into(),
-        false => row.admitted(kept).filter_map(|key| team_of(state, key)).collect_tree(),
+        false => row.admitted(kept).filter_map(|key| team_of(state, key)).collect(),
     };
     let open = teams.into_iter().map(|team| {
         Entry::Open(OpenPort {
@@ -152,7 +152,7 @@ fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
         })
     });
     // Agents block the whole range.
-    Some(open.chain((!range.contains(address)).then_some(Entry::Blocked(address))).collect_tree())
+    Some(open.chain((!range.contains(address)).then_some(Entry::Blocked(address))).collect())
 }
 
 fn team_of(state: &State, key: &TaskKey) -> Option<String> {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use model::AgentId;
 use model::volumes::Presence;
 use model::volumes::operations::{MAX_PARTS, Part, PartState, Plan, Source};
-use model::{AgentId, CollectTree as _};
 
 use crate::logic::state::State;
 use crate::logic::volumes::is_up;
@@ -75,7 +75,7 @@ fn is_well_formed(plan: &Plan) -> bool {
             && part.volume.is_valid()
             && part.volume.path().is_none() == part.successor.is_some()
     };
-    let names: BTreeSet<&String> = plan.parts.iter().map(|part| &part.volume.name).collect_tree();
+    let names: BTreeSet<&String> = plan.parts.iter().map(|part| &part.volume.name).collect();
     (1..=MAX_ID).contains(&plan.id.len())
         && plan.id.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && (1..=MAX_PARTS).contains(&names.len())

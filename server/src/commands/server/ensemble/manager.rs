@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use ::ensemble::{Config, Ensemble, status_of};
 use background::JoinSet;
 use cluster::{ClusterView, EnsembleMember, Handle, Storage};
-use model::CollectTree as _;
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
 use model::size::parse_bytes;
@@ -166,7 +165,7 @@ impl Runner {
             servers.iter().filter(|server| server.is_reachable).map(|server| server.address).collect();
         let silent = servers.iter().map(|server| server.address).filter(|address| !live.contains(address));
         let since = |address| (address, self.silent_since.get(&address).copied().unwrap_or(now));
-        self.silent_since = silent.map(since).collect_tree();
+        self.silent_since = silent.map(since).collect();
         let dead = self.silent_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
         let dead: Vec<_> = dead.map(|(address, _)| *address).collect();
         let Some(next) = plan::replacement(view, &live, &dead) else { return Ok(None) };

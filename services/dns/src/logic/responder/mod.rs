@@ -13,7 +13,6 @@ use hickory_proto::op::{
 use hickory_proto::rr::rdata::{A, AAAA, NS, PTR, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinEncoder;
-use model::CollectTree as _;
 use model::endpoints::DNS_ZONES_NAME;
 use model::random::SeededRng;
 
@@ -246,7 +245,7 @@ impl Responder {
             Data::Service { target, .. } => Some(target.clone()),
             Data::Address(_) => None,
         };
-        let targets: BTreeSet<_> = services.iter().filter_map(target).collect_tree();
+        let targets: BTreeSet<_> = services.iter().filter_map(target).collect();
         let addresses = |target: &Arc<str>| {
             let node = directory.zone().get(target)?;
             let name = name_of(target)?;

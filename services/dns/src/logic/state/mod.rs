@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use discovery::Directory as Tables;
 use discovery::logic::{Changes, Event};
-use model::{CollectTree as _, Instant, Moment, Timestamp};
+use model::{Instant, Moment, Timestamp};
 
 use super::directory::{Directory, Row};
 use super::rules::Rules;
@@ -37,7 +37,7 @@ impl State {
     pub fn hosts(&self) -> BTreeSet<&str> {
         let hosts = self.directory.tables.frameworks().map(|(_, framework)| framework.host.as_str());
         let hosts = hosts.chain(self.directory.rules.masters.iter().map(String::as_str));
-        hosts.filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err()).collect_tree()
+        hosts.filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err()).collect()
     }
 
     pub fn step(&mut self, now: Moment, event: Event) {
@@ -69,7 +69,7 @@ impl State {
     /// Sets the addresses of a master's or framework's host name.
     pub fn set_host(&mut self, now: Moment, host: String, addresses: Vec<IpAddr>) {
         let named = self.directory.tables.frameworks().filter(|(_, framework)| framework.host == host);
-        let mut rows: BTreeSet<Row> = named.map(|(id, _)| Row::Framework(id.clone())).collect_tree();
+        let mut rows: BTreeSet<Row> = named.map(|(id, _)| Row::Framework(id.clone())).collect();
         if self.directory.rules.masters.contains(&host) {
             rows.insert(Row::Masters);
         }
@@ -99,7 +99,7 @@ impl State {
 
 /// The rows whose records may have changed. Those of a task depend on its agent and framework, too.
 fn affected_rows(changes: Changes, tables: &Tables) -> BTreeSet<Row> {
-    let mut rows: BTreeSet<Row> = changes.tasks.into_iter().map(Row::Task).collect_tree();
+    let mut rows: BTreeSet<Row> = changes.tasks.into_iter().map(Row::Task).collect();
     for id in changes.agents {
         rows.extend(tables.tasks_on(&id).cloned().map(Row::Task));
         rows.insert(Row::Agent(id));

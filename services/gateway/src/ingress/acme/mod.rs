@@ -27,7 +27,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::{
     Account, AccountCredentials, CertificateIdentifier, ChallengeType, ExternalAccountKey, NewAccount,
 };
-use model::{CollectTree as _, Timestamp};
+use model::Timestamp;
 use security::tls::Validity;
 use tokio::sync::watch;
 
@@ -186,7 +186,7 @@ impl AcmeClient {
     ) -> Step {
         let certificates = store.now();
         let names = table.host_names().chain(console_names.iter().map(String::as_str));
-        let names: BTreeSet<&str> = names.filter(|name| is_public(name)).collect_tree();
+        let names: BTreeSet<&str> = names.filter(|name| is_public(name)).collect();
         let validity_of = |name: &str| certificates.of_name(name).map(|certificate| certificate.validity);
         self.failures
             .retain(|name, failure| names.contains(name.as_str()) && failure.validity == validity_of(name));

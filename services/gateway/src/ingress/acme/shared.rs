@@ -13,7 +13,6 @@ use std::{fmt, io};
 
 use authority::Refusal;
 use authority::acme::{AcmeAction, AcmeCall, AcmeFile, AcmeReply, AcmeVersion};
-use model::CollectTree as _;
 use serving::problems::{self, Problem, Subject};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -183,7 +182,7 @@ fn of_key(all: Versions, key: &SealingKey) -> Versions {
     let prefix = format!("{}/", key.id);
     all.into_iter()
         .filter_map(|(name, version)| Some((name.strip_prefix(&prefix)?.to_owned(), version)))
-        .collect_tree()
+        .collect()
 }
 
 /// The files to copy from one side to the other.

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use authority::acme::AcmeVersion;
-use model::CollectTree as _;
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -93,7 +92,7 @@ impl Storage {
         let files =
             fs::read_dir(self.certificates())?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let files = files.filter(|file| !file.starts_with('.')).chain([ACCOUNT.to_owned()]);
-        Ok(files.filter_map(|file| self.read(&file).map(|(version, _)| (file, version))).collect_tree())
+        Ok(files.filter_map(|file| self.read(&file).map(|(version, _)| (file, version))).collect())
     }
 
     /// None if the file is missing or damaged.

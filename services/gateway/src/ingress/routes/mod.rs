@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use model::CollectTree as _;
 use serving::problems::{Problem, Subject};
 
 use super::instances::{Instance, Instances};
@@ -104,7 +103,7 @@ impl RoutingTable {
     /// Identifies the instances that serve a host name.
     pub(super) fn instances_of(&self, host: &str) -> BTreeSet<String> {
         let routes = self.https.exact.get(host).into_iter().flatten();
-        routes.flat_map(|(_, route)| route.instances.cookies()).map(str::to_owned).collect_tree()
+        routes.flat_map(|(_, route)| route.instances.cookies()).map(str::to_owned).collect()
     }
 
     pub(super) fn len(&self) -> usize {
