@@ -15,6 +15,7 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
+use model::problems::ProblemKind;
 use model::problems::{Problem, Severity, Subject};
 use serde_json::json;
 
@@ -54,7 +55,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut status: Status = block_on(async { cluster.get(STATUS_PATH).await.map_err(failed) })?;
     if status.problems.is_empty() {
         // Earlier servers send only the texts.
-        let problem = |text: &String| Problem::critical("other", Subject::cluster(), text, "");
+        let problem = |text: &String| {
+            Problem::critical(ProblemKind::Unknown("other".to_owned()), Subject::cluster(), text, "")
+        };
         status.problems = status.attention.iter().map(problem).collect();
     }
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;

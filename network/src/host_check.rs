@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::{ContainerId, error_chain};
 use runtime::{Network, NetworkNamespace};
 
@@ -78,7 +78,11 @@ impl NetworkCheck {
         if self.passed.as_ref() != Some(&now) {
             let found = run_trial(networks, &now).unwrap_or_else(|error| {
                 let cause = format!("containers can't have their own network: {}", error_chain(&error));
-                vec![critical("container_network_failed", cause, "fix that; the check repeats by itself")]
+                vec![critical(
+                    ProblemKind::ContainerNetworkFailed,
+                    cause,
+                    "fix that; the check repeats by itself",
+                )]
             });
             self.passed = found.is_empty().then_some(now);
             problems.extend(found);
@@ -94,7 +98,7 @@ impl NetworkCheck {
             let cause = "its address is IPv6, but stacks, overlay networks, VIPs and the protection of internal \
                          ports need IPv4";
             return vec![Problem::warning(
-                "no_ipv4",
+                ProblemKind::NoIpv4,
                 Subject::this_host(),
                 cause,
                 "give --ip an IPv4 address",
@@ -132,18 +136,18 @@ impl NetworkCheck {
         if tasks.is_empty() {
             tasks = firewall::denied_ports(own, &backends.collect::<Vec<_>>());
         }
-        let warning = |kind: &str, found: &Obstacle| {
+        let warning = |kind: ProblemKind, found: &Obstacle| {
             Problem::warning(kind, Subject::this_host(), &found.cause, found.remedy())
         };
         let overlay = overlay.iter().map(|found| match vxlan.is_empty() {
-            true => warning("firewall_blocks_overlay", found),
-            false => critical("firewall_blocks_overlay", &found.cause, &found.remedy()),
+            true => warning(ProblemKind::FirewallBlocksOverlay, found),
+            false => critical(ProblemKind::FirewallBlocksOverlay, &found.cause, &found.remedy()),
         });
-        overlay.chain(tasks.iter().map(|found| warning("firewall_blocks_tasks", found))).collect()
+        overlay.chain(tasks.iter().map(|found| warning(ProblemKind::FirewallBlocksTasks, found))).collect()
     }
 }
 
-fn critical(kind: &str, cause: impl std::fmt::Display, remedy: &str) -> Problem {
+fn critical(kind: ProblemKind, cause: impl std::fmt::Display, remedy: &str) -> Problem {
     Problem::critical(kind, Subject::this_host(), cause, remedy)
 }
 
@@ -163,7 +167,7 @@ fn blocked_output(networks: &Networks) -> Option<Problem> {
     let remedy = format!(
         "run `ufw allow out {port}/udp` or `nft insert rule inet filter output udp dport {port} accept`"
     );
-    Some(critical("firewall_blocks_overlay", cause, &remedy))
+    Some(critical(ProblemKind::FirewallBlocksOverlay, cause, &remedy))
 }
 
 /// The problem of a server of the cluster that runs, but whose DNS port is filtered.
@@ -181,7 +185,7 @@ fn blocked_server(networks: &Networks, dns: SocketAddr) -> Option<Problem> {
     let cause =
         format!("the DNS server at {dns} doesn't answer, probably because of a firewall, so {effect}");
     let remedy = format!("on {}, run {}", dns.ip(), needed.any_command(&[Protocol::Udp, Protocol::Tcp]));
-    Some(critical("dns_server_blocked", cause, &remedy))
+    Some(critical(ProblemKind::DnsServerBlocked, cause, &remedy))
 }
 
 /// The problem of a server that answers at `running`, but drops packets to its `master` port. Blocks for seconds.
@@ -197,7 +201,7 @@ pub fn blocked_master(running: SocketAddr, master: u16, client: Option<Ipv4Addr>
     let cause =
         format!("the master at {address} doesn't answer, probably because of a firewall, so {effect}");
     Some(critical(
-        "master_blocked",
+        ProblemKind::MasterBlocked,
         cause,
         &format!("on {}, run {}", running.ip(), needed.any_command(&[Protocol::Tcp])),
     ))
@@ -240,7 +244,7 @@ impl Drop for Member<'_> {
 fn run_trial(networks: &Networks, now: &Circumstances) -> Result<Vec<Problem>, Error> {
     let mut servers = networks.config.settings.servers.ipv4().into_iter().map(SocketAddr::V4);
     let server = servers.find(|server| !serving::address::is_own(server.ip()) && is_reachable(*server));
-    let is_shut_down = crate::lock(&networks.is_shut_down);
+    let is_shut_down = locking::lock(&networks.is_shut_down);
     if *is_shut_down {
         return Ok(Vec::new());
     }
@@ -266,7 +270,7 @@ fn try_dns(client: &Member<'_>, now: &Circumstances) -> Result<Option<Problem>, 
     let gateway = client.veth.gateway;
     if let Err(error) = client.networks.bridge.serve_dns(gateway) {
         let remedy = "stop the program that uses that port (`ss -lntup` shows it)";
-        return Ok(Some(critical("container_dns_failed", error_chain(&error), remedy)));
+        return Ok(Some(critical(ProblemKind::ContainerDnsFailed, error_chain(&error), remedy)));
     }
     // The forwarder may first wait for a server that is down.
     if client.run(|| (0..3).any(|_| query_server((gateway, DNS_PORT).into(), &zones_query()).is_ok()))? {
@@ -281,24 +285,28 @@ fn try_dns(client: &Member<'_>, now: &Circumstances) -> Result<Option<Problem>, 
         None => format!("let the firewall pass packets between the interfaces {DEVICES}* and {listener}"),
     };
     let cause = "a test container can't resolve names, probably because of a firewall";
-    Ok(Some(critical("container_dns_failed", cause, &remedy)))
+    Ok(Some(critical(ProblemKind::ContainerDnsFailed, cause, &remedy)))
 }
 
 fn explain_forwarding(symptom: &str, now: &Circumstances) -> Vec<Problem> {
-    const KIND: &str = "firewall_blocks_containers";
     if !now.obstacles.is_empty() {
-        let problem =
-            |found: &Obstacle| critical(KIND, format!("{symptom}: {}", found.cause), &found.remedy());
+        let problem = |found: &Obstacle| {
+            critical(
+                ProblemKind::FirewallBlocksContainers,
+                format!("{symptom}: {}", found.cause),
+                &found.remedy(),
+            )
+        };
         return now.obstacles.iter().map(problem).collect();
     }
     let cause = format!("{symptom}, probably because of a firewall");
     if now.has_legacy_rules {
         let [from, to] =
             ["-i", "-o"].map(|way| format!("iptables-legacy -I FORWARD {way} {DEVICES}+ -j ACCEPT"));
-        return vec![critical(KIND, cause, &format!("run `{from}; {to}`"))];
+        return vec![critical(ProblemKind::FirewallBlocksContainers, cause, &format!("run `{from}; {to}`"))];
     }
     let remedy = format!(
         "unless that is intended, remove the rule that denies forwarding from {DEVICES}* (`nft list ruleset` shows it)"
     );
-    vec![Problem::warning(KIND, Subject::this_host(), cause, remedy)]
+    vec![Problem::warning(ProblemKind::FirewallBlocksContainers, Subject::this_host(), cause, remedy)]
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use background::spawn_blocking;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::{Milli, Role};
 
 use crate::AgentError;
@@ -85,7 +85,7 @@ fn add_gpus(
 /// A stale spec doesn't stop the agent, which may have running tasks.
 fn warn_of_specs(registry: &Registry, devices: &Devices) {
     let remedy = "regenerate or remove the CDI spec, and restart the agent";
-    let unusable = |why| Problem::warning("device_spec_unusable", Subject::this_host(), why, remedy);
+    let unusable = |why| Problem::warning(ProblemKind::DeviceSpecUnusable, Subject::this_host(), why, remedy);
     serving::problems::set("CDI specs", registry.problems.iter().map(unusable));
     let mut edits = Edits::default();
     let gpus = registry.gpus(devices.chosen_gpus.as_deref());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use security::access::{self, AccessPolicy, AccessRecord, Acls, Grants};
 use tokio::sync::watch;
 
@@ -98,7 +98,7 @@ impl AgentPolicy {
         let grants = AccessRecord::from_json(json);
         self.is_unreadable.store(grants.is_err(), Ordering::Relaxed);
         let unusable = |cause: String, remedy: &str| {
-            Problem::critical("grants_unusable", Subject::this_host(), cause, remedy)
+            Problem::critical(ProblemKind::GrantsUnusable, Subject::this_host(), cause, remedy)
         };
         let mut problem = grants.as_ref().err().map(|error| {
             unusable(

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use atomic_file::{AtomicFile, Durability};
 use background::spawn_blocking;
 use model::error_chain;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use network::{NetworkCheck, NetworkManager};
 use runtime::{ContainerId, ContainerSpec, Controller, LaunchError, Runtime, Stdin};
 use tokio::sync::watch;
@@ -115,7 +115,7 @@ impl HostCheck {
         if has_space && !self.runs_containers {
             fatal = self.try_container().err().map(|why| {
                 let cause = format!("a test container fails: {why}");
-                Problem::critical("agent_not_ready", Subject::this_host(), cause, "")
+                Problem::critical(ProblemKind::AgentNotReady, Subject::this_host(), cause, "")
             });
             self.runs_containers = fatal.is_none();
             refusal.send_replace(fatal.as_ref().map(Problem::details));
@@ -128,7 +128,7 @@ impl HostCheck {
             problems.extend(tried.err().map(|why| {
                 let remedy = "run `modprobe overlay`, and keep --work_dir on ext4, xfs or btrfs";
                 let cause = format!("a test container with an image fails: {why}");
-                Problem::critical("images_fail", Subject::this_host(), cause, remedy)
+                Problem::critical(ProblemKind::ImagesFail, Subject::this_host(), cause, remedy)
             }));
         }
         problems.extend(self.network.iter_mut().flat_map(NetworkCheck::run));

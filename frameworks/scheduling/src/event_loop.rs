@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::problems::{Problem, ProblemList, Subject};
+use model::problems::{Problem, ProblemKind, ProblemList, Subject};
 use security::access::Rights;
 use serving::clock;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -85,7 +85,9 @@ impl<L: SchedulerLogic> LoopHandle<L> {
         // All users see this one: the state of their workloads is outdated.
         let remedy = "check that a master leads, and that the scheduler can reach it";
         let subject = Subject::new("scheduler", scheduler);
-        let own = self.problem().map(|cause| Problem::critical("scheduler_cut_off", subject, cause, remedy));
+        let own = self
+            .problem()
+            .map(|cause| Problem::critical(ProblemKind::SchedulerCutOff, subject, cause, remedy));
         problems.into_iter().chain(own).collect()
     }
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use crate::problems::{Problem, Subject};
+use crate::problems::{Problem, ProblemKind, Subject};
 use crate::size::format_bytes;
 
 /// The share of a limit at which it is reported.
@@ -49,7 +49,7 @@ impl<'a> Usage<'a> {
             Unit::Count => format!("the number of {objects} is {used}, and the limit is {limit}"),
             Unit::Bytes => format!("{objects} take {percent}% of their limit of {}", format_bytes(limit)),
         };
-        Some(Problem::warning("limit_near", subject, cause, remedy))
+        Some(Problem::warning(ProblemKind::LimitNear, subject, cause, remedy))
     }
 
     /// The same for a limit of a path, whose users see the problem too.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-pub use model::problems::{Problem, ProblemList, Severity, Subject};
+pub use model::problems::{Problem, ProblemKind, ProblemList, Severity, Subject};
 
 static BY_SOURCE: Mutex<BTreeMap<String, Vec<Problem>>> = Mutex::new(BTreeMap::new());
 
@@ -40,6 +40,6 @@ pub fn current() -> ProblemList {
 
 /// The problems whose kind and subject are not among `others`. Causes may contain numbers that keep changing.
 fn difference<'a>(problems: &'a [Problem], others: &[Problem]) -> Vec<&'a Problem> {
-    let known: BTreeSet<_> = others.iter().map(|other| (&other.kind, &other.subject)).collect();
-    problems.iter().filter(|problem| !known.contains(&(&problem.kind, &problem.subject))).collect()
+    let known: BTreeSet<_> = others.iter().map(|other| (other.kind.as_str(), &other.subject)).collect();
+    problems.iter().filter(|problem| !known.contains(&(problem.kind.as_str(), &problem.subject))).collect()
 }

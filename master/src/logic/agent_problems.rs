@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::{AgentId, Role};
 use security::access::Path;
 
@@ -35,7 +35,10 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
         } else {
             "it gets no new tasks until that is fixed"
         };
-        Some(Problem::critical("agent_not_ready", Subject::new("agent", host), why.text, remedy).on_agent(id))
+        Some(
+            Problem::critical(ProblemKind::AgentNotReady, Subject::new("agent", host), why.text, remedy)
+                .on_agent(id),
+        )
     });
     let not_back = AgentProblem::disconnected(state.elected.wall);
     let recovered =
@@ -60,7 +63,7 @@ fn agent_down(state: &State, id: &AgentId, host: &str, why: &AgentProblem) -> Pr
         let more = if paths.len() > MAX_NAMES { " and more" } else { "" };
         cause += &format!(" (it has the named volumes {}{more})", named.join(", "));
     }
-    Problem::critical("agent_down", subject, cause, remedy).on_agent(id)
+    Problem::critical(ProblemKind::AgentDown, subject, cause, remedy).on_agent(id)
 }
 
 /// The problems that connected agents report about their hosts.
@@ -98,7 +101,7 @@ fn stuck_drain(state: &State, agent: &Agent) -> Option<Problem> {
         listed.push("other tasks");
     }
     let cause = format!("its drain has been waiting since {} for {}", drain.since, listed.join(", "));
-    Some(Problem::warning("drain_stuck", Subject::new("agent", host), cause, remedy).on_agent(id))
+    Some(Problem::warning(ProblemKind::DrainStuck, Subject::new("agent", host), cause, remedy).on_agent(id))
 }
 
 /// Workloads with a task on an agent that doesn't answer. Their schedulers learn of it only when the agent is marked

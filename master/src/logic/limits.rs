@@ -153,7 +153,7 @@ mod tests {
     }
 
     fn warnings(state: &State) -> Vec<String> {
-        let problems = state.problems().into_iter().filter(|problem| problem.kind == "limit_near");
+        let problems = state.problems().into_iter().filter(|problem| problem.kind.as_str() == "limit_near");
         problems.map(|problem| format!("{}: {}", problem.subject, problem.cause)).collect()
     }
 

@@ -1,7 +1,6 @@
 //! Problems of agents, for operators: agents that can't run new tasks, don't respond or are lost.
 
-use model::problems::Problem;
-use model::volumes::DISK_BELOW_MINIMUM;
+use model::problems::{Problem, ProblemKind};
 use model::{AgentId, Timestamp};
 
 use super::ids::LinkId;
@@ -16,7 +15,7 @@ impl State {
             return false;
         };
         let problems = row.link.and_then(|link| self.host_problems.get(&link));
-        problems.into_iter().flatten().any(|problem| problem.kind == DISK_BELOW_MINIMUM)
+        problems.into_iter().flatten().any(|problem| problem.kind == ProblemKind::DiskBelowMinimum)
     }
 }
 
@@ -173,7 +172,7 @@ mod tests {
         }
 
         fn kinds(&self) -> Vec<String> {
-            self.state.problems().into_iter().map(|problem| problem.kind).collect()
+            self.state.problems().into_iter().map(|problem| problem.kind.to_string()).collect()
         }
 
         fn problem(&self) -> Option<String> {
@@ -199,7 +198,12 @@ mod tests {
         let watch = v1::Label { key: model::volumes::WATCH_LABEL.to_owned(), value: Some("*".to_owned()) };
         for (labels, offers) in [(None, 0), (Some(v1::Labels { labels: vec![watch] }), 1)] {
             let mut cluster = Cluster::with_labels(Some("disk full"), labels);
-            let low = Problem::warning(DISK_BELOW_MINIMUM, Subject::this_host(), "96% full", "free space");
+            let low = Problem::warning(
+                ProblemKind::DiskBelowMinimum,
+                Subject::this_host(),
+                "96% full",
+                "free space",
+            );
             assert_eq!(
                 cluster.give(Event::HostProblems { link: LinkId(1), problems: vec![low] }),
                 (offers, 0)
@@ -243,7 +247,12 @@ mod tests {
     #[test]
     fn host_problems_are_listed_while_the_agent_is_connected() {
         let mut cluster = Cluster::new(None);
-        let problems = vec![Problem::critical("firewall", Subject::this_host(), "blocked", "allow it")];
+        let problems = vec![Problem::critical(
+            ProblemKind::Unknown("firewall".to_owned()),
+            Subject::this_host(),
+            "blocked",
+            "allow it",
+        )];
         assert_eq!(cluster.give(Event::HostProblems { link: LinkId(1), problems }), (0, 0));
         assert_eq!(cluster.state.problems()[0].to_string(), "host a1: blocked; allow it");
         cluster.give(Event::LinkLost { link: LinkId(1) });

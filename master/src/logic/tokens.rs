@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::text::shell_word;
 use security::access::{AccessRecord, TokenChange};
 use security::expiry::{MAX_NOTICE, format_time, login_remedy, replace_command};
@@ -66,7 +66,7 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
         };
         let remedy = format!("run `tepui token adopt {id}` or `tepui token revoke {id}`");
         Some(
-            Problem::warning("token_suspended", Subject::new("token", &token.name), cause, remedy)
+            Problem::warning(ProblemKind::TokenSuspended, Subject::new("token", &token.name), cause, remedy)
                 .owned_by(token.path()),
         )
     });
@@ -85,8 +85,13 @@ fn tokens_without_role(record: &AccessRecord, now: u64) -> Vec<Problem> {
             shell_word(path.as_str())
         );
         Some(
-            Problem::warning("token_without_role", Subject::new("token", &token.name), cause, remedy)
-                .owned_by(path),
+            Problem::warning(
+                ProblemKind::TokenWithoutRole,
+                Subject::new("token", &token.name),
+                cause,
+                remedy,
+            )
+            .owned_by(path),
         )
     });
     problems.collect()
@@ -112,7 +117,7 @@ fn expiring_admin_login(record: &AccessRecord, now: u64) -> Option<Problem> {
     let event = if now < login.until { "expires" } else { "expired" };
     let cause = format!("the last login of a cluster admin {event} at {}", format_time(login.until));
     let subject = Subject::new("user", &login.name);
-    Some(Problem::warning("admin_login_expiring", subject, cause, login_remedy(&login.name)))
+    Some(Problem::warning(ProblemKind::AdminLoginExpiring, subject, cause, login_remedy(&login.name)))
 }
 
 fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
@@ -120,8 +125,11 @@ fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
         let (role, path) = token.limit.as_ref()?;
         let name = &token.name;
         let time = format_time(token.until);
-        let (kind, event) =
-            if now < token.until { ("token_expiring", "expires") } else { ("token_expired", "expired") };
+        let (kind, event) = if now < token.until {
+            (ProblemKind::TokenExpiring, "expires")
+        } else {
+            (ProblemKind::TokenExpired, "expired")
+        };
         let remedy = format!(
             "replace it with `{}`, or run `tepui token revoke {id}`",
             replace_command(name, *role, path)
@@ -138,7 +146,7 @@ pub(super) fn revived_key(state: &State) -> Vec<Problem> {
     }
     let cause = "the restored backup has a token key that was retired later, so that key and its tokens are valid again";
     let remedy = "run `tepui key rotate token --overlap=0secs`";
-    vec![Problem::critical("token_key_revived", Subject::cluster(), cause, remedy)]
+    vec![Problem::critical(ProblemKind::TokenKeyRevived, Subject::cluster(), cause, remedy)]
 }
 
 pub(super) fn restored(state: &State) -> Vec<Problem> {
@@ -172,7 +180,7 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
     let remedy = "review `tepui token list` and `tepui user list`, then run `tepui token revoke --restored` to revoke \
                   all but your own login, or `tepui token keep`. If the token key was rotated after the backup, \
                   rotate it again";
-    vec![Problem::warning("restored_tokens", Subject::cluster(), cause, remedy)]
+    vec![Problem::warning(ProblemKind::RestoredTokens, Subject::cluster(), cause, remedy)]
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! Reports a Mesos master in this master's election: as an error at the start, and later as a problem.
 
 use coordination::{Eligibility, ZooKeeperUrl};
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::sync::watch;
 
 use crate::MasterError;
 
 const SOURCE: &str = "leader election";
-const KIND: &str = "mesos_master_in_election";
 
 /// Keeps the problem up to date. Completes only if this master is refused.
 pub(super) async fn watch(
@@ -26,7 +25,15 @@ pub(super) async fn watch(
             Eligibility::Suspended(master) => {
                 let cause = format!("{master} has joined the election in {}, so no master leads", zk.path());
                 let remedy = "stop it, or give it another --zk path; tasks keep running meanwhile";
-                problems::set(SOURCE, [Problem::critical(KIND, Subject::cluster(), cause, remedy)]);
+                problems::set(
+                    SOURCE,
+                    [Problem::critical(
+                        ProblemKind::MesosMasterInElection,
+                        Subject::cluster(),
+                        cause,
+                        remedy,
+                    )],
+                );
             }
             Eligibility::Unknown | Eligibility::Eligible => problems::clear(SOURCE),
         }
@@ -38,5 +45,8 @@ pub(super) async fn watch(
 
 /// The problem, while a Mesos master keeps this one from leading.
 pub fn problem() -> Option<Problem> {
-    problems::current().problems.into_iter().find(|problem| problem.kind == KIND)
+    problems::current()
+        .problems
+        .into_iter()
+        .find(|problem| problem.kind == ProblemKind::MesosMasterInElection)
 }

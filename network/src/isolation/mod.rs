@@ -15,9 +15,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use locking::lock;
 use model::ContainerId;
 use model::networks::MAX_HOST_ADDRESSES;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use prost::Message as _;
 use security::access::{AccessPolicy, AccessRecord, Path, Rule};
 use tokio::sync::watch;
@@ -27,7 +28,6 @@ use crate::config::Config;
 use crate::connections::Connections;
 use crate::dns::{self, DNS_PORT};
 use crate::error::Error;
-use crate::lock;
 use crate::ports::{Protocol, TransportAddress};
 use crate::records::RecordDir;
 use cluster::ClusterAddresses;
@@ -123,7 +123,7 @@ impl State {
             let name = team.trim_start_matches('/');
             let cause = "its workload policy is newer than the restored backup. Running containers stay isolated, but new ones would not be";
             let remedy = format!("set it again with `tepui team create {name}` or `tepui policy set {team}`");
-            Problem::warning("policy_lost", Subject::new("path", team), cause, remedy)
+            Problem::warning(ProblemKind::PolicyLost, Subject::new("path", team), cause, remedy)
         };
         teams.iter().map(problem).collect()
     }

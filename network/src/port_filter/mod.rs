@@ -14,15 +14,15 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
 use model::ContainerId;
 use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use serde::{Deserialize, Serialize};
 use wire::{link, v1};
 
 use crate::config::Config;
 use crate::error::Error;
-use crate::lock;
 use crate::ports::PortMapping;
 use crate::records::RecordDir;
 pub(crate) use table::Ports;
@@ -196,5 +196,5 @@ impl PortFilter {
 fn unsupported_rule(cause: &str) -> Problem {
     let remedy = "limit the rule to other ports (`nft --handle list ruleset` shows it), and filter the host ports of \
                   containers with ordinary input rules";
-    Problem::warning("firewall_rule_unsupported", Subject::this_host(), cause, remedy)
+    Problem::warning(ProblemKind::FirewallRuleUnsupported, Subject::this_host(), cause, remedy)
 }

@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use model::problems::{Problem, Subject};
+use locking::lock;
+use model::problems::{Problem, ProblemKind, Subject};
 use model::services::PortReport;
 use model::{ContainerId, error_chain};
 use prost::Message as _;
@@ -27,7 +28,6 @@ use wire::link;
 use crate::bridge::namespace_of;
 use crate::config::Config;
 use crate::error::{Context as _, Error};
-use crate::lock;
 use crate::manager::Networks;
 use crate::records::RecordDir;
 use directory::Directory;
@@ -170,7 +170,7 @@ impl Services {
         problems.extend(outcome.err().map(|error| {
             let cause = format!("service addresses or published ports are outdated: {}", error_chain(&error));
             Problem::critical(
-                "service_routing",
+                ProblemKind::ServiceRouting,
                 Subject::this_host(),
                 cause,
                 "remove the cause; the agent keeps trying",

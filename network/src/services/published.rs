@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::services::{MAX_CHECKED_PORTS, PortReport, Publication};
 use wire::link::ServiceInstance;
 
@@ -176,7 +176,7 @@ fn problem(port: TransportAddress, path: &str, error: &io::Error) -> Problem {
         }
         _ => "change the service's `ports`, or stop the program that `ss -tulpn` shows",
     };
-    Problem::warning("port_not_published", Subject::new("port", name), cause, remedy).owned_by(path)
+    Problem::warning(ProblemKind::PortNotPublished, Subject::new("port", name), cause, remedy).owned_by(path)
 }
 
 /// Tries a list of ports such as `3000/tcp,127.0.0.1:53/udp@/shop/dns`. The path is that of the service that wants

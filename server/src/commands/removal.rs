@@ -11,7 +11,7 @@ use model::volumes::HostFence;
 use network::FenceTable;
 use sdk::http::HttpRequest;
 use serde_json::json;
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -56,7 +56,7 @@ pub async fn keep_fence(handle: Handle, has_agent: bool) {
         let Ok(written) = background::spawn_blocking(move || table.maintain()).await else { continue };
         let problem = written.err().map(|error| {
             let cause = format!("it can't drop the traffic of removed hosts: {}", error_chain(&error));
-            Problem::warning("fence_failed", Subject::this_host(), cause, "power those hosts off")
+            Problem::warning(ProblemKind::FenceFailed, Subject::this_host(), cause, "power those hosts off")
         });
         problems::set("fence", problem);
     }

@@ -12,7 +12,7 @@ use images::Digest;
 use model::cluster_images::Repository;
 use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
 use serde::Deserialize;
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::sync::{oneshot, watch};
 
 use crate::blobs::{PARTIAL_PREFIX, create_private};
@@ -119,7 +119,7 @@ impl Registry {
 fn describe(error: &io::Error) -> Problem {
     let cause = format!("it can't back up or restore the cluster's images: {error}");
     let remedy = "each server needs restic, and access to the backup target of the volumes";
-    Problem::warning("image_backup_failed", Subject::this_host(), cause, remedy)
+    Problem::warning(ProblemKind::ImageBackupFailed, Subject::this_host(), cause, remedy)
 }
 
 impl Backups {

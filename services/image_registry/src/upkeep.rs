@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use images::Digest;
+use locking::lock;
 use model::cluster_images::{Repository, split};
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 
 use crate::blobs::{BlobState, Blobs};
 use crate::catalog::{Catalog, Image};
 use crate::error::{Error, Result};
 use crate::manifests::full_name;
 use crate::warnings::{QuotaWatch, disk_problem};
-use crate::{DAY, Registry, Scope, Uses, lock, now};
+use crate::{DAY, Registry, Scope, Uses, now};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -200,7 +201,7 @@ pub(crate) fn describe(missing: &[String], why: &Error) -> Vec<Problem> {
         let named = names[..names.len().min(MAX_NAMED)].join(", ");
         let cause =
             format!("it has no copy of {} of the images of /{directory}, such as {named}", names.len());
-        Problem::warning("images_missing", Subject::this_host(), cause, &remedy).owned_by(directory)
+        Problem::warning(ProblemKind::ImagesMissing, Subject::this_host(), cause, &remedy).owned_by(directory)
     };
     by_directory.into_iter().map(problem).collect()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::cluster_images::Repository;
 use model::size::format_bytes;
-use serving::problems::{Problem, Subject};
+use serving::problems::{Problem, ProblemKind, Subject};
 
 use crate::blobs::Space;
 use crate::catalog::Catalog;
@@ -31,7 +31,7 @@ pub(crate) fn disk_problem(space: Space) -> Option<Problem> {
         megabytes(space.reserve)
     );
     let remedy = "free space there, such as with `tepui image prune --cluster /`, or enlarge the disk";
-    Some(Problem::warning("image_disk_low", Subject::this_host(), cause, remedy))
+    Some(Problem::warning(ProblemKind::ImageDiskLow, Subject::this_host(), cause, remedy))
 }
 
 /// `uses` is none to count all images, whether or not they may be evicted.
@@ -56,7 +56,10 @@ fn quota_problem(path: &str, inventory: &Inventory, limit: u64, uses: Option<&Us
     } else {
         return None;
     };
-    Some(Problem::warning("image_quota_low", Subject::new("path", path), cause, remedy).owned_by(path))
+    Some(
+        Problem::warning(ProblemKind::ImageQuotaLow, Subject::new("path", path), cause, remedy)
+            .owned_by(path),
+    )
 }
 
 /// The problems of the quotas, and when to check them again.

@@ -26,7 +26,11 @@ impl Cluster {
     }
 
     fn severity_of(&self, kind: &str) -> Option<Severity> {
-        self.master.problems().iter().find(|problem| problem.kind == kind).map(|problem| problem.severity)
+        self.master
+            .problems()
+            .iter()
+            .find(|problem| problem.kind.as_str() == kind)
+            .map(|problem| problem.severity)
     }
 
     /// Cuts the volume's host off, and removes its agent. Returns its index.

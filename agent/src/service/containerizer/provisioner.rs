@@ -11,9 +11,10 @@ use images::{
     DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PruneReport, PullError,
     PullOptions,
 };
+use locking::lock;
 use model::cluster_images::Repository;
 use model::image_pull::Resolution;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::project_files::SINGLE_FILE;
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
@@ -34,7 +35,6 @@ use crate::logic::{LaunchFailure, LaunchFailureKind, View};
 use crate::service::Confinement;
 use crate::service::disk::{Reclaimer, bounded_team};
 use crate::service::paths::Paths;
-use crate::sync::lock;
 
 pub(crate) struct Provisioner {
     store: ImageStore,
@@ -421,7 +421,7 @@ impl Provisioner {
         let problem = self.prune_with(&[], policy).await.err().map(|why| {
             let cause = format!("can't remove unused images: {why}");
             let remedy = "repair the image store before its disk fills up; the agent keeps trying";
-            Problem::warning("image_gc_failed", Subject::this_host(), cause, remedy)
+            Problem::warning(ProblemKind::ImageGcFailed, Subject::this_host(), cause, remedy)
         });
         serving::problems::set("garbage collection of images", problem);
     }

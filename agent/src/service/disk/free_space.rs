@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use background::spawn_blocking;
 use images::DiskReserve;
+use model::problems::ProblemKind;
 use model::size::format_bytes;
-use model::volumes::DISK_BELOW_MINIMUM;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
 
 use super::measure::INODE_BYTES;
 use super::reclaim::Relief;
 use super::teams::Space;
-use super::usage::{NEARLY_FULL, Usage};
+use super::usage::Usage;
 use crate::config::{Config, MinFreeDisk};
 use crate::service::port::Background;
 
@@ -113,8 +113,11 @@ impl SpaceCheck {
                 continue;
             };
             seen.push(*device);
-            let kind =
-                if self.was_short[index] && can_start_tasks { DISK_BELOW_MINIMUM } else { NEARLY_FULL };
+            let kind = if self.was_short[index] && can_start_tasks {
+                ProblemKind::DiskBelowMinimum
+            } else {
+                ProblemKind::DiskNearlyFull
+            };
             problems.extend(Usage::new(space, Some(self.limit)).problem(kind, &self.directories[index].1));
         }
         serving::problems::set("disk space of the agent", problems);

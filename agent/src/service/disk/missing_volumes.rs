@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use background::spawn_blocking;
 use model::Resource;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
@@ -41,5 +41,7 @@ fn check_volume(paths: &Paths, volume: &Resource) -> Option<Problem> {
     let subject = Subject::new("volume", volume.volume_id()?);
     let cause = format!("it is missing: {}", error.chain());
     let remedy = "mount its disk; if the data is lost, `tepui app wipe` starts its instance over";
-    Some(Problem::critical("volume_missing", subject, cause, remedy).owned_by(volume.reserved_for()))
+    Some(
+        Problem::critical(ProblemKind::VolumeMissing, subject, cause, remedy).owned_by(volume.reserved_for()),
+    )
 }

@@ -4,13 +4,11 @@
 
 use std::path::Path;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use rustix::fs::StatVfs;
 
 use crate::config::MinFreeDisk;
 
-/// The kind of the problem at the second mark.
-pub(super) const NEARLY_FULL: &str = "disk_nearly_full";
 /// The second mark, in percent, unless `--min_free_disk` is close to it.
 const NEARLY_FULL_PERCENT: u64 = 92;
 
@@ -87,7 +85,7 @@ impl Usage {
     }
 
     /// The problem of the disk with this directory, if it is beyond the second mark.
-    pub(super) fn problem(self, kind: &str, directory: &Path) -> Option<Problem> {
+    pub(super) fn problem(self, kind: ProblemKind, directory: &Path) -> Option<Problem> {
         let fullness = if self.bytes.is_nearly_full() {
             format!("is {}% full", self.bytes.percent())
         } else if self.inodes.is_nearly_full() {
@@ -124,7 +122,9 @@ mod tests {
     #[test]
     fn bytes_and_inodes_both_count() {
         let gauge = |free| Gauge { size: 1000, free, minimum: 0 };
-        let cause = |usage: Usage| usage.problem(NEARLY_FULL, Path::new("/d")).map(|problem| problem.cause);
+        let cause = |usage: Usage| {
+            usage.problem(ProblemKind::DiskNearlyFull, Path::new("/d")).map(|problem| problem.cause)
+        };
         let roomy = Usage { bytes: gauge(100), inodes: gauge(100) };
         assert_eq!((roomy.shortfall(0.1), cause(roomy)), (None, None));
         let bytes = Usage { bytes: gauge(80), ..roomy };

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use background::spawn_blocking;
 use model::Resources;
-use model::problems::{Problem, Subject};
-use model::volumes::DISK_FAILED;
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::transfers::VolumeRef;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -18,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::free_space::file_system;
-use super::usage::{NEARLY_FULL, Usage};
+use super::usage::Usage;
 use crate::service::AgentContext;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
@@ -74,7 +73,7 @@ fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, Strin
              {volume}`, then run `tepui agents remove AGENT --force` and `tepui volume restore {volume} --to=OTHER`"
         );
         let cause = format!("its disk fails to write: {why}");
-        Problem::critical(DISK_FAILED, Subject::new("volume", &volume.name), cause, remedy)
+        Problem::critical(ProblemKind::VolumeDiskFailed, Subject::new("volume", &volume.name), cause, remedy)
             .owned_by(&volume.role)
     };
     serving::problems::set("volume disks", failures.iter().take(MAX_REPORTED).map(problem));
@@ -90,7 +89,7 @@ fn report_usage(paths: &Paths, directories: &Directories) {
         let Ok((device, space)) = file_system(directory) else { continue };
         if !seen.contains(&device) {
             seen.push(device);
-            problems.extend(Usage::new(&space, None).problem(NEARLY_FULL, directory));
+            problems.extend(Usage::new(&space, None).problem(ProblemKind::DiskNearlyFull, directory));
         }
     }
     serving::problems::set("space of volume disks", problems.into_iter().take(MAX_REPORTED));

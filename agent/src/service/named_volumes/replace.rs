@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use model::named_volumes::{VolumePath, is_volume_id};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::transfers::VolumeRef;
 use rustix::fs::{CWD, RenameFlags};
 use security::access::TeamId;
@@ -52,7 +52,7 @@ impl NamedVolumes {
         let problem = |path: &VolumePath| {
             let remedy = "if no move is running, `tepui volume move` to this same agent opens it again";
             Problem::warning(
-                "volume_moving",
+                ProblemKind::VolumeMoving,
                 Subject::new("volume", path),
                 "its users wait for its move",
                 remedy,

@@ -18,7 +18,7 @@ use runtime::Runtime;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use serde::Deserialize;
 use serde_json::Value;
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 
 use super::job::Job;
 use super::restic_errors::{Cause, ResticError, is_futile_retry};
@@ -144,7 +144,12 @@ impl Restic<'_> {
     fn foreign_lock(&self, host: &str) -> Problem {
         let cause = format!("its backups wait for a lock that restic holds on {}", host.escape_debug());
         let remedy = "let that run finish; if it was killed, run `restic unlock` there, or wait 30 minutes";
-        Problem::warning("backup_target_locked", Subject::new("repository", &self.repository), cause, remedy)
+        Problem::warning(
+            ProblemKind::BackupTargetLocked,
+            Subject::new("repository", &self.repository),
+            cause,
+            remedy,
+        )
     }
 
     /// Gives this thread, and so its children, namespaces with restic's host name and data. Returns whether the name

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 
 use super::{JobName, JobState, Outcome, Time, View};
 
@@ -38,31 +38,35 @@ impl View {
     }
 
     pub(crate) fn job_problem(&self, now: Time, name: &JobName, job: &JobState) -> Option<Problem> {
-        let problem = |kind: &str, cause: &str, remedy: String| {
+        let problem = |kind: ProblemKind, cause: &str, remedy: String| {
             Problem::warning(kind, Subject::new("job", name), cause, remedy).owned_by(job.spec.path(name))
         };
         if self.waiting.get(name).is_some_and(|waiting| now.since(waiting.since) > ATTENTION_DELAY) {
             let remedy = format!("see `tepui job show {name}`");
             let volumes =
                 self.volume_obstacle(name, &job.spec).map(|why| format!(": {why}")).unwrap_or_default();
-            Some(problem("job_waiting", &format!("a run waits for an agent that fits{volumes}"), remedy))
+            Some(problem(
+                ProblemKind::JobWaiting,
+                &format!("a run waits for an agent that fits{volumes}"),
+                remedy,
+            ))
         } else if job.record.disabled {
             let is_by_failures =
                 (1..=job.record.errors_since_success).contains(&self.settings.disable_after_failures);
             is_by_failures.then(|| {
                 let cause = format!("it was disabled because {}", job.failure_cause());
                 problem(
-                    "job_failed",
+                    ProblemKind::JobFailed,
                     &cause,
                     format!("see `tepui job logs {name}`, and enable or delete the job"),
                 )
             })
         } else if job.record.errors_since_success > 0 {
             let remedy = format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`");
-            Some(problem("job_failed", &job.failure_cause(), remedy))
+            Some(problem(ProblemKind::JobFailed, &job.failure_cause(), remedy))
         } else if job.has_missed() && !job.is_off() {
             let remedy = format!("see `tepui job history {name}`, and start it with `tepui job run {name}`");
-            Some(problem("job_missed", "its last run was not started in time", remedy))
+            Some(problem(ProblemKind::JobMissed, "its last run was not started in time", remedy))
         } else {
             None
         }

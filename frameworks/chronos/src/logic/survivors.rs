@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::JobName;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::VolumeMap;
 use model::{CowMap, TaskId};
 use scheduling::{RestorePoint, TaskFacts};
@@ -129,7 +129,7 @@ impl View {
         let remedy =
             format!("if it was replaced, run `tepui job delete {name}`; `tepui job run {name}` resumes it");
         Some(
-            Problem::critical("job_held", Subject::new("job", name), cause, remedy)
+            Problem::critical(ProblemKind::JobHeld, Subject::new("job", name), cause, remedy)
                 .owned_by(job.spec.path(name)),
         )
     }
@@ -139,7 +139,7 @@ impl View {
             let cause = "a run continues unmanaged, because the restored backup lacks the job";
             let remedy =
                 format!("create the job again with `tepui job create`, or run `tepui task kill {task}`");
-            Problem::warning("unknown_tasks", Subject::new("job", &survivor.job), cause, remedy)
+            Problem::warning(ProblemKind::UnknownTasks, Subject::new("job", &survivor.job), cause, remedy)
         };
         let enabled = self.jobs.iter().filter(|(_, job)| !job.record.disabled);
         let held = enabled.filter_map(|(name, job)| self.hold_problem(name, job));

@@ -239,7 +239,7 @@ fn run_that_is_newer_than_a_restored_backup_is_adopted_and_not_repeated() {
         facts,
         ..status
     }));
-    assert_eq!(chronos.view().problems(Time::from_millis(chronos.now))[0].kind, "unknown_tasks");
+    assert_eq!(chronos.view().problems(Time::from_millis(chronos.now))[0].kind.as_str(), "unknown_tasks");
     chronos.put("a", job);
     chronos.wait(20);
     assert!(chronos.offer().is_empty());

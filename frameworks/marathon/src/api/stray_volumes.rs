@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::overview::{Reservation, Reservations};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 
 use super::server::{Api, ApiRequest};
 
@@ -42,16 +42,16 @@ impl Api {
                         "`tepui volume export {id} FILE` saves what it got after its last backup, and `tepui volume \
                          purge {id}` deletes it"
                     );
-                    Problem::warning("volume_orphaned", subject, cause, remedy)
+                    Problem::warning(ProblemKind::VolumeOrphaned, subject, cause, remedy)
                 }
                 Some(_) => {
                     let cause = format!("it is back on {hostname}, but its app has given it up");
-                    Problem::warning("volume_orphaned", subject, cause, restore)
+                    Problem::warning(ProblemKind::VolumeOrphaned, subject, cause, restore)
                 }
                 None => {
                     let cause = format!("it is on {hostname}, but belongs to no known app");
                     let remedy = format!("{restore}, or delete it with `tepui volume purge {id}`");
-                    Problem::warning("volume_orphaned", subject, cause, remedy)
+                    Problem::warning(ProblemKind::VolumeOrphaned, subject, cause, remedy)
                 }
             };
             Some(problem.owned_by(&row.role))

@@ -49,7 +49,7 @@ fn a_reboot_is_not_an_exit_and_a_failed_app_is_a_problem_until_it_is_started() {
     scheduler.wait(5);
     let second = scheduler.run_all().remove(0).id;
     scheduler.report(&second, Failed);
-    assert_eq!(scheduler.view().problems(scheduler.now)[0].kind, "app_exited");
+    assert_eq!(scheduler.view().problems(scheduler.now)[0].kind.as_str(), "app_exited");
     scheduler.request(Request::ResetDelay(PathId::new("/web"))).0.unwrap();
     assert_eq!(scheduler.run_all().len(), 1);
 }
@@ -57,7 +57,7 @@ fn a_reboot_is_not_an_exit_and_a_failed_app_is_a_problem_until_it_is_started() {
 #[test]
 fn an_oom_kill_is_a_problem_for_a_day_or_until_the_app_changes() {
     let kinds = |scheduler: &Scheduler| -> Vec<String> {
-        scheduler.view().problems(scheduler.now).into_iter().map(|problem| problem.kind).collect()
+        scheduler.view().problems(scheduler.now).into_iter().map(|problem| problem.kind.to_string()).collect()
     };
     let after_failure = |is_oom_kill| {
         let mut scheduler = running("always", 1);
@@ -134,7 +134,12 @@ fn a_failed_service_is_rolled_back_alone_and_reported_until_its_delay_is_reset()
         ["run 1", "run 2", "run 2", "run 1"]
     );
     let reported = |scheduler: &Scheduler| {
-        scheduler.view().problems(scheduler.now).iter().filter(|one| one.kind == "app_rolled_back").count()
+        scheduler
+            .view()
+            .problems(scheduler.now)
+            .iter()
+            .filter(|one| one.kind.as_str() == "app_rolled_back")
+            .count()
     };
     assert_eq!(reported(&scheduler), 2);
     drop(scheduler.request(Request::ResetDelay(PathId::new("/shop/web"))));

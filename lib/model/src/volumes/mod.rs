@@ -33,11 +33,6 @@ pub const WATCH_LABEL: &str = "TEPUI_VOLUMES";
 pub const TERMS_LABEL: &str = "tepui.volumes";
 /// Label that the master adds to a task, with its [`ExpectedVolumes`].
 pub const IDS_LABEL: &str = "tepui.volume-ids";
-/// The kind of the problem that an agent reports for each volume on a disk that fails to write.
-pub const DISK_FAILED: &str = "volume_disk_failed";
-/// The kind of the problem that an agent reports while only `--min_free_disk` keeps it from taking tasks. It still has
-/// room for those that return to their volumes.
-pub const DISK_BELOW_MINIMUM: &str = "disk_below_minimum";
 
 /// The executor id of MESSAGE events with updates. No real executor can have an id with a slash.
 const UPDATE_SENDER: &str = "tepui/volumes";
@@ -194,7 +189,7 @@ pub struct MapContext {
     /// backup target knows it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub backed_up: BTreeMap<String, bool>,
-    /// The ids of the agents that report [`DISK_BELOW_MINIMUM`].
+    /// The ids of the agents that report `disk_below_minimum`: they have room only for tasks that return to their volumes.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub low_on_disk: BTreeSet<String>,
 }

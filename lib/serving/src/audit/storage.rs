@@ -8,12 +8,13 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use model::audit::{AuditFilter, AuditResults};
 use model::overview::{AuditEntries, AuditEntry, ListQuery};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 
 use super::Reader;
 use super::shares::Shares;
@@ -52,11 +53,6 @@ struct Queue {
     shares: Shares,
     omitted: u64,
     anonymous_refusals: Bucket,
-}
-
-/// No code panics while a part is locked.
-pub(super) fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
-    part.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Opens the file for appending. Only its owner may read a new one.
@@ -159,8 +155,9 @@ impl Storage {
             )
         });
         let remedy = "free space, or make the file writable";
-        let listed =
-            now.as_ref().map(|why| Problem::critical("write_failed", Subject::this_host(), why, remedy));
+        let listed = now
+            .as_ref()
+            .map(|why| Problem::critical(ProblemKind::WriteFailed, Subject::this_host(), why, remedy));
         crate::problems::set(&path.to_string_lossy(), listed);
         *problem = now;
         let mut queue = lock(&self.queue);

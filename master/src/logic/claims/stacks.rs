@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::stacks::StackRecord;
 use routing::claims::{Claim, Kind, NameHolders};
 use security::access::{Grant, Grants, Path};
@@ -118,7 +118,7 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
         );
         let remedy = "if that isn't intended, apply one of the two with another host name";
         let subject = Subject::new("host name", name.to_string().trim_start_matches("host:"));
-        Some(Problem::advice("host_name_shared", subject, cause, remedy).owned_by(stack))
+        Some(Problem::advice(ProblemKind::HostNameShared, subject, cause, remedy).owned_by(stack))
     };
     let mut problems = Vec::new();
     for holders in

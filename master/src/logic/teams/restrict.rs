@@ -1,6 +1,6 @@
 //! Restricted by default: in a cluster with teams, a grant at a path without a workload policy creates one.
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use security::access::{AccessRecord, Grant, Path, Role, TeamChange, WorkloadPolicy};
 
 use super::{named, network, tasks_at};
@@ -62,7 +62,12 @@ pub(in crate::logic) fn refuse_deleted_team(grants: &AccessRecord, path: &Path) 
 pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     let problem = |grant: &Grant| {
         let cause = "it is unrestricted: without a workload policy its holders are root on the agents";
-        Problem::warning("unrestricted_grant", Subject::new("grant", grant), cause, remedy(&grant.path))
+        Problem::warning(
+            ProblemKind::UnrestrictedGrant,
+            Subject::new("grant", grant),
+            cause,
+            remedy(&grant.path),
+        )
     };
     let grants = &state.policy.grants;
     // A cluster without another admin is open on purpose, like that of `tepui dev`.
@@ -70,7 +75,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     let open = (grants.is_open() && admins > 1 && !grants.team_records.is_empty()).then(|| {
         let cause = "it gives every user control of the cluster and of all teams";
         let subject = Subject::new("grant", "everyone admin /");
-        Problem::warning("unrestricted_grant", subject, cause, "run `tepui access revoke everyone`")
+        Problem::warning(ProblemKind::UnrestrictedGrant, subject, cause, "run `tepui access revoke everyone`")
     });
     grants.unrestricted_grants().into_iter().map(problem).chain(open).collect()
 }

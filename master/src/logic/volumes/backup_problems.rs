@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::backups::{BackupStatus, DuePurge, History, ShareLimit};
 use model::volumes::transfers::{Member, VolumeRef};
 use model::{AgentId, Timestamp};
@@ -43,14 +43,19 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
         BackupEntry::Schedule { path, .. } if table.target().is_none() => {
             let cause = "its volumes have a backup schedule, but the cluster has no backup target";
             let remedy = "have an admin run `tepui volume target set`";
-            Problem::warning("volume_backup_target", Subject::new("path", path), cause, remedy)
+            Problem::warning(ProblemKind::VolumeBackupTarget, Subject::new("path", path), cause, remedy)
         }
         BackupEntry::Repository { volume, history: History { error: Some(why), .. } }
             if !table.is_damaged(volume) =>
         {
             let cause = format!("its daily check has failed: {why}");
             let remedy = "examine it with `restic check`";
-            return Some(Problem::warning("volume_backup_target", repository(volume), cause, remedy));
+            return Some(Problem::warning(
+                ProblemKind::VolumeBackupTarget,
+                repository(volume),
+                cause,
+                remedy,
+            ));
         }
         BackupEntry::Target(target)
             if target.cluster_passphrase.is_none() && state.settings.server_ports.is_some() =>
@@ -58,25 +63,25 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
             let cause =
                 "the backup target gets the volumes, but not the apps, secrets and keys that a restore needs";
             let remedy = "repeat `tepui volume target set` with --cluster_passphrase_file";
-            return Some(Problem::advice("target_lacks_cluster", Subject::cluster(), cause, remedy));
+            return Some(Problem::advice(ProblemKind::TargetLacksCluster, Subject::cluster(), cause, remedy));
         }
         BackupEntry::Damage { volume, cause } => {
             let cause = format!("its backups, even new ones, may be impossible to restore: {cause}");
             let remedy =
                 "once an admin has repaired it, `tepui volume backups --verify` reads all data again";
-            Problem::critical("volume_backups_damaged", repository(volume), cause, remedy)
+            Problem::critical(ProblemKind::VolumeBackupsDamaged, repository(volume), cause, remedy)
         }
         BackupEntry::Purge(DuePurge { volume, id, due, author, .. }) => {
             let what = id.as_ref().map_or_else(|| "backups".to_owned(), |id| format!("backup {id:.8}"));
             let cause = format!("{author} has purged its {what}, which takes effect at {}", time(*due));
             let remedy = format!("`tepui volume purge {volume} --cancel` prevents that");
-            Problem::warning("volume_purge_pending", Subject::new("volume", volume), cause, remedy)
+            Problem::warning(ProblemKind::VolumePurgePending, Subject::new("volume", volume), cause, remedy)
         }
         BackupEntry::FormerSchedule { path, due, author, .. } => {
             let cause =
                 format!("{author} has weakened its backup schedule, which takes effect at {}", time(*due));
             let remedy = format!("an admin's `tepui volume schedule {path}` sets either one at once");
-            Problem::warning("volume_purge_pending", Subject::new("path", path), cause, remedy)
+            Problem::warning(ProblemKind::VolumePurgePending, Subject::new("path", path), cause, remedy)
         }
         BackupEntry::Usage { volume, .. } => {
             let team = Path::of_role(&volume.role, None).top_level();
@@ -89,7 +94,7 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
             let cause = "its backups may fill the target of all teams";
             let remedy = format!("bound them with `tepui volume quota {name} SIZE`");
             return Some(Problem::advice(
-                "backup_share_unbounded",
+                ProblemKind::BackupShareUnbounded,
                 Subject::new("team", name),
                 cause,
                 remedy,
@@ -111,7 +116,8 @@ fn lack_of_schedule(state: &State, source: &BackupSource) -> Option<Problem> {
     let remedy =
         format!("run {first}`tepui volume schedule {path} --every=1days`, or give --never if it needs none");
     let subject = Subject::new("volume", volume);
-    let advice = Problem::advice("volume_unprotected", subject, "it has no backup schedule", remedy);
+    let advice =
+        Problem::advice(ProblemKind::VolumeUnprotected, subject, "it has no backup schedule", remedy);
     Some(advice.owned_by(Path::of_role(&volume.role, None)))
 }
 
@@ -130,7 +136,7 @@ fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Op
     is_lost.then(|| {
         let cause = format!("its agent was removed, so {app} lacks its data, which has a backup");
         let remedy = format!("run `tepui volume restore {volume} --to=AGENT`");
-        Problem::warning("volume_not_restored", Subject::new("volume", volume), cause, remedy)
+        Problem::warning(ProblemKind::VolumeNotRestored, Subject::new("volume", volume), cause, remedy)
             .owned_by(Path::of_role(&volume.role, None))
     })
 }
@@ -150,10 +156,15 @@ fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
         .is_some_and(|it| history.is_overdue(unix_secs(state.now.wall), it.every_secs, source.scheduled))
     {
         let why = history.error.as_deref().unwrap_or("its agent is down or busy with other backups");
-        Problem::critical("volume_backup_overdue", subject, format!("its backup is overdue: {why}"), remedy)
+        Problem::critical(
+            ProblemKind::VolumeBackupOverdue,
+            subject,
+            format!("its backup is overdue: {why}"),
+            remedy,
+        )
     } else {
         let cause = format!("its last backup has failed: {}", history.error.as_ref()?);
-        Problem::warning("volume_backup_failed", subject, cause, remedy)
+        Problem::warning(ProblemKind::VolumeBackupFailed, subject, cause, remedy)
     };
     Some(problem.owned_by(Path::of_role(&volume.role, None)).on_agent(&source.agent))
 }

@@ -25,11 +25,10 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::problems::ProblemKind;
 use model::volumes::operations::Part;
 use model::volumes::transfers::VolumeRef;
-use model::volumes::{
-    DISK_FAILED, Demand, Origin, Presence, TERMS_LABEL, VolumeMap, VolumeRecord, named_in, read_label,
-};
+use model::volumes::{Demand, Origin, Presence, TERMS_LABEL, VolumeMap, VolumeRecord, named_in, read_label};
 use model::{AgentId, Instant, Role};
 use security::access::AccessRecord;
 use wire::link::from_master::Body;
@@ -158,7 +157,9 @@ fn persistent_volumes<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
 fn has_failed_disk(state: &State, part: &Part) -> bool {
     let link = part.old.as_ref().and_then(|old| state.agents.link_of(&AgentId::from(old.agent_id.as_str())));
     let mut problems = link.and_then(|link| state.host_problems.get(&link)).into_iter().flatten();
-    problems.any(|problem| problem.kind == DISK_FAILED && problem.subject.name == part.volume.name)
+    problems.any(|problem| {
+        problem.kind == ProblemKind::VolumeDiskFailed && problem.subject.name == part.volume.name
+    })
 }
 
 /// Whether an agent is connected and responds.

@@ -1,7 +1,7 @@
 //! Lists missing and conflicting volumes, and the agents that keep new ones from being created.
 
 use model::named_volumes::VolumePath;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::project_files::is_project_volume;
 use model::volumes::{Origin, Presence, VolumeRecord};
 use security::access::{Grant, Grants, Path};
@@ -17,8 +17,9 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
         let cause =
             format!("its replaced copy on {} is not in the trash yet", state.agents.display_name(agent));
         let remedy = "stop the tasks that use it there, and free some disk space";
-        let problem =
-            |path: &String| Problem::warning("volume_conflict", Subject::new("volume", path), &cause, remedy);
+        let problem = |path: &String| {
+            Problem::warning(ProblemKind::VolumeConflict, Subject::new("volume", path), &cause, remedy)
+        };
         problems.extend(copies.iter().map(|(path, _)| problem(path).owned_by(path).on_agent(agent)));
     }
     for copies in state.volumes.map.paths.values() {
@@ -39,7 +40,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     problems.extend(away.map(|(agent, host)| {
         let cause = "its named volumes are unknown since an upgrade or a restore, so workloads that need new ones wait";
         let remedy = format!("start the agent, or run `tepui agents remove {agent} --force`");
-        Problem::warning("volumes_unknown", Subject::new("agent", host), cause, remedy).on_agent(agent)
+        Problem::warning(ProblemKind::VolumesUnknown, Subject::new("agent", host), cause, remedy).on_agent(agent)
     }));
     problems
 }
@@ -63,7 +64,10 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
         );
         let remedy =
             format!("if that isn't intended, revoke that grant, or deploy the stack at {stack}/prod");
-        Some(Problem::advice("volume_shared", Subject::new("volume", &volume), cause, remedy).owned_by(stack))
+        Some(
+            Problem::advice(ProblemKind::VolumeShared, Subject::new("volume", &volume), cause, remedy)
+                .owned_by(stack),
+        )
     };
     state.volumes.map.paths.values().filter_map(|copies| describe(copies)).collect()
 }
@@ -72,7 +76,7 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
     if copy.is_only_backed_up() {
         let cause = "only the backup target has it, and workloads that mount it wait";
         return Problem::advice(
-            "volume_not_restored",
+            ProblemKind::VolumeNotRestored,
             Subject::new("volume", &copy.path),
             cause,
             copy.loss_remedy(),
@@ -90,7 +94,7 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
         remedy =
             format!("run `tepui volume restore {} --to=AGENT` for its last backup, or {remedy}", copy.path);
     }
-    Problem::critical("volume_missing", Subject::new("volume", &copy.path), cause, remedy)
+    Problem::critical(ProblemKind::VolumeMissing, Subject::new("volume", &copy.path), cause, remedy)
 }
 
 /// A copy whose predecessor is in use, or an unused copy that is a clone of another one, or beside which workloads use a newly created one.
@@ -101,7 +105,12 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
             copy.host, old.host
         );
         let remedy = format!("stop its users, and remove one with `tepui volume delete {}@HOST`", copy.path);
-        return Some(Problem::critical("volume_conflict", Subject::new("volume", &copy.path), cause, remedy));
+        return Some(Problem::critical(
+            ProblemKind::VolumeConflict,
+            Subject::new("volume", &copy.path),
+            cause,
+            remedy,
+        ));
     }
     if !copy.workloads.is_empty() {
         return None;
@@ -118,7 +127,7 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
          `tepui volume forget` if its agent is gone",
         copy.path
     );
-    Some(Problem::warning("volume_conflict", Subject::new("volume", &copy.path), cause, remedy))
+    Some(Problem::warning(ProblemKind::VolumeConflict, Subject::new("volume", &copy.path), cause, remedy))
 }
 
 /// A project's file that containers on two agents have changed. On one host they would have shared it.
@@ -132,5 +141,5 @@ fn split_file(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
         "to share one, mount its directory instead; `tepui volume delete {}@HOST` removes a copy",
         copy.path
     );
-    Some(Problem::warning("volume_conflict", Subject::new("volume", &copy.path), cause, remedy))
+    Some(Problem::warning(ProblemKind::VolumeConflict, Subject::new("volume", &copy.path), cause, remedy))
 }

@@ -8,7 +8,7 @@ use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeSet;
 
 use model::AgentId;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{HostFence, RemovedWriter};
 use wire::link;
@@ -146,7 +146,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
             "let it reach the servers, so that it stops them, or power it off and run `tepui agents remove {agent_id} \
              --powered_off`"
         );
-        Problem::critical("removed_host_may_write", Subject::new("host", host), cause, remedy)
+        Problem::critical(ProblemKind::RemovedHostMayWrite, Subject::new("host", host), cause, remedy)
     };
     state.volumes.removed_writers().map(problem).collect()
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use model::ContainerId;
 use model::networks::{AddressRange, Subnet};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use wire::link;
 
 use crate::range::parse_range;
@@ -263,7 +263,12 @@ impl Ipam {
             let why = refusal.reason.split(';').next()?;
             let cause = format!("a running container has the address {}, but {why}", refusal.address);
             let remedy = "replace this host's tasks in the network with `tepui task kill TASK`";
-            Some(Problem::critical("address_conflict", Subject::new("network", name), cause, remedy))
+            Some(Problem::critical(
+                ProblemKind::AddressConflict,
+                Subject::new("network", name),
+                cause,
+                remedy,
+            ))
         };
         self.networks.iter().filter_map(problem).collect()
     }

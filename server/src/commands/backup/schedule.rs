@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use model::flags::BadFlag;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 
 use super::api::fetch_snapshot;
 use crate::commands::server::Stores;
@@ -132,7 +132,7 @@ impl Schedule {
 fn failure(error: &anyhow::Error) -> Problem {
     let cause = format!("the scheduled backup failed: {error:#}");
     let remedy = "check that --backup_dir is writable and has room; the backup is retried within a minute";
-    Problem::critical("backup_failed", Subject::this_host(), cause, remedy)
+    Problem::critical(ProblemKind::BackupFailed, Subject::this_host(), cause, remedy)
 }
 
 /// The scheduled backups of one cluster. Other files in the directory are never touched.

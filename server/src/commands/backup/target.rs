@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail};
 use cluster::{Backup, Handle};
 use commands::backup::archive::{self, Archive};
 use commands::backup::passphrase::{Passphrase, Purpose};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target, retention_flags};
 use serde::Deserialize;
 use tokio::sync::{oneshot, watch};
@@ -114,7 +114,7 @@ pub async fn keep_saving(
 fn failure(error: &anyhow::Error) -> Problem {
     let cause = format!("it can't save the cluster's state in the backup target: {error:#}");
     let remedy = "each server needs restic, and access to that target; the backup is retried within a minute";
-    Problem::critical("backup_failed", Subject::this_host(), cause, remedy)
+    Problem::critical(ProblemKind::BackupFailed, Subject::this_host(), cause, remedy)
 }
 
 /// With `keep`, it then lets older backups expire.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster::Layout;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 const FILES: u64 = 16;
@@ -122,7 +122,7 @@ pub(super) async fn keep(layout: Layout, address: IpAddr) {
             reserve.is_full()
         });
         let is_full = adjusted.await.unwrap_or(false);
-        let problem = || Problem::critical("writes_refused", Subject::this_host(), &cause, REMEDY);
+        let problem = || Problem::critical(ProblemKind::WritesRefused, Subject::this_host(), &cause, REMEDY);
         serving::problems::set("reserved disk space", is_full.then(problem));
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use model::problems::{Problem, ProblemList, Subject};
+use model::problems::{Problem, ProblemKind, ProblemList, Subject};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 pub(super) const LOCAL_PROBLEMS_PATH: &str = "/cluster/local_problems";
@@ -19,7 +19,7 @@ fn disk_problem(work_dir: &Path) -> Option<Problem> {
     let disk = format!("the disk of --work_dir={}", work_dir.display());
     let failed = |cause: String| {
         let remedy = "check the mount and the kernel's log there";
-        Some(Problem::critical("disk_failed", Subject::this_host(), cause, remedy))
+        Some(Problem::critical(ProblemKind::DiskFailed, Subject::this_host(), cause, remedy))
     };
     let usage = match statvfs(work_dir) {
         Ok(usage) => usage,
@@ -37,5 +37,5 @@ fn disk_problem(work_dir: &Path) -> Option<Problem> {
     } else {
         return None;
     };
-    Some(Problem::critical("disk_full", Subject::this_host(), cause, "free some space"))
+    Some(Problem::critical(ProblemKind::DiskFull, Subject::this_host(), cause, "free some space"))
 }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use client::status::{DAY, is_serving, span};
 use cluster::{Backup, Ensemble, HostInfo, HostKind, Server, Storage};
 use model::overview::Agent;
-use model::problems::{Problem, ProblemList, Subject};
+use model::problems::{Problem, ProblemKind, ProblemList, Subject};
 
 use super::components::Component;
 use super::probe::{Facts, Listing, Probe};
@@ -17,7 +17,8 @@ const MIN_CERTIFICATE_VALIDITY: u64 = 30 * DAY;
 /// Time for an agent to register after it has joined.
 const REGISTRATION_TIMEOUT: u64 = 60;
 /// The kinds that show that a workload needs an agent.
-const NEEDS_AGENT: [&str; 3] = ["app_down", "app_waiting", "job_waiting"];
+const NEEDS_AGENT: [ProblemKind; 3] =
+    [ProblemKind::AppDown, ProblemKind::AppWaiting, ProblemKind::JobWaiting];
 const BACKUP_REMEDY: &str = "run `tepui backup FILE`, or schedule backups with --backup_dir";
 const LOG: &str = "`journalctl -u tepui-server`";
 
@@ -39,7 +40,7 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
         if facts.view.last_backup.as_ref().is_some_and(|backup| backup.time < since) {
             let cause = format!("the last backup has the former {former}");
             all.push(Problem::warning(
-                "backup_outdated",
+                ProblemKind::BackupOutdated,
                 Subject::cluster(),
                 cause,
                 "run `tepui backup FILE`",
@@ -80,41 +81,55 @@ fn of_server(facts: &Facts, server: &Server) -> Vec<Problem> {
         } else {
             format!("start it, or if it is lost, run `tepui servers remove {address}` and join a new one")
         };
-        return vec![Problem::critical("server_down", subject_of(server), "it is unreachable", remedy)];
+        return vec![Problem::critical(
+            ProblemKind::ServerDown,
+            subject_of(server),
+            "it is unreachable",
+            remedy,
+        )];
     }
     let member =
         facts.member_of(server).filter(|member| !is_serving(member.state) && !has_lost_majority(facts));
     let zookeeper = member.map(|member| {
         let cause =
             format!("ZooKeeper is not serving: {}", member.problem.as_deref().unwrap_or(member.state));
-        Problem::critical("zookeeper_down", subject_of(server), cause, format!("see {LOG} there"))
+        Problem::critical(ProblemKind::ZookeeperDown, subject_of(server), cause, format!("see {LOG} there"))
     });
     facts.probes_of(address).flat_map(|probe| of_component(facts, server, probe)).chain(zookeeper).collect()
 }
 
 fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
     let component = probe.component.name();
-    let critical =
-        |kind: &str, cause: String, remedy: &str| Problem::critical(kind, subject_of(server), cause, remedy);
+    let critical = |kind: ProblemKind, cause: String, remedy: &str| {
+        Problem::critical(kind, subject_of(server), cause, remedy)
+    };
     if let Err(why) = &probe.metrics {
         // After a restart these wait for ZooKeeper.
         if Component::ELECTED.contains(&probe.component) && has_lost_majority(facts) {
             return Vec::new();
         }
         let remedy = format!("check the firewall and {LOG} there");
-        return vec![critical("component_down", format!("{component} doesn't answer ({why})"), &remedy)];
+        return vec![critical(
+            ProblemKind::ComponentDown,
+            format!("{component} doesn't answer ({why})"),
+            &remedy,
+        )];
     }
     let mut problems = match &probe.listing {
         Listing::Listed(_) => listed_by(facts, probe),
         Listing::Unsupported => of_earlier_version(facts, server, probe.component),
         Listing::Failed(why) => {
             let cause = format!("{component} doesn't list its problems ({why})");
-            vec![critical("list_incomplete", cause, &format!("try again, and see {LOG} there"))]
+            vec![critical(ProblemKind::ListIncomplete, cause, &format!("try again, and see {LOG} there"))]
         }
     };
     if let Some(count) = probe.get("mesos_tepui_secrets_unreadable").filter(|count| *count > 0.0) {
         let remedy = "restore keys/secrets.key from another server, or set them again";
-        problems.push(critical("secrets_unreadable", format!("unreadable secrets: {count}"), remedy));
+        problems.push(critical(
+            ProblemKind::SecretsUnreadable,
+            format!("unreadable secrets: {count}"),
+            remedy,
+        ));
     }
     problems
 }
@@ -136,16 +151,19 @@ fn of_earlier_version(facts: &Facts, server: &Server, component: Component) -> V
     let agents = facts.agents.iter().flatten().filter(|_| component == Component::Master);
     let agents = agents.filter_map(|agent| {
         let subject = Subject::new("agent", &agent.hostname);
-        Some(Problem::critical("agent_not_ready", subject, agent.problem.as_ref()?, "see its log"))
+        Some(Problem::critical(ProblemKind::AgentNotReady, subject, agent.problem.as_ref()?, "see its log"))
     });
     let cause = "it runs an earlier version, which doesn't list all problems";
-    agents.chain([Problem::warning("list_incomplete", subject_of(server), cause, "upgrade it")]).collect()
+    agents
+        .chain([Problem::warning(ProblemKind::ListIncomplete, subject_of(server), cause, "upgrade it")])
+        .collect()
 }
 
 /// The other components depend on the master or on the same storage, so a missing master is reported alone.
 fn of_leaders(facts: &Facts) -> Vec<Problem> {
-    let no_leader =
-        |cause: &str, remedy: &str| Problem::critical("no_leader", Subject::cluster(), cause, remedy);
+    let no_leader = |cause: &str, remedy: &str| {
+        Problem::critical(ProblemKind::NoLeader, Subject::cluster(), cause, remedy)
+    };
     let see_log = format!("see {LOG}");
     if facts.leader_of(Component::Master).is_none() {
         let remedy = match facts.view.storage.embedded_server() {
@@ -171,7 +189,7 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
     }
     if facts.agents.is_none() {
         let cause = "the master doesn't list its agents";
-        problems.push(Problem::critical("list_incomplete", Subject::cluster(), cause, see_log));
+        problems.push(Problem::critical(ProblemKind::ListIncomplete, Subject::cluster(), cause, see_log));
     }
     problems
 }
@@ -179,7 +197,7 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
 fn of_storage(facts: &Facts) -> Vec<Problem> {
     let servers = &facts.view.servers;
     let degraded = |cause: String, remedy: &str| {
-        Problem::critical("storage_degraded", Subject::cluster(), cause, remedy)
+        Problem::critical(ProblemKind::StorageDegraded, Subject::cluster(), cause, remedy)
     };
     match &facts.view.storage {
         Storage::Embedded { .. } if servers.iter().filter(|server| server.has_started).count() < 3 => {
@@ -211,7 +229,7 @@ fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
     let problem = |HostInfo { name, address, .. }: &HostInfo| {
         let cause = format!("it has joined from {address} but is not registered");
         let remedy = format!("see its log, or run `tepui agents remove {address}`");
-        Problem::critical("agent_down", Subject::new("agent", name), cause, remedy)
+        Problem::critical(ProblemKind::AgentDown, Subject::new("agent", name), cause, remedy)
     };
     facts.hosts.iter().flatten().filter(is_missing).map(problem).collect()
 }
@@ -226,15 +244,15 @@ fn no_ready_agent(facts: &Facts, others: &[Problem]) -> Option<Problem> {
         0 => "join one with a token from `tepui token create agent`, or start a server with --agent",
         _ => "see `tepui agents list`, and start one or run `tepui agents reactivate AGENT`",
     };
-    let is_needed = others.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind.as_str()));
+    let is_needed = others.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind));
     let cause = "no agent is ready, so no task can start";
     if is_needed {
-        return Some(Problem::critical("no_ready_agent", Subject::cluster(), cause, remedy));
+        return Some(Problem::critical(ProblemKind::NoReadyAgent, Subject::cluster(), cause, remedy));
     }
     let cause = "there is no agent yet, so no task can start";
-    let is_explained = others.iter().any(|problem| problem.kind == "agent_down");
+    let is_explained = others.iter().any(|problem| problem.kind == ProblemKind::AgentDown);
     (counts.total == 0 && !is_explained)
-        .then(|| Problem::advice("no_agent", Subject::cluster(), cause, remedy))
+        .then(|| Problem::advice(ProblemKind::NoAgent, Subject::cluster(), cause, remedy))
 }
 
 fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {
@@ -245,13 +263,19 @@ fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {
     };
     let cause = format!("its certificate for {} {when}", host.address);
     let remedy = "start that host, or see its log for the cause";
-    Some(Problem::critical("host_certificate_expiring", Subject::new("host", &host.name), cause, remedy))
+    Some(Problem::critical(
+        ProblemKind::HostCertificateExpiring,
+        Subject::new("host", &host.name),
+        cause,
+        remedy,
+    ))
 }
 
 /// A cluster may be without a backup on its first day.
 fn of_backup(backup: Option<&Backup>, hosts: &[HostInfo], now: u64) -> Option<Problem> {
-    let overdue =
-        |cause: &str, remedy: &str| Problem::critical("backup_overdue", Subject::cluster(), cause, remedy);
+    let overdue = |cause: &str, remedy: &str| {
+        Problem::critical(ProblemKind::BackupOverdue, Subject::cluster(), cause, remedy)
+    };
     let Some(backup) = backup else {
         let created = hosts.iter().map(|host| host.joined).min()?;
         return (now.saturating_sub(created) > DAY).then(|| overdue("there is no backup", BACKUP_REMEDY));

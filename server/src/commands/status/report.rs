@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use client::status::{Certificate, HostVersion, ServerStatus, Status};
 use cluster::{HostKind, Server};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use security::access::Rights;
 
 use super::components::Component;
@@ -88,7 +88,7 @@ fn unknown_workloads(facts: &Facts) -> Option<Problem> {
         Component::ELECTED.into_iter().find(|one| !facts.leader_of(*one).is_some_and(has_listed))?;
     let cause = format!("the state of your workloads is unknown, because {} is unavailable", missing.name());
     let remedy = "try again, or ask an administrator to run `tepui status`";
-    Some(Problem::critical("list_incomplete", Subject::cluster(), cause, remedy))
+    Some(Problem::critical(ProblemKind::ListIncomplete, Subject::cluster(), cause, remedy))
 }
 
 fn server_status(facts: &Facts, server: &Server, leader: Option<IpAddr>) -> ServerStatus {

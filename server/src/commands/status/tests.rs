@@ -7,7 +7,7 @@ use cluster::{Backup, ClusterView, Ensemble, EnsembleMember, HostInfo, HostKind,
 use commands::status::screen;
 use ensemble::{EnsembleStatus, ServerStatus};
 use model::overview::{Agent, Registration};
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use serving::metrics::Snapshot;
 
 use super::api;
@@ -224,7 +224,8 @@ fn lost_majority_advises_recovery_instead_of_removal() {
 #[test]
 fn app_that_is_down_is_an_outage_only_without_a_ready_agent() {
     let mut facts = healthy(1);
-    let down = Problem::warning("app_down", Subject::new("app", "/web"), "down", "look").owned_by("/web");
+    let down =
+        Problem::warning(ProblemKind::AppDown, Subject::new("app", "/web"), "down", "look").owned_by("/web");
     probe(&mut facts, 1, Component::Marathon).listing = Listing::Listed(vec![down]);
     assert_attention(&facts, NOW, &[]);
     assert_eq!(status(&facts, &Reader::Unverified, NOW).problems, []);
@@ -242,7 +243,7 @@ fn app_that_is_down_is_an_outage_only_without_a_ready_agent() {
 #[test]
 fn problem_of_a_server_with_an_agent_is_listed_once() {
     let mut facts = Facts { agents: Some(vec![agent(1), agent(9)]), ..healthy(1) };
-    let failed = Problem::critical("backup_failed", Subject::this_host(), "failed", "retry");
+    let failed = Problem::critical(ProblemKind::BackupFailed, Subject::this_host(), "failed", "retry");
     probe(&mut facts, 1, Component::Master).listing = Listing::Listed(vec![failed.clone().seen_on("a1")]);
     probe(&mut facts, 1, Component::Cluster).listing = Listing::Listed(vec![failed]);
     assert_attention(&facts, NOW, &["host a1: failed; retry"]);
@@ -266,7 +267,7 @@ fn old_backups_and_expiring_certificates_are_reported() {
             facts.view.keys.ca_since = ca;
             facts.view.keys.token_since = token;
             let all = super::problems::list(&facts, NOW + 1);
-            assert_eq!(all.iter().any(|problem| problem.kind == "backup_outdated"), is_reported);
+            assert_eq!(all.iter().any(|problem| problem.kind.as_str() == "backup_outdated"), is_reported);
         }
     }
 }

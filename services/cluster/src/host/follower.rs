@@ -9,7 +9,7 @@ use background::JoinSet;
 use coordination::{HostPort, LeaderDetector};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::sync::watch;
 
 use super::agent::store_certificate;
@@ -114,7 +114,8 @@ impl Poller {
                         error_chain(&error)
                     );
                     let remedy = "if the server's address or --cluster_port has changed, restart this agent with a new token";
-                    let problem = Problem::critical("host_cut_off", Subject::this_host(), cause, remedy);
+                    let problem =
+                        Problem::critical(ProblemKind::HostCutOff, Subject::this_host(), cause, remedy);
                     problems::set(PROBLEM_SOURCE, [problem]);
                 }
             }

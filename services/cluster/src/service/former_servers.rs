@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::extract::State;
 use background::JoinSet;
 use http::StatusCode;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use sdk::http::HttpRequest;
 use security::TlsPeer;
 use serving::server::ConnectionHandle;
@@ -49,7 +49,7 @@ pub(super) async fn watch(handle: Handle) -> ClusterError {
 
 fn problem(address: IpAddr) -> Problem {
     Problem::critical(
-        "former_server",
+        ProblemKind::FormerServer,
         Subject::new("server", address),
         "it still runs with the state from before the restore, so changes that are made there get lost",
         "stop it, or restart it with --join and a new token from `tepui token create server`",

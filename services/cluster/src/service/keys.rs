@@ -13,7 +13,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use http::HeaderMap;
 use model::error_chain;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use security::access::{Action, IssuedKind};
 use security::{Caller, RequestGuard, TokenKey, jwt};
 use serde_json::json;
@@ -182,7 +182,7 @@ fn outdated_tokens(handle: &Handle, rotation: &Rotation) -> Option<Problem> {
         tokens.filter(|token| token.kind == IssuedKind::Ci && token.created() < rotation.since).count();
     (count > 0).then(|| {
         Problem::warning(
-            "tokens_outdated",
+            ProblemKind::TokensOutdated,
             Subject::new("key", rotation.key),
             format!("CI tokens that stop working when its overlap ends: {count}"),
             "replace and revoke those that `tepui token list` shows as old-key or old-ca",
@@ -194,7 +194,7 @@ fn stall(rotation: &Rotation, view: &ClusterView) -> Option<Problem> {
     let awaited = awaited_addresses(rotation, view);
     (!awaited.is_empty() && now() > rotation.since + STALL_TIME).then(|| {
         Problem::warning(
-            "key_rotation_stalled",
+            ProblemKind::KeyRotationStalled,
             Subject::new("key", rotation.key),
             format!("its rotation waits for {}, so the old key stays valid", awaited.join(", ")),
             "start or upgrade these servers, or remove them with `tepui servers remove`",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use background::spawn_blocking;
 use coordination::HostPort;
 use model::error_chain;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use security::expiry::format_time;
 
 use super::Handle;
@@ -59,7 +59,12 @@ fn peer_endpoints(handle: &Handle) -> Vec<HostPort> {
 fn report(step: &str, failure: Option<&str>) {
     let problem = failure.map(|why| {
         let remedy = "check that --work_dir is writable; the server keeps trying";
-        Problem::critical("write_failed", Subject::this_host(), format!("failed to {step}: {why}"), remedy)
+        Problem::critical(
+            ProblemKind::WriteFailed,
+            Subject::this_host(),
+            format!("failed to {step}: {why}"),
+            remedy,
+        )
     });
     serving::problems::set(step, problem);
 }
@@ -92,7 +97,7 @@ fn expiring_ca(until: u64, now: u64) -> Option<Problem> {
         return None;
     }
     let cause = format!("the certificate of the cluster's CA is valid only until {}", format_time(until));
-    Some(Problem::critical("ca_expiring", Subject::cluster(), cause, "run `tepui key rotate ca`"))
+    Some(Problem::critical(ProblemKind::CaExpiring, Subject::cluster(), cause, "run `tepui key rotate ca`"))
 }
 
 /// Renews this server's certificate, and reports its expiry to the leader. The first report marks the server as started.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use background::JoinSet;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Name;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
@@ -120,8 +120,8 @@ impl Forwarder {
                     .is_none_or(|all| all.is_empty() && self.has_refused.load(Ordering::Relaxed));
             let cause = "names outside the cluster are refused, because the host has no upstream name server";
             let remedy = "give the server --resolvers, or add an upstream name server to /etc/resolv.conf";
-            let problem =
-                has_none.then(|| Problem::warning("no_resolvers", Subject::this_host(), cause, remedy));
+            let problem = has_none
+                .then(|| Problem::warning(ProblemKind::NoResolvers, Subject::this_host(), cause, remedy));
             serving::problems::set("resolvers", problem);
             tokio::time::sleep(RESOLV_CONF_TTL).await;
         }

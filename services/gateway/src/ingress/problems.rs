@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use background::JoinSet;
 use discovery::DirectoryWatch;
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -33,7 +33,7 @@ pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
         let problem = (connected.elapsed() > MASTER_TIMEOUT).then(|| {
             let cause = "its ingress has no connection to a master, and serves the last known routes";
             let remedy = "check that a master leads, and that the firewall allows its port";
-            Problem::critical("routes_outdated", Subject::this_host(), cause, remedy)
+            Problem::critical(ProblemKind::RoutesOutdated, Subject::this_host(), cause, remedy)
         });
         problems::set("ingress link to the master", problem);
     }
@@ -91,7 +91,7 @@ fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String
         let (address, why) = instances.iter().find_map(|one| failures.get_key_value(&one.address))?;
         let cause = format!("the ingress can't connect to its instance at {address}: {why}");
         let remedy = unreachable_remedy(*address);
-        Some(app.problem("app_unreachable", cause, &remedy))
+        Some(app.problem(ProblemKind::AppUnreachable, cause, &remedy))
     });
     problems.collect()
 }
@@ -120,7 +120,7 @@ fn expiring_certificates(
     let problems = table.host_names().chain(console_names.iter().map(String::as_str)).filter_map(|name| {
         let cause = format!("it {}", certificates.of_name(name)?.validity.warning(now())?);
         let remedy = "renew its file in --certificates, or fix its ACME order";
-        table.certificate_problem("certificate_expiring", name, &cause, remedy)
+        table.certificate_problem(ProblemKind::CertificateExpiring, name, &cause, remedy)
     });
     problems.collect()
 }

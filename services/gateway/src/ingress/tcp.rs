@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::JoinSet;
-use serving::problems::{self, Problem};
+use serving::problems::{self, Problem, ProblemKind};
 use serving::server::ProxyProtocol;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -131,7 +131,8 @@ impl TcpPorts {
                 Err(error) => {
                     let cause = format!("the ingress can't open port {port} for it: {error}");
                     let remedy = "choose another port, or stop the program that listens there";
-                    self.refused.insert(port, route.workload.problem("route_closed", cause, remedy));
+                    self.refused
+                        .insert(port, route.workload.problem(ProblemKind::RouteClosed, cause, remedy));
                     continue;
                 }
             };

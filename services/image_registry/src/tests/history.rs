@@ -95,7 +95,7 @@ async fn quota_is_reported_only_if_history_cannot_make_room() {
 fn disk_is_reported_before_it_refuses_pushes() {
     let low = Space { free: 2900 << 20, reserve: 2 << 30 };
     assert_eq!(low.shortage(800 << 20), 0);
-    assert_eq!(disk_problem(low).unwrap().kind, "image_disk_low");
+    assert_eq!(disk_problem(low).unwrap().kind.as_str(), "image_disk_low");
     assert_eq!(disk_problem(Space { free: 3 << 30, ..low }), None);
 }
 

@@ -15,7 +15,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use background::{JoinSet, spawn_blocking};
-use model::problems::{Problem, Subject};
+use locking::lock;
+use model::problems::{Problem, ProblemKind, Subject};
 use runtime::Runtime;
 use security::access::{Path, Restrictions, Rule};
 use tokio::sync::{Notify, mpsc};
@@ -26,7 +27,6 @@ use crate::logic::RunId;
 use crate::service::AgentContext;
 use crate::service::containerizer::Provisioner;
 use crate::service::named_volumes::NamedVolumes;
-use crate::sync::lock;
 pub(super) use budget::Space;
 use budget::Verdict;
 use monitor::Monitor;
@@ -133,7 +133,7 @@ impl TeamDisks {
         let problems = teams.iter().filter_map(|(path, team)| {
             let subject = Subject::new("team", path.as_str());
             Some(
-                Problem::warning("team_disk", subject, team.excess.clone()?, DISK_REMEDY)
+                Problem::warning(ProblemKind::TeamDisk, subject, team.excess.clone()?, DISK_REMEDY)
                     .owned_by(path.as_str()),
             )
         });

@@ -5,10 +5,10 @@ use std::time::Duration;
 use api::PathId;
 use api::labels::STOPPED_FOR_VOLUME_LABEL;
 use model::overview::Explanation;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::{Moment, TaskState};
 
-use super::explanation::NOTHING_WAITS;
+use super::explanation::Gist;
 use crate::logic::spec::Spec;
 use crate::logic::state::{AppState, Goal, InstanceState, View};
 
@@ -24,12 +24,12 @@ const MAX_EXPLAINED: usize = 20;
 const MAX_DETAILS: usize = 2;
 
 /// The kind of problem that a state of [`View::app_state`] stands for.
-pub fn problem_kind(state: &str) -> Option<&'static str> {
+pub fn problem_kind(state: &str) -> Option<ProblemKind> {
     match state {
-        "unhealthy" => Some("app_unhealthy"),
-        "delayed" | "crashing" => Some("app_failing"),
-        "failed" => Some("app_exited"),
-        "waiting" => Some("app_waiting"),
+        "unhealthy" => Some(ProblemKind::AppUnhealthy),
+        "delayed" | "crashing" => Some(ProblemKind::AppFailing),
+        "failed" => Some(ProblemKind::AppExited),
+        "waiting" => Some(ProblemKind::AppWaiting),
         _ => None,
     }
 }
@@ -41,7 +41,7 @@ fn exit_problem(id: &PathId, app: &AppState, spec: &Spec) -> Option<Problem> {
         let cause = format!("its restart policy doesn't restart it: {}", last.unwrap_or("it has exited"));
         let remedy = format!("see `tepui app logs {id}`; `tepui app restart {id}` starts it again");
         let subject = Subject::new(if spec.is_pod() { "pod" } else { "app" }, id);
-        Problem::warning("app_exited", subject, cause, remedy).owned_by(id)
+        Problem::warning(ProblemKind::AppExited, subject, cause, remedy).owned_by(id)
     })
 }
 
@@ -49,7 +49,7 @@ fn rollback_problem(id: &PathId, app: &AppState) -> Option<Problem> {
     let why = app.record.rolled_back.as_ref()?.lines().next().unwrap_or_default();
     let cause = format!("its last update was rolled back: {why}");
     let remedy = "fix or revert the change, and run `tepui apply`";
-    Some(Problem::warning("app_rolled_back", Subject::new("app", id), cause, remedy).owned_by(id))
+    Some(Problem::warning(ProblemKind::AppRolledBack, Subject::new("app", id), cause, remedy).owned_by(id))
 }
 
 /// The problem of an app that runs again after an OOM kill, which is likely to recur.
@@ -64,7 +64,7 @@ fn oom_problem(now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> Option<
     let remedy =
         format!("raise its memory limit, or look for a leak; `tepui app restart {id}` clears this warning");
     let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
-    Some(Problem::warning("app_oom_killed", subject, cause, remedy).owned_by(id))
+    Some(Problem::warning(ProblemKind::AppOomKilled, subject, cause, remedy).owned_by(id))
 }
 
 impl InstanceState {
@@ -132,7 +132,8 @@ impl View {
                 let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
                 let cause = "it is stopped while its volume is moved or replaced";
                 let remedy = "if that `tepui volume` command was interrupted, repeat it";
-                problems.push(Problem::warning("volume_moving", subject, cause, remedy).owned_by(id));
+                problems
+                    .push(Problem::warning(ProblemKind::VolumeMoving, subject, cause, remedy).owned_by(id));
                 continue;
             }
             if matches!(self.app_state(now, id, app, goal), "finished" | "failed") {
@@ -147,9 +148,11 @@ impl View {
             wanted += usize::from(goal.count.number() != Some(0));
             has_failures |= is_down && failure.is_some();
             let (kind, prefix) = match failure {
-                _ if is_down => ("app_down", "down: "),
+                _ if is_down => (ProblemKind::AppDown, "down: "),
                 Some(kind) => (kind, ""),
-                None if is_overdue => ("deployment_stuck", "its deployment has not finished in 10 minutes: "),
+                None if is_overdue => {
+                    (ProblemKind::DeploymentStuck, "its deployment has not finished in 10 minutes: ")
+                }
                 None => {
                     problems.extend(rollback_problem(id, app).or_else(|| oom_problem(now, id, app, goal)));
                     continue;
@@ -163,12 +166,12 @@ impl View {
             let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
             problems.push(Problem::warning(kind, subject, format!("{prefix}{cause}"), remedy).owned_by(id));
         }
-        let down = problems.iter().filter(|problem| problem.kind == "app_down").count();
+        let down = problems.iter().filter(|problem| problem.kind == ProblemKind::AppDown).count();
         // Apps that are just starting are no outage.
         if down > 1 && down == wanted && has_failures {
             let cause = format!("all {down} apps are down");
             let remedy = "look for a common cause in their warnings";
-            problems.push(Problem::critical("all_apps_down", Subject::cluster(), cause, remedy));
+            problems.push(Problem::critical(ProblemKind::AllAppsDown, Subject::cluster(), cause, remedy));
         }
         problems
     }
@@ -181,8 +184,8 @@ impl View {
             return obstacle;
         }
         let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));
-        let Explanation { headline, rows, .. } = self.explanation(now, id, with_offers);
-        let headline = if headline.starts_with(NOTHING_WAITS) { self.unready(id) } else { headline };
+        let (Explanation { headline, rows, .. }, gist) = self.explain_with_gist(now, id, with_offers);
+        let headline = if gist == Gist::NothingWaits { self.unready(id) } else { headline };
         let mut details: Vec<String> = rows
             .iter()
             .filter(|row| !row.reason.is_empty())
@@ -191,11 +194,8 @@ impl View {
             .collect();
         if let Some(failure) = failure {
             let what = failure.message.lines().next().unwrap_or(failure.state.name());
-            let series = if app.is_crash_looping(now) && !headline.contains("crash loop") {
-                "crash loop, "
-            } else {
-                ""
-            };
+            let series =
+                if app.is_crash_looping(now) && gist != Gist::CrashLoop { "crash loop, " } else { "" };
             details.push(format!("{series}last failure on {}: {what}", failure.agent.host));
         }
         if details.is_empty() { headline } else { format!("{headline} ({})", details.join("; ")) }

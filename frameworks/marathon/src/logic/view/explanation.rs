@@ -20,8 +20,6 @@ use crate::logic::unfit::Unfit;
 const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// Up to this number agents are listed one by one, otherwise counted by reason.
 const MAX_AGENTS: usize = 60;
-/// The beginning of the headline of an app without an obstacle.
-pub(super) const NOTHING_WAITS: &str = "nothing waits";
 pub(super) const MAX_INSTANCES: usize = 20;
 
 /// `1 instance waits`, `2 instances wait`.
@@ -29,11 +27,29 @@ pub(super) fn instances(count: u32, one: &str, more: &str) -> String {
     if count == 1 { format!("1 instance {one}") } else { format!("{count} instances {more}") }
 }
 
+/// What the headline of an explanation says, for callers that extend or replace it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gist {
+    CrashLoop,
+    NothingWaits,
+    Other,
+}
+
 impl View {
     /// Explains an app's state, problems first. `with_offers` adds for each agent why instances can't run there, which
     /// takes time in a large cluster.
     pub fn explanation(&self, now: Moment, id: &PathId, with_offers: bool) -> Explanation {
-        let Some((app, goal)) = self.run_spec(id) else { return Explanation::default() };
+        self.explain_with_gist(now, id, with_offers).0
+    }
+
+    pub(super) fn explain_with_gist(
+        &self,
+        now: Moment,
+        id: &PathId,
+        with_offers: bool,
+    ) -> (Explanation, Gist) {
+        let Some((app, goal)) = self.run_spec(id) else { return (Explanation::default(), Gist::Other) };
+        let mut gist = Gist::Other;
         let counts = self.task_counts(now, id);
         let (waiting, delay) = (app.missing.map_or(0, |(count, _)| count), app.backoff.until.since(now));
         let active = app.record.active.as_ref().unwrap_or(goal);
@@ -56,6 +72,7 @@ impl View {
         {
             let wanted = goal.count.number().unwrap_or(app.agents);
             let running = counts.tasks_running;
+            gist = Gist::CrashLoop;
             Explanation::new(format!("is in a crash loop; {running} of {wanted} instances run at the moment"))
         } else if waiting > 0 {
             let without_address = self.without_address(id, app, active, waiting);
@@ -82,19 +99,22 @@ impl View {
                 }
                 0 => Explanation::new("suspended, scaled to 0 instances")
                     .with_remedy(format!("`tepui app scale {id} 1` starts one.")),
-                wanted => Explanation::new(format!(
-                    "{NOTHING_WAITS}, {} of {wanted} instances run",
-                    counts.tasks_running
-                )),
+                wanted => {
+                    gist = Gist::NothingWaits;
+                    Explanation::new(format!(
+                        "nothing waits, {} of {wanted} instances run",
+                        counts.tasks_running
+                    ))
+                }
             }
         };
         let is_delayed = counts.tasks_unhealthy == 0 && waiting > 0 && !delay.is_zero();
         let explained = if is_delayed { explained } else { with_restarts(explained, now, id, app) };
         if !with_offers {
-            return explained;
+            return (explained, gist);
         }
         let avoided = self.failing_agents.avoided(now, &self.instances);
-        avoided.texts(id).fold(explained, Explanation::with_remedy)
+        (avoided.texts(id).fold(explained, Explanation::with_remedy), gist)
     }
 
     /// Whether instances wait for their role's quota or for persistent volumes, which declined offers don't show.

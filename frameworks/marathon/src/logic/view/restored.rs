@@ -2,7 +2,7 @@
 
 use api::PathId;
 use model::Moment;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 
 use super::explanation::instances;
 use crate::logic::state::View;
@@ -23,14 +23,14 @@ impl View {
         let subject = Subject::new("app", id);
         let problem = if let Some(hold) = self.survivors.holds.get(id) {
             self.run_spec(id).filter(|(_, goal)| goal.count.number() != Some(0))?;
-            Problem::critical("app_held", subject, hold.cause(), Hold::remedy(id))
+            Problem::critical(ProblemKind::AppHeld, subject, hold.cause(), Hold::remedy(id))
         } else if let Some(task) = self.survivors.tasks.get(id).and_then(|tasks| tasks.keys().next()) {
             let what = instances(self.survivors.count(id), "runs", "run");
             let cause = format!("{what} unmanaged, because the restored backup lacks its definition");
             let remedy = format!(
                 "deploy it again with `tepui apply` or `tepui app create`, or stop it with `tepui task kill {task}`"
             );
-            Problem::warning("unknown_tasks", subject, cause, remedy)
+            Problem::warning(ProblemKind::UnknownTasks, subject, cause, remedy)
         } else {
             let adopted =
                 self.instances_of(id).filter(|(_, one)| one.record.adopted && !one.record.is_stopping());
@@ -39,7 +39,7 @@ impl View {
             let cause = format!("{what} newer than the restored backup, and may have another definition");
             let remedy =
                 format!("deploy the latest definition or, if it is unchanged, run `tepui app restart {id}`");
-            Problem::warning("instances_adopted", subject, cause, remedy)
+            Problem::warning(ProblemKind::InstancesAdopted, subject, cause, remedy)
         };
         Some(problem.owned_by(id.as_str()))
     }

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Instant;
 
 use integration::{OrFail, eventually, within};
-use model::volumes::DISK_FAILED;
 
 use super::cluster::{WORKERS, wait_for_exit};
 use super::plan::Target;
@@ -92,9 +91,9 @@ impl Run {
         let host = &self.system.agents[self.agent_of(Target::HostOf(App::Database))];
         let volumes = "/var/lib/tepui/agent/volumes";
         host.run(&format!("mount --bind {volumes} {volumes} && mount -o remount,bind,ro {volumes}"));
-        eventually("the disk is reported", || self.is_critical(DISK_FAILED).then_some(()));
+        eventually("the disk is reported", || self.is_critical("volume_disk_failed").then_some(()));
         host.run(&format!("umount -l {volumes}"));
-        eventually("the disk works again", || (!self.is_critical(DISK_FAILED)).then_some(()));
+        eventually("the disk works again", || (!self.is_critical("volume_disk_failed")).then_some(()));
     }
 
     /// Whether `tepui status` fails, and lists a problem of this kind.

@@ -60,7 +60,8 @@ impl Cluster {
     }
 
     fn shared_names(&self) -> BTreeSet<String> {
-        let problems = self.state.problems().into_iter().filter(|problem| problem.kind == "host_name_shared");
+        let problems =
+            self.state.problems().into_iter().filter(|problem| problem.kind.as_str() == "host_name_shared");
         problems.map(|problem| format!("host:{}", problem.subject.name)).collect()
     }
 

@@ -1,5 +1,33 @@
 //! Advances moves, restores and imports through their [phases](Phase).
 //!
+//! ```text
+//!   phase      what it does                            what Undo does about it
+//!   ────────   ─────────────────────────────────────   ──────────────────────────────────────────
+//!   Copy       stages the data while its users run     stops the transfer, deletes the staged data
+//!    ▼
+//!   Stop       holds launches, kills the users         ends the hold, so schedulers restart them
+//!    ▼
+//!   Seal       closes the old copy on its agent        opens the old copy again
+//!    ▼
+//!   CopyRest   stages what has changed since Copy      as for Copy
+//!    ▼
+//!   Verify     checks that the seal is still the same
+//!    ▼ ─ ─ ─ ─ a user can cancel until here ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─ ─
+//!   Install    puts the staged data in place           moves the new copy to the trash
+//!    ▼
+//!   Assign     names the persistent volumes to fill
+//!    ▼
+//!   Fill       waits until Marathon has created them   leaves their data in the trash
+//!    ▼
+//!   Switch     makes the new copies current, in one write to the registry
+//!    ▼ ═ ═ ═ ═ a failure until here leads to Undo ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═ ═▶ Undo
+//!   Retire     moves the old copies to the trash                                         │
+//!    ▼                                                                                   │
+//!   Start      lets schedulers adopt the volumes                                         │
+//!    ▼                                                                                   │
+//!   Ended ◀──────────────────────────────────────────────────────────────────────────────┘
+//! ```
+//!
 //! Nothing is done for a phase until the registry has it, so a new leader finishes or undoes what the last one began.
 //! Two things keep an old copy from changing after its data was read: this master holds all launches on it, and its
 //! agent has sealed it. The seal also counts under a leader of an earlier version, which knows no operations.
@@ -13,7 +41,7 @@ mod users;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::operations::{Arrival, Failure, Operation, Phase, Plan, Source};
 use model::volumes::transfers::{Replacement, Step};
 use model::volumes::{Hold, Presence};
@@ -420,7 +448,8 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     let problem = |operation: &Operation| {
         let volume = &operation.plan.parts[0].volume;
         let cause = format!("{operation} was undone: {}", operation.failure.as_ref()?.cause);
-        let advice = Problem::advice("volume_operation_undone", Subject::new("volume", volume), cause, "");
+        let advice =
+            Problem::advice(ProblemKind::VolumeOperationUndone, Subject::new("volume", volume), cause, "");
         Some(advice.owned_by(Path::of_role(&volume.role, None)))
     };
     state.volumes.operations().filter_map(problem).collect()

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 
 use ::ensemble::logic::{Membership, Ports, Server};
 use cluster::EnsembleMember;
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 
 pub use access::{Access, ROOT, credentials};
 pub use manager::Manager;
@@ -69,7 +69,12 @@ impl RetryLog {
     fn record<T>(&mut self, step: &'static str, result: &Result<T, EnsembleError>) {
         let problem = result.as_ref().err().map(|error| {
             let cause = format!("failed to {step}: {}", model::error_chain(error));
-            Problem::warning("zookeeper_setup_failed", Subject::this_host(), cause, "the server keeps trying")
+            Problem::warning(
+                ProblemKind::ZookeeperSetupFailed,
+                Subject::this_host(),
+                cause,
+                "the server keeps trying",
+            )
         });
         problems::set(step, problem);
         self.0 = step;

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use cluster::Handle;
 use model::flags::BadFlag;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -34,8 +34,6 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Polls from a failed delivery to the next attempt.
 const RETRY_POLLS: u32 = 3;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// The kind of problem for an undelivered message. It is never sent itself.
-const NOTIFY_FAILED: &str = "notify_failed";
 
 model::flags! {
     pub struct NotifyFlags {
@@ -108,7 +106,7 @@ impl Notifier {
             retry_at = outcome.is_err().then(|| Instant::now() + interval * RETRY_POLLS);
             let problem = outcome.err().map(|error| {
                 receiver_problem(
-                    NOTIFY_FAILED,
+                    ProblemKind::NotifyFailed,
                     format!("a notification is pending, since --notify_url {error}"),
                 )
             });
@@ -147,8 +145,9 @@ impl Notifier {
         loop {
             ticks.tick().await;
             let error = heartbeat.get().await.err();
-            let problem =
-                error.map(|error| receiver_problem("heartbeat_failed", format!("--heartbeat_url {error}")));
+            let problem = error.map(|error| {
+                receiver_problem(ProblemKind::HeartbeatFailed, format!("--heartbeat_url {error}"))
+            });
             serving::problems::set("heartbeat", problem);
         }
     }
@@ -160,7 +159,7 @@ impl Notifier {
     }
 }
 
-fn receiver_problem(kind: &str, cause: String) -> Problem {
+fn receiver_problem(kind: ProblemKind, cause: String) -> Problem {
     let remedy = "check the URL and its service with `tepui status --notify_test`";
     Problem::warning(kind, Subject::this_host(), cause, remedy)
 }

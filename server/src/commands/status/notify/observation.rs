@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::problems::{Problem, Severity, Subject};
+use model::problems::{Problem, ProblemKind, Severity, Subject};
 use serde::{Deserialize, Serialize};
 
-use super::NOTIFY_FAILED;
 use crate::commands::status::components::Component;
 use crate::commands::status::probe::{Facts, Listing};
 use crate::commands::status::problems;
@@ -25,21 +24,24 @@ pub(super) struct Topic {
 
 impl Topic {
     pub(super) fn new(problem: &Problem) -> Topic {
-        let kind = match problem.kind.as_str() {
+        let kind = match &problem.kind {
             // These last while the app is well, and would hide its next failure.
-            kind @ ("app_rolled_back" | "app_held" | "app_oom_killed") => kind,
-            "task_cut_off" | "deployment_stuck" => "app",
-            kind if kind.starts_with("app_") => "app",
-            "job_failed" | "job_missed" | "job_waiting" => "job",
-            "token_expiring" | "token_expired" => "token",
-            kind => kind,
+            kind @ (ProblemKind::AppRolledBack | ProblemKind::AppHeld | ProblemKind::AppOomKilled) => {
+                kind.as_str()
+            }
+            ProblemKind::TaskCutOff | ProblemKind::DeploymentStuck => "app",
+            // By name, to include the states that a newer version reports.
+            kind if kind.as_str().starts_with("app_") => "app",
+            ProblemKind::JobFailed | ProblemKind::JobMissed | ProblemKind::JobWaiting => "job",
+            ProblemKind::TokenExpiring | ProblemKind::TokenExpired => "token",
+            kind => kind.as_str(),
         };
         let mut subject = problem.subject.clone();
         if kind == "app" {
             // The master calls it a workload, and Marathon an app or a pod.
             subject.noun.clear();
         }
-        let remedy = (kind == "limit_near").then(|| problem.remedy.clone());
+        let remedy = (problem.kind == ProblemKind::LimitNear).then(|| problem.remedy.clone());
         Topic { kind: kind.to_owned(), subject, path: problem.path.clone(), remedy }
     }
 }
@@ -55,7 +57,7 @@ impl Gravity {
     pub(super) fn new(problem: &Problem) -> Gravity {
         Gravity {
             severity: problem.severity,
-            is_outage: matches!(problem.kind.as_str(), "app_down" | "token_expired"),
+            is_outage: matches!(problem.kind, ProblemKind::AppDown | ProblemKind::TokenExpired),
         }
     }
 }
@@ -88,7 +90,7 @@ impl Observation {
         let reporters = reporters(facts);
         let mut findings = BTreeMap::<Topic, Finding>::new();
         for problem in problems::list(facts, now) {
-            if problem.is_advice() || problem.kind == NOTIFY_FAILED {
+            if problem.is_advice() || problem.kind == ProblemKind::NotifyFailed {
                 continue;
             }
             let topic = Topic::new(&problem);
@@ -97,7 +99,7 @@ impl Observation {
                 continue;
             }
             let mut sources = reporters.get(&topic).cloned().unwrap_or_else(|| inputs(facts, &problem));
-            if problem.kind != "agent_down" {
+            if problem.kind != ProblemKind::AgentDown {
                 sources.extend(problem.agent_id.clone().map(Source::Agent));
             }
             findings.insert(topic, Finding { problem, sources });
@@ -123,7 +125,7 @@ fn reporters(facts: &Facts) -> BTreeMap<Topic, BTreeSet<Source>> {
 
 /// The sources of a problem that no component lists, because it is derived from the probes.
 fn inputs(facts: &Facts, problem: &Problem) -> BTreeSet<Source> {
-    if ["server_down", "no_leader"].contains(&problem.kind.as_str()) {
+    if matches!(problem.kind, ProblemKind::ServerDown | ProblemKind::NoLeader) {
         return BTreeSet::new();
     }
     let leaders = Component::ELECTED.into_iter().chain([Component::Cluster]).map(Source::Leader);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use model::overview::Agent;
-use model::problems::{Problem, Subject};
+use model::problems::{Problem, ProblemKind, Subject};
 use serde_json::Value;
 
 use super::observation::Observation;
@@ -108,11 +108,12 @@ impl World {
 
 fn app(kind: &str, id: &str) -> Problem {
     let noun = if kind == "task_cut_off" { "workload" } else { "app" };
-    Problem::warning(kind, Subject::new(noun, id), "it fails", "look").owned_by(id)
+    Problem::warning(kind.to_owned().into(), Subject::new(noun, id), "it fails", "look").owned_by(id)
 }
 
 fn agent_down() -> Problem {
-    Problem::critical("agent_down", Subject::new("agent", "a9"), "it is lost", "start it").on_agent("S9")
+    Problem::critical(ProblemKind::AgentDown, Subject::new("agent", "a9"), "it is lost", "start it")
+        .on_agent("S9")
 }
 
 fn json(message: &message::Message) -> Value {
@@ -152,8 +153,10 @@ fn problem_that_returns_as_its_resolver_dies_is_announced_again() {
 #[test]
 fn short_problems_and_advice_are_silent() {
     let mut world = World::new(1);
-    world
-        .list(Component::Master, &[Problem::advice("volume_unprotected", Subject::cluster(), "none", "add")]);
+    world.list(
+        Component::Master,
+        &[Problem::advice(ProblemKind::VolumeUnprotected, Subject::cluster(), "none", "add")],
+    );
     for _ in 0..5 {
         world.list(Component::Marathon, &[app("app_down", "/web")]);
         world.expect(DELAY, &[]);
@@ -199,7 +202,7 @@ fn old_oom_kill_and_other_limit_hide_nothing() {
     world.expect(LONG, &["1: +app_oom_killed"]);
     world.list(Component::Marathon, &[app("app_failing", "/web")]);
     world.expect(LONG, &["1: +app_failing -app_oom_killed"]);
-    let limit = |cause, remedy| Problem::warning("limit_near", Subject::cluster(), cause, remedy);
+    let limit = |cause, remedy| Problem::warning(ProblemKind::LimitNear, Subject::cluster(), cause, remedy);
     world.list(Component::Master, &[limit("80 secrets", "delete secrets")]);
     world.expect(LONG, &["1: +limit_near"]);
     world.list(
@@ -239,8 +242,9 @@ fn dead_host_with_200_apps_is_one_short_message() {
 #[test]
 fn problems_of_a_silent_component_are_not_resolved() {
     let mut world = World::new(3);
-    let disk = Problem::critical("disk_full", Subject::this_host(), "full", "free it");
-    let images = Problem::critical("images_fail", Subject::new("host", "a9"), "no", "fix").on_agent("S9");
+    let disk = Problem::critical(ProblemKind::DiskFull, Subject::this_host(), "full", "free it");
+    let images =
+        Problem::critical(ProblemKind::ImagesFail, Subject::new("host", "a9"), "no", "fix").on_agent("S9");
     world.list(Component::Marathon, &[app("app_down", "/web")]);
     world.list(Component::Master, &[images]);
     probe(&mut world.facts, 3, Component::Cluster).listing = Listing::Listed(vec![disk]);
@@ -349,7 +353,7 @@ fn both_sides_of_a_partition_send() {
 #[test]
 fn markup_and_mentions_stay_text() {
     let cause = "```\n<!channel> @here";
-    let problem = Problem::warning("app_down", Subject::new("app", "/web"), cause, "look");
+    let problem = Problem::warning(ProblemKind::AppDown, Subject::new("app", "/web"), cause, "look");
     let change = Change { problems: vec![problem.clone()], resolved: vec![problem] };
     let message = message::of_change("tepui (m1)", &change);
     assert!(message.shortened().is_none());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::delegated::{RequestError, Server};
 use client::status::STATUS_PATH;
 use http::StatusCode;
-use model::problems::{PROBLEMS_PATH, Problem, ProblemList, Severity, Subject};
+use model::problems::{PROBLEMS_PATH, Problem, ProblemKind, ProblemList, Severity, Subject};
 
 use super::Row;
 use crate::pages::{agent_link, app_link, job_link};
@@ -37,7 +37,7 @@ async fn fetch(name: &str, server: Option<Server>, path: &str, timeout: Duration
         Err(why) => (why.text(), "check that it is running"),
     };
     let cause = format!("{name} doesn't list its problems. {why}");
-    vec![Problem::warning("list_incomplete", Subject::cluster(), cause, remedy)]
+    vec![Problem::warning(ProblemKind::ListIncomplete, Subject::cluster(), cause, remedy)]
 }
 
 pub(super) fn row(problem: &Problem) -> Row {

@@ -1,5 +1,6 @@
 //! Tests of the rendered overview page, including the escaping of external texts.
 
+use model::problems::ProblemKind;
 use model::problems::Subject;
 use serde_json::json;
 
@@ -30,9 +31,15 @@ fn healthy_cluster_shows_no_warnings() {
 
 #[test]
 fn problems_are_linked_escaped_and_counted() {
-    let disk = Problem::critical("disk_full", Subject::new("host", "m1"), "<script> is full", "free space");
-    let app =
-        |number| Problem::warning("app_down", Subject::new("app", format!("/a{number}")), "down", "look");
+    let disk = Problem::critical(
+        ProblemKind::DiskFull,
+        Subject::new("host", "m1"),
+        "<script> is full",
+        "free space",
+    );
+    let app = |number| {
+        Problem::warning(ProblemKind::AppDown, Subject::new("app", format!("/a{number}")), "down", "look")
+    };
     let problems: Vec<Problem> = [disk].into_iter().chain((0..40).map(app)).collect();
     let html = ClusterPage::new(frame(), &Cluster::default(), &problems, None, None).render().unwrap();
     for text in ["41 things need attention", "is full; free space", "href=\"/ui/app/a0\"", "And 11 more."] {
@@ -43,7 +50,8 @@ fn problems_are_linked_escaped_and_counted() {
 
 #[test]
 fn advice_is_listed_but_not_counted() {
-    let advice = [Problem::advice("volume_unprotected", Subject::new("volume", "/a"), "no schedule", "")];
+    let advice =
+        [Problem::advice(ProblemKind::VolumeUnprotected, Subject::new("volume", "/a"), "no schedule", "")];
     let html = ClusterPage::new(frame(), &Cluster::default(), &advice, None, None).render().unwrap();
     assert!(html.contains("Everything runs as it should") && html.contains("no schedule"), "{html}");
 }

@@ -28,6 +28,7 @@ use instant_acme::{
     Account, AccountCredentials, CertificateIdentifier, ChallengeType, ExternalAccountKey, NewAccount,
 };
 use model::Timestamp;
+use model::problems::ProblemKind;
 use security::tls::Validity;
 use tokio::sync::watch;
 
@@ -192,7 +193,7 @@ impl AcmeClient {
             .retain(|name, failure| names.contains(name.as_str()) && failure.validity == validity_of(name));
         self.retry_restarted(table);
         let problems = self.failures.iter().filter_map(|(name, Failure { cause, remedy, .. })| {
-            table.certificate_problem("certificate_order_failed", name, cause, remedy)
+            table.certificate_problem(ProblemKind::CertificateOrderFailed, name, cause, remedy)
         });
         serving::problems::set("ACME orders", problems);
         let dir = self.certificates();

@@ -13,7 +13,7 @@ use std::{fmt, io};
 
 use authority::Refusal;
 use authority::acme::{AcmeAction, AcmeCall, AcmeFile, AcmeReply, AcmeVersion};
-use serving::problems::{self, Problem, Subject};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -81,7 +81,7 @@ impl fmt::Debug for ClusterStore {
 }
 
 fn not_shared(cause: &str, remedy: &str) -> Problem {
-    Problem::warning("certificates_not_shared", Subject::this_host(), cause, remedy)
+    Problem::warning(ProblemKind::CertificatesNotShared, Subject::this_host(), cause, remedy)
 }
 
 /// A gateway's directory, kept in step with the cluster's store.
@@ -132,7 +132,7 @@ impl SharedFiles {
     }
 
     fn is_cut_off(&self) -> bool {
-        crate::lock(&self.last_success).elapsed() > OUTAGE_TIME
+        locking::lock(&self.last_success).elapsed() > OUTAGE_TIME
     }
 
     async fn send(&self, action: AcmeAction) -> io::Result<AcmeReply> {
@@ -154,7 +154,7 @@ impl SharedFiles {
             }
         }
         *compared = Some(stored);
-        *crate::lock(&self.last_success) = Instant::now();
+        *locking::lock(&self.last_success) = Instant::now();
         Ok(())
     }
 

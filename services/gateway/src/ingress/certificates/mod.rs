@@ -14,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::sign::CertifiedKey;
 use security::HotReload;
-use serving::problems::{Problem, Subject};
+use serving::problems::{Problem, ProblemKind, Subject};
 
 pub(super) use console::ConsoleCertificates;
 pub(super) use dir::Certificate;
@@ -108,7 +108,12 @@ fn read_dir(flag: &'static str, dir: &Path) -> Result<Vec<Certificate>, DirError
     let (certificates, problems) = dir::read(&dir::files(dir).map_err(failed)?);
     let problems = problems.iter().map(|why| {
         let cause = format!("--{flag}: {why}");
-        Problem::warning("certificate_unusable", Subject::this_host(), cause, "replace or remove the file")
+        Problem::warning(
+            ProblemKind::CertificateUnusable,
+            Subject::this_host(),
+            cause,
+            "replace or remove the file",
+        )
     });
     serving::problems::set(flag, problems);
     for certificate in &certificates {

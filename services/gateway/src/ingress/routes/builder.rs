@@ -13,7 +13,7 @@ use model::limits::Usage;
 use model::resources::Ranges;
 use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
 use security::access::PATH_LABEL;
-use serving::problems::{Problem, ProblemList};
+use serving::problems::{Problem, ProblemKind, ProblemList};
 
 use super::claims::{AppClaims, Claim, Claims, Place};
 use super::{RoutingTable, Workload};
@@ -124,7 +124,7 @@ impl TableBuilder {
                 if *used + routes > MAX_TEAM_ROUTES {
                     let cause =
                         format!("it has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all");
-                    problems.push(app.workload.problem("route_closed", cause, "remove some"));
+                    problems.push(app.workload.problem(ProblemKind::RouteClosed, cause, "remove some"));
                     continue;
                 }
                 *used += routes;
@@ -163,7 +163,7 @@ impl TableBuilder {
             let mut problems = remove_forbidden_ports(&mut exposures, &self.allowed_ports, &app.workload);
             for problem in &exposures.problems {
                 let cause = format!("a label has no effect, and its route is closed: {problem}");
-                problems.push(app.workload.problem("route_closed", cause, "correct the label"));
+                problems.push(app.workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
             }
             let standing = Standing::read(&task.labels);
             let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
@@ -171,7 +171,11 @@ impl TableBuilder {
             exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
             for name in &standing.unowned {
                 let cause = format!("it doesn't own the name {name}");
-                problems.push(app.workload.problem("route_closed", cause, "see `tepui claim list`"));
+                problems.push(app.workload.problem(
+                    ProblemKind::RouteClosed,
+                    cause,
+                    "see `tepui claim list`",
+                ));
             }
             let is_new = |name: &&Name| !app.versions.iter().any(|version| version.owned.contains(name));
             gained.extend(owned.iter().filter(|name| name.kind() == Kind::Host).filter(is_new).cloned());
@@ -191,7 +195,7 @@ fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &Wor
             let cause =
                 format!("the ingress can't open port {port} for it: it is not in --ingress_tcp_ports");
             problems.push(app.problem(
-                "route_closed",
+                ProblemKind::RouteClosed,
                 cause,
                 "choose another port, or have that flag extended",
             ));
@@ -281,7 +285,7 @@ impl App {
                     if address.is_none() {
                         let cause = "a route leads to a port that its instances don't have";
                         problems.push(self.workload.problem(
-                            "route_closed",
+                            ProblemKind::RouteClosed,
                             cause,
                             "add the port, or correct the label",
                         ));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use serving::problems::Problem;
+use serving::problems::{Problem, ProblemKind};
 
 use super::{Route, RoutingTable, Workload};
 use crate::ingress::instances::{Instance, Instances};
@@ -100,7 +100,11 @@ impl Claims {
                          requests for it",
                         known.app.name, owner.app.name
                     );
-                    self.conflicts.push(owner.app.problem("route_conflict", cause, "change its labels"));
+                    self.conflicts.push(owner.app.problem(
+                        ProblemKind::RouteConflict,
+                        cause,
+                        "change its labels",
+                    ));
                 }
             } else {
                 self.owners.insert(place, owner);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use serving::problems::{Problem, Subject};
+use serving::problems::{Problem, ProblemKind, Subject};
 
 use super::instances::{Instance, Instances};
 use super::labels::{HostPattern, PathPattern, RouteOptions};
@@ -37,7 +37,7 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn problem(&self, kind: &str, cause: impl Display, remedy: &str) -> Problem {
+    pub(super) fn problem(&self, kind: ProblemKind, cause: impl Display, remedy: &str) -> Problem {
         match &self.path {
             Some(path) => Problem::warning(kind, Subject::new("app", path), cause, remedy).owned_by(path),
             None => Problem::warning(kind, Subject::new("workload", &self.name), cause, remedy),
@@ -89,7 +89,7 @@ impl RoutingTable {
     /// the routes that deleted apps leave behind for a while.
     pub(super) fn certificate_problem(
         &self,
-        kind: &str,
+        kind: ProblemKind,
         host: &str,
         cause: &str,
         remedy: &str,

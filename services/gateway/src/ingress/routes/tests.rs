@@ -194,7 +194,10 @@ fn older_app_wins_a_host_name_conflict() {
     cluster.add("2", task("app", 2000, &[SHOP, ("HAPROXY_1_VHOST", "app.example")]));
     assert_eq!(cluster.found("shop.example/"), "zoo 1000");
     assert_eq!(cluster.found("app.example/"), "app 2001");
-    assert_eq!(cluster.builder.problems.iter().filter(|problem| problem.kind == "route_conflict").count(), 1);
+    assert_eq!(
+        cluster.builder.problems.iter().filter(|problem| problem.kind.as_str() == "route_conflict").count(),
+        1
+    );
     cluster.add("3", task("vip", 3000, &[SHOP, ("HAPROXY_0_BACKEND_WEIGHT", "1")]));
     assert_eq!(cluster.found("shop.example/"), "vip 3000");
     cluster.update("3", model::TaskState::Failed, None);

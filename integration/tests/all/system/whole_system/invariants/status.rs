@@ -57,8 +57,8 @@ pub(super) fn check_outage_is_shown(run: &Run, observed: &Observed) -> Check {
     }
     let problems = run.system.problems()?;
     let is_listed = problems.iter().any(|one| one.subject.name == observed.app.id());
-    let has_cause =
-        run.expected.waiting != Some(observed.app) || problems.iter().any(|one| one.kind == "volume_missing");
+    let has_cause = run.expected.waiting != Some(observed.app)
+        || problems.iter().any(|one| one.kind.as_str() == "volume_missing");
     ensure(is_listed && has_cause, || format!("it is down, but status lists only {problems:#?}"))?;
     ensure(!is_green(run, observed.app), || "it is down, but `app explain` is green".to_owned())?;
     ensure(!is_console_green(&run.system)?, || "it is down, but the console is green".to_owned())
@@ -83,7 +83,8 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
 
 /// Status rightly lists a volume that came back after its app had given it up. That explains no outage.
 fn is_about_returned_volume(run: &Run, problem: &model::problems::Problem) -> bool {
-    problem.kind == "volume_orphaned" && run.expected.returned_volumes.contains(&problem.subject.name)
+    problem.kind.as_str() == "volume_orphaned"
+        && run.expected.returned_volumes.contains(&problem.subject.name)
 }
 
 /// A problem that stayed would hide each later outage from the check above.
@@ -93,7 +94,7 @@ pub(super) fn check_problems_are_over(run: &Run, observed: &Observed) -> Check {
     }
     let mut problems = run.system.problems()?;
     // Apps whose instances were killed on purpose count as crashing for some minutes.
-    problems.retain(|one| one.kind != "app_failing" && !is_about_returned_volume(run, one));
+    problems.retain(|one| one.kind.as_str() != "app_failing" && !is_about_returned_volume(run, one));
     compare("problems", &problems, &Vec::new())
 }
 

@@ -3,10 +3,14 @@
 //! The component that sees a problem describes it, and all others pass it on unchanged. Kinds and subject types are
 //! open sets, so that a reader also shows the problems of a newer version.
 
+mod kind;
+
 use std::cmp::Reverse;
 use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
+
+pub use kind::ProblemKind;
 
 /// The route at which master, Marathon and Chronos list their problems.
 pub const PROBLEMS_PATH: &str = "/overview/problems";
@@ -75,8 +79,8 @@ impl Display for Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Problem {
-    /// A stable name in snake case, such as `disk_full`. It is a label of the metric.
-    pub kind: String,
+    /// What it is about.
+    pub kind: ProblemKind,
     /// How much it matters.
     pub severity: Severity,
     /// The object that has it.
@@ -98,10 +102,15 @@ pub struct Problem {
 
 impl Problem {
     /// A problem of [`Severity::Warning`].
-    pub fn warning(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
+    pub fn warning(
+        kind: ProblemKind,
+        subject: Subject,
+        cause: impl Display,
+        remedy: impl Display,
+    ) -> Problem {
         let clause = |text: &dyn Display| text.to_string().trim().trim_end_matches('.').to_owned();
         Problem {
-            kind: kind.to_owned(),
+            kind,
             severity: Severity::Warning,
             subject,
             cause: clause(&cause),
@@ -113,12 +122,17 @@ impl Problem {
     }
 
     /// An entry of [`Severity::Advice`].
-    pub fn advice(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
+    pub fn advice(kind: ProblemKind, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
         Problem { severity: Severity::Advice, ..Problem::warning(kind, subject, cause, remedy) }
     }
 
     /// A problem of [`Severity::Critical`].
-    pub fn critical(kind: &str, subject: Subject, cause: impl Display, remedy: impl Display) -> Problem {
+    pub fn critical(
+        kind: ProblemKind,
+        subject: Subject,
+        cause: impl Display,
+        remedy: impl Display,
+    ) -> Problem {
         Problem { severity: Severity::Critical, ..Problem::warning(kind, subject, cause, remedy) }
     }
 
@@ -126,7 +140,8 @@ impl Problem {
     pub fn task_cut_off(workload: impl Display, host: &str) -> Problem {
         let cause = "the agent of one of its tasks doesn't answer";
         let remedy = "have that host started; only a task without volumes is replaced elsewhere";
-        Problem::warning("task_cut_off", Subject::new("workload", workload), cause, remedy).seen_on(host)
+        Problem::warning(ProblemKind::TaskCutOff, Subject::new("workload", workload), cause, remedy)
+            .seen_on(host)
     }
 
     /// The problem of a host whose clock differs too much from that of `peer`. The times are Unix seconds.
@@ -144,7 +159,7 @@ impl Problem {
         let cause = format!(
             "its clock is {amount} {direction} {peer}, so certificates may be refused and backups get wrong dates"
         );
-        Some(Problem::warning("clock_skew", Subject::this_host(), cause, "run NTP on both hosts"))
+        Some(Problem::warning(ProblemKind::ClockSkew, Subject::this_host(), cause, "run NTP on both hosts"))
     }
 
     /// Also shows the problem to users who may view a path or role, such as `/shop/web` or `shop`.
@@ -195,7 +210,7 @@ impl Problem {
     fn sort_key(&self) -> (Reverse<Severity>, &str, &Subject, [&str; 2], Option<&str>) {
         (
             Reverse(self.severity),
-            &self.kind,
+            self.kind.as_str(),
             &self.subject,
             [self.cause.as_str(), self.remedy.as_str()],
             self.path.as_deref(),
@@ -267,8 +282,14 @@ mod tests {
 
     #[test]
     fn list_merges_reports_and_puts_critical_problems_first() {
-        let route = Problem::warning("bad_route", Subject::new("app", "/web"), "no port.", "add one");
-        let disk = Problem::critical("disk_full", Subject::this_host(), "the disk is full", "free space");
+        let route = Problem::warning(
+            ProblemKind::Unknown("bad_route".to_owned()),
+            Subject::new("app", "/web"),
+            "no port.",
+            "add one",
+        );
+        let disk =
+            Problem::critical(ProblemKind::DiskFull, Subject::this_host(), "the disk is full", "free space");
         let seen = |host| [route.clone().seen_on(host), disk.clone().seen_on(host)];
         let list: ProblemList = ["b", "a", "b"].into_iter().flat_map(seen).collect();
         let lines: Vec<String> = list.problems.iter().map(Problem::to_string).collect();
@@ -282,7 +303,8 @@ mod tests {
 
     #[test]
     fn advice_is_hidden_from_earlier_versions() {
-        let all = [Problem::advice, Problem::warning].map(|new| new("kind", Subject::cluster(), "cause", ""));
+        let all = [Problem::advice, Problem::warning]
+            .map(|new| new(ProblemKind::Unknown("kind".to_owned()), Subject::cluster(), "cause", ""));
         let list = ProblemList::from_iter(all);
         let json = serde_json::to_value(&list).unwrap();
         assert_eq!(json["problems"].as_array().unwrap().len(), 1);
