@@ -117,7 +117,12 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
     let rights = ClientRights {
         authenticated: request.authenticated,
         may_write: request.may_write,
-        caller: Caller { principal, name: request.client, scope: TokenScope::decode(&request.token_scope) },
+        caller: Caller {
+            principal,
+            address: model::client_address(&request.client),
+            name: request.client,
+            scope: TokenScope::decode(&request.token_scope),
+        },
     };
     let (pieces, outgoing) = mpsc::channel(1);
     // The channel has space for the first message.

@@ -48,7 +48,7 @@ pub mod user;
 pub mod virtual_addresses;
 pub mod volumes;
 
-pub use client_name::{client_name, scheduler_name};
+pub use client_name::{client_address, client_name, scheduler_name};
 pub use clocks::{Instant, Moment};
 pub use cow_map::CowMap;
 pub use error_chain::error_chain;

@@ -15,6 +15,8 @@ pub struct Caller {
     pub principal: Option<String>,
     /// Principal and address, from [`model::client_name`].
     pub name: String,
+    /// Where the request comes from. None for a component that calls itself.
+    pub address: Option<IpAddr>,
     /// Groups and limits of the client's token, if it has any.
     pub scope: Option<Arc<TokenScope>>,
 }
@@ -23,7 +25,7 @@ impl Caller {
     /// Creates the caller of a request that comes from this address.
     pub fn new(principal: Option<String>, address: IpAddr) -> Caller {
         let name = client_name(principal.as_deref(), address);
-        Caller { principal, name, scope: None }
+        Caller { principal, name, address: Some(address.to_canonical()), scope: None }
     }
 
     /// Creates the caller of a request from the result of its authentication.

@@ -94,7 +94,12 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
         }
         // The caller may be limited to one of the team's stacks.
         let name = format!("the eviction for {}", caller.name);
-        let server = Caller { principal: Some(SERVER_PRINCIPAL.to_owned()), name, scope: None };
+        let server = Caller {
+            principal: Some(SERVER_PRINCIPAL.to_owned()),
+            name,
+            address: caller.address,
+            scope: None,
+        };
         for path in evicted {
             // A parallel request may have deleted it. Any other failure shows in the next attempt.
             let _ = delete(api, path, server.clone()).await;

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::{Method, Request, Response, StatusCode};
+use locking::lock;
 use model::audit::{AuditFilter, AuditResults};
 use model::flags::BadFlag;
 use model::overview::{AuditEntries, AuditEntry, ListQuery};
@@ -36,7 +37,7 @@ use crate::client_limits::{Client, LimitExceeded, Rate, is_restricted, parse_rat
 use crate::responses::{ErrorResponse, bad_request, with_type};
 use refusal_limit::RefusalLimit;
 use sessions::Sessions;
-use storage::{Storage, lock};
+use storage::Storage;
 
 pub use reader::{Reader, is_search, route_check};
 
@@ -238,7 +239,8 @@ impl AuditLog {
         action: &str,
         names: impl IntoIterator<Item = T>,
     ) -> Draft {
-        let (who, from) = (caller.principal.clone(), address_of(caller).unwrap_or_default().to_owned());
+        let who = caller.principal.clone();
+        let from = caller.address.map(|address| address.to_string()).unwrap_or_default();
         let (action, target) = (action.to_owned(), target_of(names));
         let entry = AuditEntry { who, from, action, target, allowed: true, ..AuditEntry::default() };
         Draft { log: self.clone(), entry, is_change: true }
@@ -367,16 +369,12 @@ fn change_draft(change: impl FnOnce(&mut Draft)) {
     let _ = DRAFT.try_with(|draft| change(&mut draft.borrow_mut()));
 }
 
-fn address_of(caller: &Caller) -> Option<&str> {
-    caller.name.rsplit_once(" at ").map(|(_, address)| address)
-}
-
 /// Sets the client of the current request. One that comes through the master has the address that the master saw.
 pub fn set_caller(caller: &Caller) {
     change_draft(|draft| {
         draft.entry.who.clone_from(&caller.principal);
-        if let Some(address) = address_of(caller) {
-            address.clone_into(&mut draft.entry.from);
+        if let Some(address) = caller.address {
+            draft.entry.from = address.to_string();
         }
     });
 }
