@@ -32,7 +32,6 @@ pub mod logic;
 mod resources;
 mod rotation;
 pub mod service;
-mod sync;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

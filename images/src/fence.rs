@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
+use locking::lock;
 use reqwest::Url;
 
-use crate::lock;
 use crate::registry::{ip_literal, is_forbidden, is_loopback_host};
 
 /// Timeout of the lookup in [`Fence::check`]. The connection has its own.

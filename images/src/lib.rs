@@ -47,8 +47,6 @@ mod store;
 mod tree;
 mod unpack;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use digest::{Algorithm, Digest, DigestError, Hasher};
 pub use download::{DownloadError, DownloadEvent, DownloadListener, Downloader};
 pub use fence::{Fence, Fenced, is_host_address};
@@ -84,11 +82,6 @@ pub use unpack::{
 
 /// Size of buffers for files and streams, in bytes.
 const BUFFER_SIZE: usize = 256 << 10;
-
-/// Locks a mutex. No code of this crate panics while it holds one, so poisoning is ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Shortens untrusted text and removes its control characters, for messages.
 fn printable(text: &str, limit: usize) -> String {

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use locking::lock;
+
 use crate::digest::Digest;
-use crate::lock;
 
 /// Progress of one layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

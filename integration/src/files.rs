@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use flate2::{Compression, Crc, write::GzEncoder};
+use locking::lock;
 
 use crate::OrFail;
 
@@ -73,10 +74,6 @@ impl FileServer {
     pub fn requests(&self, name: &str) -> usize {
         lock(&self.content).requests.iter().filter(|path| path[1..] == *name).count()
     }
-}
-
-fn lock(content: &Mutex<Content>) -> MutexGuard<'_, Content> {
-    content.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads and answers one request. Returns `None` if the client has closed the connection.

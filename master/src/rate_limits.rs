@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use locking::lock;
 use model::flags::BadFlag;
 use tokio::time::Instant;
 use wire::v1;
 
-use crate::{Flags, lock};
+use crate::Flags;
 
 /// Maximum interval between two calls.
 const MAX_INTERVAL: Duration = Duration::from_secs(86_400);

@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 
+use locking::lock;
 use model::ContainerId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::lock;
 use crate::ports::{PortMapping, PublishedPorts};
 use crate::records::RecordDir;
 use crate::services::Member;

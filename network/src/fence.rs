@@ -5,6 +5,7 @@
 
 use std::sync::Mutex;
 
+use locking::lock;
 use model::volumes::HostFence;
 use rustix::io::Errno;
 use wire::link;
@@ -12,7 +13,6 @@ use wire::link;
 use crate::error::Error;
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, Hook, IPV4, Part, Transaction, Verdict};
-use crate::lock;
 use crate::ports::Protocol;
 
 /// A server and its agent write the same content.

@@ -59,8 +59,6 @@ mod stale_tables;
 mod testing;
 mod vip;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use attach::{Attachment, ExecutorSocket, NamespaceGuard};
 pub use bridge::HostAddresses;
 pub use cleanup::clean_host;
@@ -76,8 +74,3 @@ pub use plugin::supervise_main;
 pub use range::parse_range;
 pub use request::Request;
 pub use services::has_resolver;
-
-/// Locks a mutex. The data is usable even if a thread panicked with the lock: the next repair writes what is missing.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

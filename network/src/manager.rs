@@ -226,7 +226,7 @@ impl NetworkManager {
     /// Removes from the host what no container needs, because the agent exits. Blocks.
     pub fn shut_down(&self) {
         let Networks { runtime, bridge, overlay, isolation, vips, .. } = &*self.0;
-        *crate::lock(&self.0.is_shut_down) = true;
+        *locking::lock(&self.0.is_shut_down) = true;
         let is_task = |id: &runtime::ContainerId| {
             runtime.has_keeper(id) && !is_overlay_container(&ContainerId::new(id.as_str()))
         };

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use locking::lock;
 use tokio::sync::watch;
 
 use super::ImageId;
 use super::offer::{Blobs, OfferedBlob};
 use crate::digest::Digest;
-use crate::lock;
 use crate::store::{BlobFile, StoreState, StoredBlob};
 
 /// Maximum wait for bytes that have not arrived here yet. It is shorter than the silence that a child tolerates.

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use locking::lock;
 
 use super::connection::{Connection, ParentError};
 use super::{ImageId, Offer, ParentRequest, Tracker, signature_blob};
 use crate::digest::Digest;
 use crate::limits::Limits;
-use crate::lock;
 use crate::signature::{Signature, SignatureVerifier};
 use crate::store::StoreState;
 

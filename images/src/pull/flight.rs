@@ -5,10 +5,10 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::{BoxFuture, Shared, WeakShared};
+use locking::lock;
 
 use super::error::{LayerError, PullError};
 use crate::digest::Digest;
-use crate::lock;
 use crate::progress::{Fanout, Progress};
 use crate::reference::ImageName;
 use crate::signature::TrustedKeys;

@@ -23,12 +23,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use locking::lock;
 use tokio::sync::mpsc;
 
 use crate::fence::Fence;
 use crate::local::host_files::AllowedDirs;
 use crate::local::{ArchiveSource, DecompressOptions, FileIdentity, LayoutSource, LocalError};
-use crate::lock;
 use crate::peer::{Offer, PeerSource, signature_blob};
 use crate::progress::{Fanout, LayerEvent, Progress};
 use crate::reference::{ArchiveRef, ImageName, RegistryRef};

@@ -7,10 +7,10 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf as _, Bytes};
+use locking::lock;
 use tokio::sync::mpsc;
 
 use crate::digest::Hasher;
-use crate::lock;
 use crate::store::Partial;
 
 /// Size of an uncompressed chunk.

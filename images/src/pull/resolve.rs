@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use locking::lock;
+
 use super::error::PullFailure;
 use super::{Pull, PullError, PullOptions, check_stored, plan, required_keys, run};
 use crate::digest::Digest;
-use crate::lock;
 use crate::manifest::ImageConfig;
 use crate::peer::PeerSource;
 use crate::reference::{ImageName, RegistryRef};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use locking::lock;
 use reqwest::{Client, ClientBuilder, Url, redirect};
 
 use super::certificates::{CertificateFiles, Certificates};
@@ -12,7 +13,6 @@ use super::host::RegistryHost;
 use super::verifier;
 use crate::fence::Fence;
 use crate::limits::Limits;
-use crate::lock;
 
 /// HTTP clients for all registries of one store.
 pub(super) struct Clients {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use locking::lock;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Response, StatusCode, Url};
 
@@ -17,7 +18,6 @@ use super::manifest_cache::ManifestCache;
 use super::retries::Retries;
 use super::token::{AuthRequest, TokenCache};
 use crate::digest::{Algorithm, Digest};
-use crate::lock;
 use crate::manifest::ACCEPT;
 use crate::reference::RegistryRef;
 use crate::source::{FetchOptions, RawDocument, RetryListener};

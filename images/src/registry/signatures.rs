@@ -191,7 +191,7 @@ impl Search<'_> {
         let bytes = endpoint.http.read(&endpoint.peer, &what, response, MAX_DOCUMENT_SIZE).await?;
         let document = RawDocument { bytes, content_type };
         if let Some(target) = target {
-            crate::lock(&endpoint.manifests).insert(&endpoint.reference, target, &document);
+            locking::lock(&endpoint.manifests).insert(&endpoint.reference, target, &document);
         }
         Ok(Some(document))
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use reqwest::{Method, Url};
 use serde::Deserialize;
 
@@ -15,7 +16,6 @@ use super::error_message::error_message;
 use super::host::{RegistryHost, refused};
 use super::http::{Http, HttpRequest};
 use super::retries::Retries;
-use crate::lock;
 use crate::reference::RegistryRef;
 use crate::source::RetryListener;
 

@@ -9,11 +9,13 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
+
 use super::key::PublicKey;
 use super::rules::{Rule, Rules};
 use super::verifier::{Refusal, TrustedKeys};
+use crate::printable;
 use crate::reference::ImageName;
-use crate::{lock, printable};
 
 /// Limit of the size of a policy or key file, in bytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use locking::lock;
+
 use super::StoreState;
 use super::error::StoreError;
 use super::layers::LayerLease;
 use super::names::{CredentialFingerprint, ImageRecord};
 use crate::digest::Digest;
-use crate::lock;
 use crate::manifest::{ConfigFile, Document, ImageConfig};
 use crate::reference::ImageName;
 use crate::signature::Signature;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use atomic_file::{AtomicFile, Durability};
+use locking::lock;
 use rustix::fs::{CWD, FlockOperation, Mode, OFlags, RenameFlags};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,6 @@ use super::error::StoreError;
 use super::files::{self, Root};
 use super::staging::StagedLayer;
 use crate::digest::Digest;
-use crate::lock;
 use crate::snapshot::LayerDir;
 use crate::unpack::{Inherited, Unpacked};
 

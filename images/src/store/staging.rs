@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::error::StoreError;
 use super::files::{self, Root};
-use crate::lock;
 
 /// Numbers the staging areas of this process.
 static SESSIONS: AtomicU64 = AtomicU64::new(0);

@@ -15,8 +15,7 @@ fn name_part(text: &str) -> String {
         return part;
     }
     // FNV-1a, since the name must never change.
-    let hash =
-        text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let hash = const_fnv1a_hash::fnv1a_hash_str_32(text);
     format!("{part}-{hash:08x}")
 }
 
@@ -80,5 +79,10 @@ mod tests {
     fn declared_volumes_are_normalized() {
         assert_eq!(mount_point("data//./a/").as_deref(), Some("/data/a"));
         assert_eq!(["/", "/sys/fs/cgroup", "/a/../b"].map(mount_point), [None, None, None]);
+    }
+
+    #[test]
+    fn hashes_in_names_never_change() {
+        assert_eq!(volume_path("/shop/db", "/a_b"), "/shop/anon.db_a.b-1ba46871.1");
     }
 }

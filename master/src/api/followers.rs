@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
 use security::Caller;
 use security::access::AccessPolicy;
 use serde_json::{Value, json};
-
-use crate::lock;
 
 /// Maximum number of principals that are recorded.
 const MAX_NAMES: usize = 100;

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper::client::conn::http1::SendRequest;
+use locking::lock;
 use model::AgentId;
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::time::Instant;
 
 use super::tunnels::ClientRights;
-use crate::lock;
 
 /// Time after which an idle tunnel is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,13 +4,13 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use locking::lock;
 use security::ServerTls;
 use security::access::AccessPolicy;
 use security::authenticator::Authenticator;
 use serving::server::ConnectionHandle;
 use tokio::sync::watch;
 
-use crate::lock;
 use crate::logic::PeerAuthentication;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use background::JoinSet;
 use bytes::Bytes;
 use http::StatusCode;
+use locking::lock;
 use model::AgentId;
 use model::volumes::transfers::{Progress, Step, Transfer};
 use serde::Deserialize;
@@ -17,7 +18,6 @@ use wire::query::encode;
 
 use super::TunnelError;
 use super::transfers::{Result, TransferError, Transfers, refused};
-use crate::lock;
 use crate::logic::{AgentJob, BackupChange, Extent, OperationOrder, StepResult, Work};
 
 /// How often a new leader looks for the operations of the last one.

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use locking::lock;
 use prost::Message as _;
 use wire::media::{self, ContentType};
 use wire::v1::master::Event;
 
 use super::outbox::{Growth, MemorySize};
 use super::view_reclaimer::SharedView;
-use crate::lock;
 use crate::logic::OperatorEvent;
 use crate::view::View;
 

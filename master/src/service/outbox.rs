@@ -10,8 +10,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use futures_util::Stream;
-
-use crate::lock;
+use locking::lock;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {

@@ -4,9 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use locking::lock;
 use serving::metrics::Timer;
-
-use crate::lock;
 
 /// Windows of the metrics, as in Mesos: an hour for the allocator, a day for the registry.
 const HOUR: Duration = Duration::from_secs(3600);

@@ -18,6 +18,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use locking::lock;
 use model::AgentId;
 use security::Caller;
 use security::access::TokenScope;
@@ -30,7 +31,6 @@ use wire::link::{MAX_PIECE, OpenTunnel, Piece};
 
 use super::handle::Handle;
 use super::idle_tunnels::{IdleTunnels, TunnelSender};
-use crate::lock;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the token of a new tunnel.

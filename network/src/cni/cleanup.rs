@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use model::ContainerId;
 use serde_json::{Value, json};
 use serving::logging::warn_once;
@@ -9,7 +10,6 @@ use serving::logging::warn_once;
 use super::config::NetworkConfig;
 use super::plugin::{Call, GC_VERSION};
 use super::{CniNetworks, TIMEOUT, plugin_id, request};
-use crate::lock;
 
 /// Number of failures that end a round of retries, so that a broken plugin doesn't run for every container each time.
 const MAX_FAILED_RETRIES: usize = 3;

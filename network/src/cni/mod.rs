@@ -30,6 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use model::ContainerId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -37,7 +38,6 @@ use wire::v1;
 
 use crate::config::CniSettings;
 use crate::error::{Context as _, Error};
-use crate::lock;
 use crate::ports::PortMapping;
 use config::{Configuration, NetworkConfig};
 use plugin::{Call, Plugins};

@@ -10,11 +10,11 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime};
 
+use locking::lock;
 use serde_json::{Value, json};
 
 use super::config::NetworkConfig;
 use super::process::{self, Finished};
-use crate::lock;
 
 /// The versions of the specification that this agent supports, the oldest first.
 const VERSIONS: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use atomic_file::AtomicFile;
+use locking::lock;
 use model::ContainerId;
 use model::file_names::{decode, encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::CniConnection;
-use crate::lock;
 
 /// Directory with one directory for each container.
 const DIRECTORY: &str = "cni";

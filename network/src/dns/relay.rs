@@ -7,11 +7,11 @@ use std::thread;
 use std::time::Duration;
 
 use hickory_proto::op::Message;
+use locking::lock;
 use model::networks::Subnet;
 
 use super::last_answers::LastAnswers;
 use super::upstreams::{Upstreams, failure};
-use crate::lock;
 
 /// Timeout for a server, before the next one is tried. Most clients retry after five seconds.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);

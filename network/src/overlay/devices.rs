@@ -9,6 +9,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use locking::lock;
 use model::{ContainerId, error_chain};
 use runtime::{ContainerKind, ContainerSpec, KeeperHandle, Limits, NetworkNamespace};
 
@@ -20,7 +21,7 @@ use crate::connections::Interface;
 use crate::error::{Context as _, Error};
 use crate::isolation::Isolation;
 use crate::kernel::links::interface_mtu;
-use crate::{lock, plugin};
+use crate::plugin;
 
 /// Prefix of the ids of networks' own containers, before the network's number.
 const PREFIX: &str = "network-";

@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use model::networks::WantedInterface;
 use model::{ContainerId, error_chain};
 use prost::Message as _;
@@ -24,7 +25,6 @@ use crate::config::Config;
 use crate::connections::Connections;
 use crate::error::Error;
 use crate::isolation::Isolation;
-use crate::lock;
 use crate::records::RecordDir;
 use devices::Devices;
 pub use devices::is_overlay_container;

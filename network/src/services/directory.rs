@@ -24,8 +24,7 @@ pub(super) fn address_range() -> Subnet {
 
 /// The addresses for a service, in order of preference. They follow from its path (FNV-1a), and must never change.
 fn addresses_for(path: &str) -> impl Iterator<Item = Ipv4Addr> + use<> {
-    let hash =
-        path.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let hash = const_fnv1a_hash::fnv1a_hash_str_32(path);
     let range = address_range();
     let all = (0..u32::MAX)
         .map(move |step| range.network() | (Ipv4Addr::from_bits(hash.wrapping_add(step)) & !range.netmask()));
@@ -385,5 +384,10 @@ mod tests {
                 "{path}"
             );
         }
+    }
+
+    #[test]
+    fn addresses_of_services_never_change() {
+        assert_eq!(addresses_for("/shop/db").next(), Some(Ipv4Addr::new(244, 142, 57, 81)));
     }
 }

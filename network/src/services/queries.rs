@@ -11,6 +11,7 @@ use std::time::Duration;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use locking::lock;
 use model::services::stack_domain;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -19,7 +20,6 @@ use super::member::Member;
 use crate::dns::DNS_PORT;
 use crate::dns::relay::{is_usable, query_by_tcp, query_within, read_message, write_message};
 use crate::dns::upstreams::failure;
-use crate::lock;
 
 /// Most forwarded queries and connections of one container. More are dropped, and clients retry.
 const MAX_OPEN: usize = 256;

@@ -16,6 +16,7 @@ use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use prost::Message as _;
 use runtime::{Runtime, wait_until};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -33,7 +34,6 @@ use super::directory::Directory;
 use super::member::Member;
 use super::queries::Client;
 use crate::dns::forwarder::may_exist;
-use crate::lock;
 
 /// The key of its settings among those of a daemon.
 pub(crate) const DAEMON: &str = "resolver";

@@ -13,13 +13,13 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Mutex;
 
+use locking::lock;
 use model::error_chain;
 use serving::logging::warn_once;
 use tokio::sync::Notify;
 use wire::link;
 
 use crate::config::Config;
-use crate::lock;
 use crate::ports::{Protocol, PublishedPorts, TransportAddress};
 use crate::range::parse_range;
 use table::{Instances, VipChanges, VipTable};

@@ -22,8 +22,6 @@ mod service;
 #[cfg(test)]
 mod test_servers;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use http::header::LOCATION;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use serving::body::Body;
@@ -34,11 +32,6 @@ pub use ingress::ClusterStore;
 pub use ingress::{IngressFlags, sockets};
 pub use operators::ClusterServer;
 pub use service::{Gateway, GatewayError};
-
-/// Locks a mutex. No code in this crate panics while it holds one, so a poisoned mutex is still consistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Returns a function that completes the response to this request. hyper omits the body for HEAD only in HTTP/1.
 fn omit_body_for_head<B>(request: &Request<B>) -> fn(Response<Body>) -> Response<Body> {

@@ -13,12 +13,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use axum::body::{Body, Bytes};
 use futures_util::stream;
 use images::{Algorithm, Digest, Hasher};
+use locking::lock;
 use model::cluster_images::Repository;
 use tempfile::NamedTempFile;
 
 use crate::buffer::FOR_READS;
 use crate::error::{Error, Result};
-use crate::{lock, micros};
+use crate::micros;
 
 pub(crate) const PARTIAL_PREFIX: &str = "partial-";
 const READ_BYTES: u64 = 256 << 10;

@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use crate::lock;
+use locking::lock;
 
 pub(crate) static FOR_WRITES: Pool = Pool { idle: Mutex::new(Vec::new()), max_idle: 8 };
 pub(crate) static FOR_READS: Pool = Pool { idle: Mutex::new(Vec::new()), max_idle: 64 };

@@ -33,7 +33,7 @@ mod warnings;
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
@@ -42,6 +42,7 @@ use coordination::HostPort;
 pub use futures_util::future::BoxFuture;
 use http_client::HttpClient;
 use images::{Algorithm, Digest};
+use locking::lock;
 use model::cluster_images::Repository;
 use security::Caller;
 use security::access::{self, AccessPolicy, Action, Object, SERVER_PRINCIPAL};
@@ -253,9 +254,4 @@ fn micros(time: SystemTime) -> i64 {
 
 fn now() -> i64 {
     micros(SystemTime::now())
-}
-
-/// No code of this crate panics while it holds a lock, so poisoning is ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,6 +16,7 @@ use coordination::HostPort;
 use http_client::streaming::StreamingResponse;
 use http_client::{HttpClient, HttpRequest};
 use images::Digest;
+use locking::lock;
 use model::cluster_images::Repository;
 use security::Caller;
 use serde::de::DeserializeOwned;
@@ -28,7 +29,7 @@ use crate::buffer::FOR_WRITES;
 use crate::catalog::{Catalog, Image};
 use crate::error::{Error, Result, invalid};
 use crate::uploads::WRITE_BYTES;
-use crate::{Registry, is_server, lock, now};
+use crate::{Registry, is_server, now};
 
 const CATALOG_PATH: &str = "/registry/catalog";
 const MERGE_PATH: &str = "/registry/merge";

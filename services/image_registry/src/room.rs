@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use locking::lock;
+
 use crate::blobs::Blobs;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::eviction::{Inventory, Room};
 use crate::manifests::MAX_IMAGES;
-use crate::{Registry, Scope, Uses, lock, now};
+use crate::{Registry, Scope, Uses, now};
 
 /// How often one request makes room. Parallel uploads may take it first.
 const MAX_ATTEMPTS: usize = 4;

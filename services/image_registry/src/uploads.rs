@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use futures_util::StreamExt as _;
 use images::Digest;
+use locking::lock;
 use model::cluster_images::{QuotaUse, Repository};
 
 use crate::blobs::{Partial, modified};
 use crate::buffer::{Buffer, FOR_WRITES};
 use crate::error::{Error, Result};
-use crate::{Registry, lock, now};
+use crate::{Registry, now};
 
 const DEFAULT_QUOTA: u64 = 10 << 30;
 /// Data is written, and the quota checked, in pieces of this size.

@@ -7,9 +7,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use locking::lock;
+
 use crate::catalog::{Catalog, Pause};
 use crate::error::Result;
-use crate::{HOUR, Registry, lock, now};
+use crate::{HOUR, Registry, now};
 
 /// Continues a counter of microseconds.
 pub(crate) struct Stopwatch {

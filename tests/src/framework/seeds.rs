@@ -1,9 +1,11 @@
 //! Runs whole simulations, one for each seed, and repeats those that fail with a trace.
 
 use std::fmt::Debug;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use locking::lock;
 
 use super::simulation::Simulation;
 
@@ -135,8 +137,4 @@ fn start_of(violation: &str) -> String {
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no thread panics while holding it")
 }

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use libmesos::executor::{FromExecutor, reconnect, shutdown};
 use libmesos::{Connector, Envelope, Message, Peer, Warnings};
+use locking::lock;
 use model::{ExecutorId, FrameworkId};
 use security::TlsError;
 use serving::server::{ConnectionHandle, RequestBody};
@@ -27,7 +28,6 @@ use super::{Api, Body, ErrorResponse, bad_request, empty};
 use crate::config::Config;
 use crate::logic::{Event, ExecutorStage, RunId, RunName};
 use crate::service::{CallRefusal, ExecutorCall};
-use crate::sync::lock;
 use address::DriverAddress;
 pub(crate) use address::NetworkPort;
 

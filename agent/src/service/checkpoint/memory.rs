@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
 use model::{FrameworkId, TaskId, Timestamp};
 use wire::v1;
 
@@ -10,7 +11,6 @@ use super::{CheckpointError, CheckpointStore};
 use crate::logic::{
     Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate, RunId, SavedResources, Write,
 };
-use crate::sync::lock;
 
 /// Clones share their content, so that a restarted agent finds the checkpoints of its predecessor.
 #[derive(Clone, Debug, Default)]

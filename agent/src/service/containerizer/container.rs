@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
 use model::ContainerId;
 use runtime::{ContainerOutcome, Limits, Runtime};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, watch};
@@ -10,7 +11,6 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard, watch};
 use super::keeper::KeeperConnection;
 use super::outcome::blocking;
 use crate::containerizer::KillRequest;
-use crate::sync::lock;
 
 /// Receives the latest request to kill a container, if any.
 pub(super) type KillReceiver = watch::Receiver<Option<KillRequest>>;

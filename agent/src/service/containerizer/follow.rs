@@ -3,6 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use locking::lock;
 use runtime::protocol::{Command, Report};
 use runtime::{ContainerOutcome, Statistics};
 
@@ -11,7 +12,6 @@ use super::keeper::KeeperConnection;
 use super::outcome::{LOST, SharedMetrics, exit_of, failure_of};
 use crate::containerizer::{EventSink, KillRequest};
 use crate::logic::Event;
-use crate::sync::lock;
 
 /// Timeout for a keeper's statistics.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(1);

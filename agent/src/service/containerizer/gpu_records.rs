@@ -6,6 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
+use locking::lock;
 use model::ContainerId;
 use model::file_names::encode;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 
 use super::dirs::{containers_in, create_private};
 use crate::cdi::Gpu;
-use crate::sync::lock;
 
 /// A GPU in a record. Either field identifies it: a new spec may change its names, or a reboot its nodes.
 #[derive(Serialize, Deserialize)]

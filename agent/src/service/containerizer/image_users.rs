@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use locking::lock;
 use model::Resource;
 use model::named_volumes::VolumePath;
 use model::volumes::{ExpectedVolumes, IDS_LABEL, WATCH_LABEL, read_label};
@@ -17,7 +18,6 @@ use wire::v1;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
-use crate::sync::lock;
 
 const FILE_NAME: &str = "image_users.json";
 /// Maximum number of workloads. Beyond it, the one that has been unchanged for longest and has no volume is dropped.

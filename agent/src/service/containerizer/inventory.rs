@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use images::{Image, ImageName, ImageStore};
+use locking::lock;
 use security::access::Path;
 use tokio::sync::{Notify, watch};
 use wire::link::MAX_HELD_IMAGES;
 
 use super::outcome::blocking;
-use crate::sync::lock;
 
 /// Minimum time for which a leased image is safe from garbage collection.
 const LEASE_TIME: Duration = Duration::from_secs(30 * 60);

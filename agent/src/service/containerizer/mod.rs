@@ -50,6 +50,7 @@ use std::time::Duration;
 use ::network::{NetworkManager, is_overlay_container};
 use background::spawn_blocking;
 use images::ImageStore;
+use locking::lock;
 use model::{ContainerId, Resources};
 use runtime::protocol::JoinRequest;
 use runtime::{Runtime, Statistics};
@@ -66,7 +67,6 @@ use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::{ContainerState, Event, Launch, RunId};
 use crate::service::disk::TeamDisks;
 use crate::service::named_volumes::NamedVolumes;
-use crate::sync::lock;
 
 use container::{Container, call_runtime};
 use devices::DeviceManager;

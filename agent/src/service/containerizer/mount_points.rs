@@ -7,10 +7,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Mutex;
 
+use locking::lock;
 use model::file_names::encode;
 use runtime::{ContainerSpec, Rootfs};
-
-use crate::sync::lock;
 
 const DIRECTORIES: [&str; 4] = ["dev", "proc", "sys", "etc"];
 const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use background::JoinSet;
+use locking::lock;
 use model::image_pull::{MAX_PULLS, Resolution};
 use security::access::Path;
 use tokio::sync::{mpsc, watch};
@@ -19,7 +20,6 @@ use super::steps::Steps;
 use crate::logic::{LaunchFailure, LaunchFailureKind};
 use crate::service::disk::{TeamDisks, bounded_team};
 use crate::service::grants::AgentPolicy;
-use crate::sync::lock;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use images::{Digest, LayerEvent, Progress};
+use locking::lock;
 
 use crate::containerizer::ImagePull;
 use crate::logic::RunId;
-use crate::sync::lock;
 
 /// All pulls in progress.
 #[derive(Default)]

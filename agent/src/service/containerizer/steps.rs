@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::network::{NamespaceGuard, NetworkManager, is_overlay_container};
+use locking::lock;
 use model::{ContainerId, error_chain};
 use runtime::Runtime;
 
@@ -26,7 +27,6 @@ use crate::service::executors::ExecutorTokens;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::service::transfers::gate;
-use crate::sync::lock;
 
 /// The steps in their order. As in Mesos, the sandbox is created before the image is pulled, so that users find it
 /// while the task is staging. The fetch [may come before the image](fetch::precedes_pull).

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use background::spawn_blocking;
+use locking::lock;
 use model::size::format_bytes;
 use model::{ContainerId, Resources};
 
@@ -25,7 +26,6 @@ use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
 use crate::service::AgentContext;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
-use crate::sync::lock;
 use measure::MeasureError;
 
 pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_free_space};

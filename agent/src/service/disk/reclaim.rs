@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use background::spawn_blocking;
 use images::ImageName;
+use locking::lock;
 use rustix::fs::StatVfsMountFlags;
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,7 +25,6 @@ use crate::service::collector::Collector;
 use crate::service::containerizer::{Eviction, Provisioner};
 use crate::service::paths::Paths;
 use crate::service::port::Background;
-use crate::sync::lock;
 
 /// The newest sandboxes stay until the disk is below `--min_free_disk`: clients may still be reading their output.
 const RECENT_SANDBOXES: usize = 10;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use locking::lock;
 use prost::Message as _;
 use serving::server::ConnectionHandle;
 use tokio::sync::mpsc;
@@ -16,7 +17,6 @@ use wire::v1::executor::Event as Message;
 
 use crate::containerizer::EventSink;
 use crate::logic::{ConnectionId, Event};
-use crate::sync::lock;
 
 /// Maximum number of bytes that wait for one executor: there is room for ten thousand tasks.
 const MAX_QUEUED: usize = 64 << 20;

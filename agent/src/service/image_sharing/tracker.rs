@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use images::{ImageId, KnownName, NameLookup, Parent, ParentRequest, Resolution, SharedImage, Tracker};
+use locking::lock;
 use security::ClientTls;
 use tokio::sync::{Notify, mpsc, oneshot};
 use wire::link::{self, FromAgent, from_tracker, to_tracker};
 
 use crate::containerizer::Pending;
-use crate::sync::lock;
 
 /// Timeout for the assignment of a parent.
 const PARENT_TIMEOUT: Duration = Duration::from_secs(1);

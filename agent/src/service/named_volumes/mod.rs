@@ -35,6 +35,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use images::SnapshotError;
+use locking::lock;
 use model::ContainerId;
 use model::file_names::{decode, encode};
 use model::named_volumes::{MAX_VOLUMES_PER_AGENT, VolumePath, is_volume_id};
@@ -50,7 +51,6 @@ use super::paths::Paths;
 use super::random::random;
 use super::trash::Trash;
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
-use crate::sync::lock;
 
 pub(crate) use project::ProjectCopy;
 pub(crate) use project_records::{PROJECT_RECORDS, project_records};

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use background::spawn_blocking;
+use locking::lock;
 use model::ContainerId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +15,6 @@ use super::{CHANGES, NamedVolumes};
 use crate::service::disk::measure;
 use crate::service::file_watcher::FileWatcher;
 use crate::service::port::Background;
-use crate::sync::lock;
 
 /// Minimum time between two scans without a known change, and between two measurements.
 const INTERVAL: Duration = Duration::from_secs(3);

@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use locking::lock;
 use model::ContainerId;
 use runtime::protocol::JoinRequest;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -18,7 +19,6 @@ use super::driver::Handle;
 use crate::containerizer::Containerizer;
 use crate::joined::{JoinError, Joined};
 use crate::logic::{Event, nested_id};
-use crate::sync::lock;
 use channel::Channel;
 use runner::{SessionRunner, pump};
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use locking::lock;
 use model::limits::Usage;
 use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY, retention_flags};
 use model::volumes::transfers::{Backup, Member, Order, SCHEDULED_JOB, VolumeRef};
@@ -18,7 +19,6 @@ use super::snapshot::{Reading, size_of_tree};
 use super::staging::Staging;
 use super::{Result, TransferError, Transfers, holes, refused};
 use crate::service::named_volumes::project_records;
-use crate::sync::lock;
 
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(20);
 pub(super) const LONG_PATIENCE: Duration = Duration::from_secs(120);

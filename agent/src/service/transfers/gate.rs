@@ -2,9 +2,8 @@
 
 use std::sync::{LazyLock, Mutex};
 
+use locking::lock;
 use tokio::sync::watch;
-
-use crate::sync::lock;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use locking::lock;
 use model::volumes::transfers::{CHUNK_BYTES, Progress, Step, Transfer};
 use tokio::sync::watch;
 
@@ -17,7 +18,6 @@ use super::moves::MOVE_TIME;
 use super::staging::Staging;
 use super::{Result, TICK, refused};
 use crate::service::random::random;
-use crate::sync::lock;
 
 /// How long streams and staged data wait for a command to be repeated.
 const RESUME_TIME: Duration = Duration::from_secs(15 * 60);

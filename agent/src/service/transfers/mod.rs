@@ -27,6 +27,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::config::Config;
+use locking::lock;
 use model::volumes::operations::JOB_PREFIX;
 use model::volumes::transfers::{Order, Progress, Step, VolumeRef};
 use runtime::Runtime;
@@ -36,7 +37,6 @@ use super::disk::TeamDisks;
 use super::named_volumes::NamedVolumeError;
 use super::{AgentPolicy, Handle, Paths};
 use crate::config::MinFreeDisk;
-use crate::sync::lock;
 use job::Job;
 
 /// Maximum number of running jobs of one top-level path.

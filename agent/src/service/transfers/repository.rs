@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use locking::lock;
 use model::volumes::backups::ROOT_REPOSITORY;
 use model::volumes::transfers::{Backup, Order, VolumeRef};
 use serde_json::Value;
@@ -10,7 +11,6 @@ use super::backups::{LONG_PATIENCE, SHORT_PATIENCE};
 use super::job::Job;
 use super::restic::Restic;
 use super::{Result, Transfers};
-use crate::sync::lock;
 
 /// The daily check reads this much, or more if it would otherwise need over [`MAX_CHECK_DAYS`] for all data.
 const DAILY_BYTES: u64 = 1 << 30;

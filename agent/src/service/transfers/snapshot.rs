@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use locking::lock;
 use model::Resource;
 use model::time::format_duration;
 use model::volumes::transfers::VolumeRef;
@@ -29,7 +30,6 @@ use crate::service::named_volumes::{NamedVolumes, project_records};
 use crate::service::orphans;
 use crate::service::trash::Trash;
 use crate::service::volume_dirs::VolumeDir;
-use crate::sync::lock;
 
 /// How long a job waits for containers that are starting or stopping.
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(30);

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use locking::lock;
 use model::volumes::backups::DEFAULT_MAX_PAUSE;
 use model::volumes::transfers::{Order, Step, Transfer, VolumeRef};
 use security::access::{Object, TeamId};
@@ -15,7 +16,6 @@ use super::{Result, Transfers, archive, refused};
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::persistent_seal::PersistentSeal;
 use crate::service::trash::Trash;
-use crate::sync::lock;
 
 /// Makes complete data durable, and keeps it for [`Step::Install`].
 fn keep(job: &Job, staging: Staging) -> Result<()> {

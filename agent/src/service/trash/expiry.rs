@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use locking::lock;
 use model::{Moment, Timestamp};
 use serving::clock;
 
@@ -14,7 +15,6 @@ use super::{LOCK, Trash, TrashEntry, read_record};
 use crate::config::MinFreeDisk;
 use crate::logic::stopwatch::Stopwatch;
 use crate::service::disk::{is_short_of_space, measure};
-use crate::sync::lock;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an assigned entry waits for its CREATE, whatever the retention and the free space are.

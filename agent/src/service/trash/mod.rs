@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use locking::lock;
 use model::named_volumes::VolumePath;
 use model::volumes::transfers::VolumeRef;
 use model::{Resource, Timestamp};
@@ -28,7 +29,6 @@ use super::orphans::Orphan;
 use super::paths::Paths;
 use super::random::random;
 use super::volume_dirs::{DESTROYED, VolumeDir, rename};
-use crate::sync::lock;
 
 const TRASH: &str = "volumes/trash";
 

@@ -8,6 +8,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("atomic_file", &[]),
     ("background", &[]),
     ("backoff", &[]),
+    ("locking", &[]),
     ("x509", &[]),
     ("wire", &[]),
     ("images", &[]),
@@ -178,9 +179,9 @@ fn crates_depend_only_on_allowed_crates() {
         };
         let dependency = all(&package, "dependencies").filter(|dependency| dependency["kind"] != "dev");
         for dependency in dependency.map(|dependency| text(dependency, "name")) {
-            // Every crate may write files, spawn tasks, retry and read certificates with these.
+            // Every crate may write files, spawn tasks, retry, lock and read certificates with these.
             let is_restricted = allowed.contains_key(dependency)
-                && !["atomic_file", "background", "backoff", "x509"].contains(&dependency);
+                && !["atomic_file", "background", "backoff", "locking", "x509"].contains(&dependency);
             if is_restricted && !is_allowed.contains(dependency) {
                 violations.push(format!("{name} uses {dependency}"));
             }

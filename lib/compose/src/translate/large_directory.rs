@@ -10,6 +10,11 @@ use super::mounts::Mount;
 use super::service::{Service, app_segment};
 use crate::build::{LargeDirectory, UNKNOWN_DIGEST, is_in};
 
+/// The number in the name of a mount's image. It depends on no other mount, and must never change.
+fn mount_number(target: &str) -> u32 {
+    const_fnv1a_hash::fnv1a_hash_str_32(target.trim_end_matches('/'))
+}
+
 /// `covered` has the other mounts in the directory.
 pub(super) fn describe(
     service: &Service<'_>,
@@ -19,9 +24,7 @@ pub(super) fn describe(
     covered: &BTreeSet<String>,
     is_copied: bool,
 ) -> LargeDirectory {
-    // FNV-1a of the mount point, so the name depends on no other mount.
-    let bytes = mount.target.trim_end_matches('/').bytes();
-    let number = bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let number = mount_number(mount.target);
     // No service has an underscore in its id.
     let repository = format!("{HOST}/{}/{}_files{number}", service.context.stack, app_segment(service.name));
     let mut images = service.deployed_volumes().iter().filter_map(|volume| volume.image.get());
@@ -70,4 +73,14 @@ pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathB
     // A directory of that name is a virtual environment of Python.
     let files = files.chain(variables.iter().filter(|file| file.is_file()));
     files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_of_mounts_never_change() {
+        assert_eq!(mount_number("/www/assets/"), 953_833_391);
+    }
 }

@@ -1,7 +1,8 @@
 //! Tracks whether this process is connected to ZooKeeper, for its metrics.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use locking::lock;
 use zookeeper_client::{SessionState, StateWatcher};
 
 /// State of the current session, if there is one.
@@ -9,11 +10,6 @@ type Session = Mutex<Option<StateWatcher>>;
 
 /// All sessions of this process.
 static SESSIONS: Mutex<Vec<Weak<Session>>> = Mutex::new(Vec::new());
-
-/// The lock can't be poisoned: no code panics while holding it.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Publishes the state of a session and of those that replace it.
 #[derive(Debug)]

@@ -8,11 +8,12 @@ use background::JoinHandle;
 use futures_util::StreamExt as _;
 use libmesos::scheduler::{Context, error, from_event};
 use libmesos::{AuthenticatedPrincipal, Link, Message, Peer};
+use locking::lock;
 use model::FrameworkId;
 use serving::server::ConnectionHandle;
 use tokio::time::{sleep, timeout};
 
-use super::{Drivers, lock};
+use super::Drivers;
 use crate::api::audit::SubscriptionAudit;
 use crate::api::{messages, stream};
 use crate::logic::{SchedulerAction, SchedulerEvent};

@@ -15,6 +15,7 @@ use libmesos::scheduler::{FromScheduler, error, is_subscribe};
 use libmesos::{
     AuthenticatedPrincipal, Connector, CramMd5Credentials, Envelope, Link, Message, Peer, Warnings,
 };
+use locking::lock;
 use model::FrameworkId;
 use security::{Caller, GuardError, HotReload, await_optional};
 use serving::body::BodyReader;
@@ -25,7 +26,7 @@ use super::routes::{self, Route};
 use super::{Api, Body, ErrorResponse, HttpRequest, bad_request, empty, scheduler};
 use crate::config::SCHEDULER;
 use crate::logic::{SchedulerAction, Subscription};
-use crate::{MasterError, leader_readiness, lock};
+use crate::{MasterError, leader_readiness};
 use events::Session;
 
 /// Id of the master's process.

@@ -6,11 +6,12 @@ use futures_util::StreamExt as _;
 use http::Response;
 use libmesos::scheduler::{error, registered, rescind};
 use libmesos::{AuthenticatedPrincipal, Message, Peer};
+use locking::lock;
 use model::FrameworkId;
 use serving::server::ConnectionHandle;
 
 use super::events::{Session, SessionStart, forward};
-use super::{Drivers, caller, lock, not_authenticated, reason};
+use super::{Drivers, caller, not_authenticated, reason};
 use crate::api::audit::SubscriptionAudit;
 use crate::api::scheduler;
 use crate::logic::{SchedulerEvent, Subscription};

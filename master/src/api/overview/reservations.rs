@@ -71,8 +71,7 @@ fn id_of(agent: &AgentId, resource: &Resource) -> String {
             reservation.labels.is_some()
         ));
     }
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let hash = parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    let hash = const_fnv1a_hash::fnv1a_hash_str_64(&parts.join("\n"));
     format!("{:012x}", (hash ^ hash >> 48) & 0xffff_ffff_ffff)
 }
 
@@ -125,5 +124,16 @@ fn row(view: &ClientView<'_>, Group { id, agent, resources }: &Group<'_>) -> Res
         used_by: Vec::new(),
         is_pending: agent.link.is_none() || operations.any(|(_, operation)| operation.is_pending()),
         resources: format!("[{}]", resources.iter().map(json).collect::<Vec<_>>().join(",")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_never_change() {
+        let resources = model::resources::parse("cpus:1", &model::Role::star()).unwrap();
+        assert_eq!(id_of(&AgentId::from("S0"), resources.iter().next().unwrap()), "2319fa01f224");
     }
 }

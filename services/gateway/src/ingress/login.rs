@@ -7,11 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use locking::lock;
 use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use tokio::sync::Semaphore;
 
 use super::labels::BasicAuth;
-use crate::lock;
 
 /// Maximum concurrent password checks. Each takes a few milliseconds of CPU.
 const MAX_CHECKS: usize = 2;

@@ -9,12 +9,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::Mutex;
 
+use locking::lock;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use serving::server::listen_for_browsers;
 use tokio::net::TcpListener;
 
 use super::{IngressFlags, IngressSettings};
-use crate::lock;
 
 /// The sockets of the previous process that are not in use yet.
 static INHERITED: Mutex<BTreeMap<SocketAddr, std::net::TcpListener>> = Mutex::new(BTreeMap::new());

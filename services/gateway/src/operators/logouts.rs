@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{fs, io};
 
+use locking::lock;
 use ring::digest::{SHA256, digest};
-
-use crate::lock;
 
 /// Maximum logouts remembered per user. The limit is per user, so that nobody can evict those of others.
 const MAX_PER_USER: usize = 1000;

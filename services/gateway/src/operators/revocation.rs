@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use locking::lock;
 use security::access::Action::UseService;
 use security::access::{Check, Object, Path};
 use serving::{ErrorResponse, Revocation};
@@ -14,7 +15,6 @@ use serving::{ErrorResponse, Revocation};
 use super::logins::{Logins, User, basic_name};
 use super::routes::Route;
 use super::{Exchange, Operators};
-use crate::lock;
 
 /// How long the master's verdict on credentials is cached.
 const MAX_AGE: Duration = Duration::from_secs(2);

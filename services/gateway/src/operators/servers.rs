@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use coordination::{HostPort, MasterLocator};
 use discovery::Directory;
 use http::StatusCode;
+use locking::lock;
 use serving::ErrorResponse;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::config::ServerAddress;
-use crate::lock;
 use crate::proxy::Upstream;
 
 /// Time after which a host name is looked up again.

@@ -15,6 +15,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use locking::lock;
 use security::ClientTls;
 use serving::body::Body;
 use tokio::time::timeout;
@@ -23,7 +24,6 @@ use super::body::OutgoingBody;
 use super::connection::{SendError, connect};
 use super::error::{ProxyError, UpstreamError};
 use super::{ReverseProxy, Upstream, UsedUpstream};
-use crate::lock;
 
 /// A connection is retired after this long without a new request, and closes after its last stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use locking::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Upstream;
 use super::connection::Connection;
 use super::http2::Http2Pool;
 use super::private::PrivatePools;
-use crate::lock;
 
 /// Threads beyond this number share connections.
 const MAX_SHARDS: usize = 32;

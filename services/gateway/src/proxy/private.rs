@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, PROXY_AUTHORIZATION};
+use locking::lock;
 use serving::server::ConnectionHandle;
 
 use super::ClientInfo;
 use super::http2::Http2Pool;
 use super::pool::Shard;
-use crate::lock;
 
 /// Authentication schemes that apply to the rest of a connection.
 const SCHEMES: [&str; 3] = ["ntlm", "negotiate", "kerberos"];

@@ -10,12 +10,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 
+use locking::lock;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::super::dirs::create_private;
 use super::local::copy;
 use crate::service::random::random;
-use crate::sync::lock;
 
 /// Each file needs a descriptor.
 const MAX_FILES: usize = 256;

@@ -8,8 +8,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use images::DownloadEvent;
-
-use crate::sync::lock;
+use locking::lock;
 
 /// Interval between lines about the progress of a download.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use ::api::admission::Refusal;
 use images::{Downloader, Fence, Limits};
+use locking::lock;
 use model::image_pull::may_hold_credentials;
 
 use super::dirs::create_private;
@@ -24,7 +25,6 @@ use super::start::Start;
 use crate::config::Config;
 use crate::logic::{Launch, LaunchFailure, Program, disk_quota};
 use crate::service::paths::Paths;
-use crate::sync::lock;
 use cache::Cache;
 use job::{Job, Sources, Target};
 use log::Log;

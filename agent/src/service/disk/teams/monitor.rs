@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use background::spawn_blocking;
+use locking::lock;
 use model::size::format_bytes;
 use security::access::Path;
 use tokio::sync::Notify;
@@ -17,7 +18,6 @@ use crate::logic::Event;
 use crate::service::AgentContext;
 use crate::service::checkpoint::remove_run;
 use crate::service::containerizer::Eviction;
-use crate::sync::lock;
 
 /// The fastest writing that polls of the free space are timed for, in bytes per millisecond.
 const MAX_WRITE_RATE: u64 = 4 << 20;

@@ -56,10 +56,7 @@ pub(super) fn in_zookeeper(path: &str) -> String {
 
 /// The shard of a key: two hexadecimal digits of an FNV-1a hash, evenly distributed.
 pub(super) fn shard_of(key: &str) -> String {
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in key.bytes() {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    }
+    let hash = const_fnv1a_hash::fnv1a_hash_str_64(key);
     // Combines all bytes of the hash: keys that differ only in their last digits differ in few of them.
     format!("{:02x}", hash.to_le_bytes().iter().fold(0u8, |sum, byte| sum ^ byte))
 }
@@ -119,5 +116,10 @@ mod tests {
         }
         assert_eq!(counts.len(), 256);
         assert!(counts.values().all(|count| (50..=150).contains(count)), "{counts:?}");
+    }
+
+    #[test]
+    fn shards_of_keys_never_change() {
+        assert_eq!(["agent/S0", "agent/S1", "größe"].map(shard_of), ["f9", "04", "0c"]);
     }
 }

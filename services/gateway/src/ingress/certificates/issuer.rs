@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use authority::{CaError, Names, Signer};
+use locking::lock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -14,7 +15,6 @@ use security::tls::SERVER_NAME;
 use tokio::sync::watch;
 
 use crate::ingress::routes::RoutingTable;
-use crate::lock;
 
 /// Seconds for which a certificate is presented.
 const REISSUE_INTERVAL: u64 = 86_400;
