@@ -21,6 +21,7 @@ use super::schedules::ScheduleChange;
 use super::secrets::NewSecret;
 use super::snapshot::{Key, Snapshot};
 use crate::app::status;
+use crate::job::order::JobOrder;
 
 /// What happens to an object of the stack.
 #[derive(Clone, Debug)]
@@ -223,24 +224,12 @@ pub(super) fn parents(job: &Definition) -> impl Iterator<Item = &str> {
 
 /// Sorts jobs so that parents come before their children. The second list has the jobs in or after a cycle.
 pub(super) fn sort_jobs<'a>(jobs: &BTreeMap<&'a str, &Definition>) -> (Vec<&'a str>, Vec<&'a str>) {
-    let mut children = BTreeMap::<&str, Vec<&'a str>>::new();
-    let mut waiting = BTreeMap::<&'a str, usize>::new();
-    for (name, job) in jobs {
-        for parent in parents(job).filter(|parent| jobs.contains_key(parent)) {
-            children.entry(parent).or_default().push(name);
-            *waiting.entry(name).or_default() += 1;
-        }
-    }
-    let mut sorted: Vec<&str> = jobs.keys().copied().filter(|name| !waiting.contains_key(name)).collect();
-    let mut next = 0;
-    while let Some(name) = sorted.get(next).copied() {
-        next += 1;
-        for child in children.remove(name).unwrap_or_default() {
-            waiting.entry(child).and_modify(|count| *count -= 1);
-            sorted.extend((waiting[child] == 0).then_some(child));
-        }
-    }
-    (sorted, waiting.into_iter().filter(|(_, count)| *count > 0).map(|(name, _)| name).collect())
+    let links: Vec<(&str, Vec<&str>)> =
+        jobs.iter().map(|(name, job)| (*name, parents(job).collect())).collect();
+    let JobOrder { sorted, cyclic } = JobOrder::new(&links);
+    let names: Vec<&'a str> = jobs.keys().copied().collect();
+    let names_at = |positions: Vec<usize>| positions.into_iter().map(|position| names[position]).collect();
+    (names_at(sorted), names_at(cyclic))
 }
 
 /// The indexes of the stack's jobs in the order in which Chronos accepts them. `removed` can't be parents.

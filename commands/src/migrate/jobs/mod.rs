@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::old::{Server, successful};
 use super::{POLL_INTERVAL, Patience, Side};
+use crate::job::order::JobOrder;
 use steps::{Interval, Pair, State, Step};
 
 /// Ends the description of a job that a move has disabled.
@@ -60,22 +61,14 @@ pub(super) fn of_response(mut job: Value) -> JobDefinition {
 }
 
 /// Sorts jobs so that each comes after its parents.
-pub(super) fn parents_first(mut left: Vec<JobDefinition>) -> Vec<JobDefinition> {
-    let mut ordered = Vec::new();
-    while !left.is_empty() {
-        let missing: BTreeSet<String> = left.iter().map(|job| job.name.text()).collect();
-        let is_free =
-            |job: &JobDefinition| !job.parents.items().iter().any(|parent| missing.contains(parent));
-        let (free, bound): (Vec<_>, Vec<_>) = left.into_iter().partition(is_free);
-        if free.is_empty() {
-            // These jobs depend on each other. Chronos refuses them with a reason.
-            ordered.extend(bound);
-            break;
-        }
-        ordered.extend(free);
-        left = bound;
-    }
-    ordered
+pub(super) fn parents_first(jobs: Vec<JobDefinition>) -> Vec<JobDefinition> {
+    let names: Vec<String> = jobs.iter().map(|job| job.name.text()).collect();
+    let parents = jobs.iter().map(|job| job.parents.items().iter().map(String::as_str).collect());
+    let links: Vec<(&str, Vec<&str>)> = names.iter().map(String::as_str).zip(parents).collect();
+    let JobOrder { sorted, cyclic } = JobOrder::new(&links);
+    let mut unsorted: Vec<Option<JobDefinition>> = jobs.into_iter().map(Some).collect();
+    // Jobs that depend on each other come last. Chronos refuses them with a reason.
+    sorted.into_iter().chain(cyclic).filter_map(|position| unsorted[position].take()).collect()
 }
 
 /// The route that takes a job.
