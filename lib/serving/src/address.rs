@@ -80,7 +80,11 @@ pub fn is_own(ip: IpAddr) -> bool {
 
 /// The IPv4 addresses of this host, without loopback addresses.
 pub fn own_addresses() -> BTreeSet<Ipv4Addr> {
-    let routes = std::fs::read_to_string("/proc/thread-self/net/fib_trie").unwrap_or_default();
+    local_addresses(&std::fs::read_to_string("/proc/thread-self/net/fib_trie").unwrap_or_default())
+}
+
+/// Parses the kernel's table `fib_trie`.
+fn local_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
     let mut found = BTreeSet::new();
     // A line with an address is followed by one for each of its routes.
     let mut address: Option<Ipv4Addr> = None;
@@ -165,5 +169,26 @@ mod tests {
                     nameserver fe80::1%lo\nnameserver localhost";
         let servers: Vec<String> = name_servers(text).iter().map(ToString::to_string).collect();
         assert_eq!(servers, ["10.0.0.1:53", "[fd00::1]:53", "[fe80::1%1]:53"]);
+    }
+
+    #[test]
+    fn own_addresses_are_read_from_the_routes() {
+        let routes = "\
+Main:
+  +-- 0.0.0.0/0 3 0 5
+     |-- 0.0.0.0
+        /0 universe UNICAST
+     |-- 10.0.0.0
+        /24 link UNICAST
+Local:
+  +-- 0.0.0.0/0 3 0 5
+     |-- 10.0.0.7
+        /32 host LOCAL
+     |-- 10.0.0.255
+        /32 link BROADCAST
+     |-- 127.0.0.1
+        /32 host LOCAL
+";
+        assert_eq!(local_addresses(routes), [Ipv4Addr::new(10, 0, 0, 7)].into());
     }
 }

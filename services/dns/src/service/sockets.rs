@@ -65,28 +65,18 @@ fn udp(address: SocketAddr) -> io::Result<UdpSocket> {
 
 /// The addresses of this host at which other hosts may reach it.
 pub(super) fn own_addresses() -> Vec<IpAddr> {
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
-    listed(&read("/proc/self/net/fib_trie"), &read("/proc/self/net/if_inet6"))
+    let ipv6 = global_ipv6_addresses(&fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default());
+    serving::address::own_addresses().into_iter().map(IpAddr::V4).chain(ipv6).collect()
 }
 
-/// Parses the kernel's tables `fib_trie`, where the line with an address stands before the lines that describe it, and
-/// `if_inet6`, with address, index, prefix length, scope, flags and device.
-fn listed(routes: &str, ipv6: &str) -> Vec<IpAddr> {
-    let mut found = BTreeSet::new();
-    let mut last = None;
-    for line in routes.lines().map(str::trim) {
-        match line.strip_prefix("|-- ") {
-            Some(address) => last = address.parse::<IpAddr>().ok(),
-            None if line == "/32 host LOCAL" => found.extend(last),
-            None => {}
-        }
-    }
-    found.extend(ipv6.lines().filter_map(|line| {
+/// Parses the kernel's table `if_inet6`, with address, index, prefix length, scope, flags and device.
+fn global_ipv6_addresses(table: &str) -> BTreeSet<IpAddr> {
+    let global_address = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [address, _, _, "00", ..] = fields[..] else { return None };
         Some(IpAddr::V6(u128::from_str_radix(address, 16).ok()?.into()))
-    }));
-    found.into_iter().filter(|address| !address.is_loopback()).collect()
+    };
+    table.lines().filter_map(global_address).collect()
 }
 
 #[cfg(test)]
@@ -97,29 +87,12 @@ mod tests {
 
     #[test]
     fn own_addresses_are_read() {
-        let routes = "\
-Main:
-  +-- 0.0.0.0/0 3 0 5
-     |-- 0.0.0.0
-        /0 universe UNICAST
-     |-- 10.0.0.0
-        /24 link UNICAST
-Local:
-  +-- 0.0.0.0/0 3 0 5
-     |-- 10.0.0.7
-        /32 host LOCAL
-     |-- 10.0.0.255
-        /32 link BROADCAST
-     |-- 127.0.0.1
-        /32 host LOCAL
-";
         let ipv6 = "\
 fd000000000000000000000000000002 04 40 00 82     eth0
 00000000000000000000000000000001 01 80 10 80       lo
 fe8000000000000000fc00fffe000001 04 40 20 80     eth0
 ";
-        let expected: [IpAddr; 2] = ["10.0.0.7".parse().unwrap(), "fd00::2".parse().unwrap()];
-        assert_eq!(listed(routes, ipv6), expected);
+        assert_eq!(global_ipv6_addresses(ipv6), ["fd00::2".parse().unwrap()].into());
         assert!(own_addresses().iter().all(|address| !address.is_loopback()));
     }
 
