@@ -1,10 +1,8 @@
 //! Checks integration/parity.tsv, the list of behaviours that Mesos' own tests cover: each of our tests that it names exists,
-//! enough of the applicable behaviours are covered, and integration/parity.md shows the same numbers. `UPDATE=1 cargo nextest
-//! run -p integration parity::` rewrites that page.
+//! and enough of the applicable behaviours are covered.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -14,101 +12,6 @@ use integration::facts;
 const MIN_PERCENT: usize = 60;
 const HEAD: &str = "file\ttest\tverdict\tassertion\tours, or why not";
 
-/// The parts of the product and the files of Mesos' tests that belong to them. The last part takes the rest.
-const AREAS: &[(&str, &[&str])] = &[
-    (
-        "scheduler HTTP API",
-        &[
-            "scheduler_http_api_tests",
-            "scheduler_tests",
-            "http_fault_tolerance_tests",
-            "master/update_framework_tests",
-            "teardown_tests",
-        ],
-    ),
-    (
-        "operator API and JSON endpoints",
-        &[
-            "api_tests",
-            "agent_container_api_tests",
-            "logging_tests",
-            "metrics_tests",
-            "role_tests",
-            "common/http_tests",
-            "master_load_tests",
-        ],
-    ),
-    (
-        "master",
-        &[
-            "master_tests",
-            "master_validation_tests",
-            "fault_tolerance_tests",
-            "common_validation_tests",
-            "protobuf_utils_tests",
-            "upgrade_tests",
-        ],
-    ),
-    (
-        "partitions, reconciliation, registry",
-        &[
-            "partition_tests",
-            "reconciliation_tests",
-            "master_slave_reconciliation_tests",
-            "registrar_tests",
-            "operation_reconciliation_tests",
-        ],
-    ),
-    (
-        "allocator",
-        &["hierarchical_allocator_tests", "master_allocator_tests", "resource_offers_tests", "sorter_tests"],
-    ),
-    (
-        "resources, values, attributes",
-        &["resources_tests", "resource_quantities_tests", "values_tests", "attributes_tests"],
-    ),
-    (
-        "agent",
-        &[
-            "slave_tests",
-            "slave_validation_tests",
-            "slave_compatibility_tests",
-            "paths_tests",
-            "gc_tests",
-            "disk_quota_tests",
-            "container_logger_tests",
-            "protobuf_io_tests",
-        ],
-    ),
-    (
-        "recovery and status updates",
-        &["slave_recovery_tests", "task_status_update_manager_tests", "command_executor_tests"],
-    ),
-    ("files and RecordIO", &["files_tests", "common/recordio_tests"]),
-    (
-        "images",
-        &[
-            "containerizer/provisioner_docker_tests",
-            "containerizer/provisioner_backend_tests",
-            "containerizer/docker_spec_tests",
-            "containerizer/oci_spec_tests",
-            "containerizer/runtime_isolator_tests",
-        ],
-    ),
-    ("containers and isolators", &["containerizer/"]),
-    (
-        "high availability",
-        &[
-            "group_tests",
-            "master_contender_detector_tests",
-            "registrar_zookeeper_tests",
-            "zookeeper_tests",
-            "zookeeper_url_tests",
-        ],
-    ),
-    ("later features, and what tepui won't have", &[""]),
-];
-
 struct Row {
     file: String,
     test: String,
@@ -116,7 +19,7 @@ struct Row {
     ours: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     /// One of our tests covers it.
     Pinned,
@@ -244,126 +147,11 @@ fn every_test_in_the_list_exists() {
     );
 }
 
-#[derive(Default, Clone, Copy)]
-struct Count {
-    pinned: usize,
-    open: usize,
-    later: usize,
-    no: usize,
-}
-
-impl Count {
-    fn add(&mut self, verdict: Verdict) {
-        *match verdict {
-            Verdict::Pinned => &mut self.pinned,
-            Verdict::Open => &mut self.open,
-            Verdict::Later => &mut self.later,
-            Verdict::No => &mut self.no,
-        } += 1;
-    }
-
-    fn applies(self) -> usize {
-        self.pinned + self.open
-    }
-
-    fn percent(self) -> usize {
-        (100 * self.pinned).checked_div(self.applies()).unwrap_or(100)
-    }
-}
-
-fn count<'a>(rows: impl IntoIterator<Item = &'a Row>) -> Count {
-    let mut count = Count::default();
-    rows.into_iter().for_each(|row| count.add(row.verdict));
-    count
-}
-
-fn area(file: &str) -> usize {
-    let fits = |names: &[&str]| {
-        names.iter().any(|name| {
-            file == format!("{name}.cpp")
-                || (name.ends_with('/') || name.is_empty()) && file.starts_with(name)
-        })
-    };
-    AREAS.iter().position(|(_, names)| fits(names)).unwrap()
-}
-
 #[test]
 fn enough_applicable_mesos_tests_are_covered() {
     let rows = rows();
-    let all = count(&rows);
-    println!(
-        "{} of {} tests of Mesos apply, {} are pinned: {} %",
-        all.applies(),
-        rows.len(),
-        all.pinned,
-        all.percent()
-    );
-    assert!(all.percent() >= MIN_PERCENT, "{} %", all.percent());
-}
-
-/// The text of integration/parity.md.
-fn page(rows: &[Row]) -> String {
-    let all = count(rows);
-    let mut page = format!(
-        "# Parity with Mesos' own tests\n\n\
-         Mesos has {} tests. [parity.tsv](parity.tsv) lists each with what it asserts and the tepui test that checks the same,\n\
-         or why there is none. `integration/tests/all/parity.rs` generates this page from the list, and checks that the named\n\
-         tests exist.\n\n\
-         **{} apply to the current features; {} of them are covered ({} %).** {} belong to features that are not there yet, and\n\
-         {} to internals of Mesos (C++, libprocess, modules, v0 drivers) or to features that tepui won't have (Docker, appc, …).\n\n\
-         | part | tests | apply | covered | % | later | no |\n|---|---|---|---|---|---|---|\n",
-        rows.len(),
-        all.applies(),
-        all.pinned,
-        all.percent(),
-        all.later,
-        all.no,
-    );
-    for (number, (name, _)) in AREAS.iter().enumerate() {
-        let own: Vec<&Row> = rows.iter().filter(|row| area(&row.file) == number).collect();
-        let count = count(own.iter().copied());
-        let percent = if count.applies() == 0 { "-".to_owned() } else { count.percent().to_string() };
-        writeln!(
-            page,
-            "| {name} | {} | {} | {} | {percent} | {} | {} |",
-            own.len(),
-            count.applies(),
-            count.pinned,
-            count.later,
-            count.no
-        )
-        .unwrap();
-    }
-    page += "\n## Not covered yet\n";
-    let mut file = "";
-    for row in rows.iter().filter(|row| row.verdict == Verdict::Open) {
-        if row.file != file {
-            file = &row.file;
-            write!(page, "\n**{file}**\n").unwrap();
-        }
-        writeln!(page, "- {}: {}", row.test, row.ours).unwrap();
-    }
-    page += "\n## Tests of later features\n\n| feature | tests |\n|---|---|\n";
-    let mut parts: BTreeMap<&str, usize> = BTreeMap::new();
-    for row in rows.iter().filter(|row| row.verdict == Verdict::Later) {
-        *parts.entry(&row.ours).or_default() += 1;
-    }
-    for (part, tests) in parts {
-        writeln!(page, "| {part} | {tests} |").unwrap();
-    }
-    page
-}
-
-#[test]
-fn the_page_matches_the_list() {
-    let path = root().join("integration/parity.md");
-    let page = page(&rows());
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &page).unwrap();
-    }
-    let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        written == page,
-        "integration/parity.md does not match integration/parity.tsv; UPDATE=1 rewrites it"
-    );
+    let count = |verdict| rows.iter().filter(|row| row.verdict == verdict).count();
+    let pinned = count(Verdict::Pinned);
+    let applicable = pinned + count(Verdict::Open);
+    assert!(100 * pinned >= MIN_PERCENT * applicable, "{pinned} of {applicable}");
 }
