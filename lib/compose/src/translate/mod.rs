@@ -22,8 +22,6 @@ mod order;
 mod parameters;
 mod placement;
 mod ports;
-#[cfg(test)]
-mod released;
 mod resources;
 mod secret_files;
 mod service;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{env, fs};
 
+use api::definition::Definition;
 use compose::build::BuildOptions;
 use compose::stack::Stack;
 use compose::translate::{Earlier, Options, translate};
@@ -16,6 +17,7 @@ use model::image_pull::{ImageHealthcheck, ImageInfo};
 use serde_json::{Value, json};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+const DIGEST: &str = "0123456789abcdef";
 /// The files that the projects mount or build.
 const FILES: [(&str, &str); 4] = [
     ("conf/app.conf", "workers = 2\n"),
@@ -25,9 +27,15 @@ const FILES: [(&str, &str); 4] = [
 ];
 
 /// Translates `PROJECT.yaml` in a format, and completes the stack as `tepui apply` does.
-fn translate_project(project: &str, name: &str, format: u8, mut options: Options) -> Stack {
+fn translate_project(
+    project: &str,
+    files: &[(&str, &str)],
+    name: &str,
+    format: u8,
+    mut options: Options,
+) -> Stack {
     let directory = tempfile::tempdir().unwrap();
-    for (path, content) in FILES {
+    for (path, content) in files {
         let path = directory.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, content).unwrap();
@@ -48,7 +56,7 @@ fn translate_project(project: &str, name: &str, format: u8, mut options: Options
         stack.pin(set, "m1");
     }
     for entry in 0..stack.secrets.len() {
-        stack.name_secret(entry, "0123456789abcdef");
+        stack.name_secret(entry, DIGEST);
     }
     stack
 }
@@ -72,7 +80,7 @@ fn describe(stack: &Stack) -> BTreeMap<String, Value> {
 
 fn assert_golden(project: &str, name: &str, options: &Options) {
     for (format, suffix) in [(1, "format1"), (2, "format2"), (3, "one_host")] {
-        let actual = describe(&translate_project(project, name, format, options.clone()));
+        let actual = describe(&translate_project(project, &FILES, name, format, options.clone()));
         let file = format!("{DIRECTORY}/{project}.{suffix}.json");
         if env::var_os("UPDATE").is_some() && !Path::new(&file).exists() {
             fs::write(&file, format!("{:#}\n", json!(actual))).unwrap();
@@ -122,4 +130,37 @@ fn both_formats_match_their_golden_files_under_a_workload_policy() {
         ..Options::default()
     };
     assert_golden("team", "lab/blog", &options);
+}
+
+/// The schedulers add defaults, so they store more keys than they were sent.
+fn assert_stored(sent: &Value, stored: &Value, path: &str) {
+    match sent {
+        Value::Object(fields) if !path.ends_with("/labels") => {
+            for (key, value) in fields.iter().filter(|(key, _)| *key != "schedule") {
+                assert_stored(value, &stored[key], &format!("{path}/{key}"));
+            }
+        }
+        Value::Array(items) => {
+            assert_eq!(items.len(), stored.as_array().map_or(0, Vec::len), "{path}");
+            items.iter().enumerate().for_each(|(index, item)| assert_stored(item, &stored[index], path));
+        }
+        Value::Number(number) => assert_eq!(number.as_f64(), stored.as_f64(), "{path}"),
+        _ => assert_eq!(sent, stored, "{path}"),
+    }
+}
+
+#[test]
+fn unchanged_services_of_a_release_keep_their_definitions() {
+    let stored = include_str!("deployed.json").replace("ebd7151cbaf41dd4", DIGEST);
+    let stored: Vec<Value> = serde_json::from_str(&stored).unwrap();
+    let read =
+        |json: &Value| if json["id"].is_null() { Definition::of_job(json) } else { Definition::of_app(json) };
+    let names = ["db", "My_Web", "seed"].map(str::to_owned);
+    let options =
+        Options { deployed: names.into_iter().zip(stored.iter().map(read)).collect(), ..Options::default() };
+    let stack = translate_project("deployed", &[("conf/a", "a")], "shop", 1, options.clone());
+    assert_eq!(stack.objects.len(), stored.len());
+    for (object, stored) in stack.objects.iter().zip(options.deployed.values()) {
+        assert_stored(&object.definition.to_json(), &stored.to_json(), &object.id);
+    }
 }

@@ -1,4 +1,4 @@
-# released.json has the definitions that ecad3002 stored for this project.
+# deployed.json has the definitions that ecad3002 stored for this project.
 services:
   db:
     image: 10.99.0.1:5000/declaring
