@@ -1,35 +1,22 @@
 //! Tests of the HTTP API with one task on one agent.
 
-use std::collections::BTreeMap;
-
 use discovery::{Framework, Task, TaskAddresses};
 use model::Moment;
 use model::resources::Ranges;
 
 use super::*;
-use crate::logic::{Agent, Event, IpSource, LabelRule, Rules, Snapshot, State as Names};
+use crate::logic::{Agent, Event, IpSource, Rules, Snapshot, State as Names, fixture};
 
 fn directory() -> Directory {
     let mut names = Names::new(Rules {
-        domain: "mesos".to_owned(),
-        labels: LabelRule::Rfc1123,
         ip_sources: vec![IpSource::Netinfo],
-        masters: Vec::new(),
-        own_name: "ns1.mesos.".to_owned(),
         own_addresses: Vec::new(),
+        ..fixture::rules()
     });
     let task = Task {
-        name: "web".to_owned(),
-        agent: "M-S0".into(),
-        published: None,
-        is_running: true,
-        is_ending: false,
-        requests_host_network: false,
-        is_healthy: None,
         host_ports: Ranges::one(31_000, 31_000),
-        discovery: None,
         addresses: TaskAddresses { netinfo: vec!["fd00::2".parse().unwrap()], ..TaskAddresses::default() },
-        labels: BTreeMap::new(),
+        ..fixture::task("web")
     };
     let framework = Framework { name: "marathon".to_owned(), ..Framework::default() };
     let state = Box::new(Snapshot {

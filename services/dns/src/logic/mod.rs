@@ -3,6 +3,8 @@
 mod clients;
 mod dcos_names;
 mod directory;
+#[cfg(test)]
+pub(crate) mod fixture;
 mod records;
 mod responder;
 mod rules;

@@ -4,25 +4,16 @@ use core::net::IpAddr;
 
 use discovery::{Agent, Discovery, DiscoveryPort, Framework, Task, TaskAddresses, TaskKey};
 use model::Moment;
-use model::resources::Ranges;
 
 use super::*;
-use crate::logic::{Event, IpSource, LabelRule, Rules, Snapshot, State};
+use crate::logic::{Event, IpSource, Rules, Snapshot, State, fixture};
 
 /// A task in a container with an address of its own.
 fn task(name: &str, ip: u8, port: DiscoveryPort) -> (TaskKey, Task) {
     let task = Task {
-        name: name.to_owned(),
-        agent: "M-S0".into(),
-        published: None,
-        is_running: true,
-        is_ending: false,
-        requests_host_network: false,
-        is_healthy: None,
-        host_ports: Ranges::default(),
         discovery: Some(Discovery { name: name.to_owned(), ports: vec![port] }),
         addresses: TaskAddresses { netinfo: vec![[10, 215, 0, ip].into()], ..TaskAddresses::default() },
-        labels: Default::default(),
+        ..fixture::task(name)
     };
     (("F".into(), name.into()), task)
 }
@@ -30,11 +21,11 @@ fn task(name: &str, ip: u8, port: DiscoveryPort) -> (TaskKey, Task) {
 fn directory() -> Directory {
     let mut state = State::new(Rules {
         domain: "cluster.example".to_owned(),
-        labels: LabelRule::Rfc1123,
         ip_sources: vec![IpSource::Netinfo, IpSource::Host],
         masters: vec!["10.0.0.8".to_owned()],
         own_name: "ns1.cluster.example.".to_owned(),
         own_addresses: Vec::new(),
+        ..fixture::rules()
     });
     let mapped = DiscoveryPort { number: 31_000, is_on_host: true, ..DiscoveryPort::default() };
     let inside = DiscoveryPort { number: 5432, ..DiscoveryPort::default() };

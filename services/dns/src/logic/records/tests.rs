@@ -7,17 +7,16 @@ use model::resources::Ranges;
 
 use super::*;
 use crate::logic::LabelRule;
+use crate::logic::fixture;
 
 const AGENT: IpAddr = IpAddr::V4(core::net::Ipv4Addr::new(10, 0, 0, 1));
 
 fn rules() -> Rules {
     Rules {
-        domain: "mesos".to_owned(),
-        labels: LabelRule::Rfc1123,
         ip_sources: vec![IpSource::Netinfo, IpSource::Mesos, IpSource::Host],
-        masters: Vec::new(),
         own_name: "NS1.mesos.".to_owned(),
         own_addresses: vec!["10.0.0.9".parse().unwrap(), "fd00::9".parse().unwrap()],
+        ..fixture::rules()
     }
 }
 
@@ -40,19 +39,7 @@ fn check(records: &[Record], expected: &[&str]) {
 }
 
 fn task(name: &str) -> Task {
-    Task {
-        name: name.to_owned(),
-        agent: "20140803-125133-3041283216-5050-2410-S0".into(),
-        published: None,
-        is_running: true,
-        is_ending: false,
-        requests_host_network: false,
-        is_healthy: None,
-        host_ports: Ranges::default(),
-        discovery: None,
-        addresses: TaskAddresses::default(),
-        labels: BTreeMap::new(),
-    }
+    Task { agent: "20140803-125133-3041283216-5050-2410-S0".into(), ..fixture::task(name) }
 }
 
 fn discovered(name: &str, ports: &[(&str, u16, &str)]) -> Option<Discovery> {

@@ -3,7 +3,7 @@
 use model::Moment;
 
 use super::*;
-use crate::logic::{Event, IpSource, LabelRule, Rules, Snapshot, State};
+use crate::logic::{Event, Rules, Snapshot, State, fixture};
 
 fn authority() -> Authority {
     let name = |text| name_of(text).unwrap();
@@ -24,14 +24,7 @@ fn authority() -> Authority {
 
 /// Agents 10.0.0.1 and so on, and a master with an address of each kind.
 fn directory(agents: u16) -> Directory {
-    let mut state = State::new(Rules {
-        domain: "mesos".to_owned(),
-        labels: LabelRule::Rfc1123,
-        ip_sources: vec![IpSource::Host],
-        masters: vec!["fd00::1".to_owned()],
-        own_name: "ns1.mesos.".to_owned(),
-        own_addresses: vec!["10.0.0.53".parse().unwrap()],
-    });
+    let mut state = State::new(Rules { masters: vec!["fd00::1".to_owned()], ..fixture::rules() });
     let agent = |number: u16| {
         let [high, low] = number.to_be_bytes();
         let agent = crate::logic::Agent { address: ([10, 0, high, low], 5000 + number).into() };

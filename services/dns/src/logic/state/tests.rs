@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use discovery::logic::Snapshot;
-use discovery::{Agent, Discovery, DiscoveryPort, Framework, Task, TaskAddresses, TaskKey};
+use discovery::{Agent, Discovery, DiscoveryPort, Framework, Task, TaskKey};
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::{AgentId, FrameworkId, TaskState};
 use proptest::prelude::*;
 
 use super::*;
-use crate::logic::LabelRule;
-use crate::logic::rules::IpSource;
+use crate::logic::fixture;
 use crate::logic::zone::Data;
 
 const LEADER: &str = "10.0.0.100:5050";
@@ -24,14 +23,7 @@ fn new() -> State {
 }
 
 fn with_masters(masters: &[&str]) -> State {
-    State::new(Rules {
-        domain: "mesos".to_owned(),
-        labels: LabelRule::Rfc1123,
-        ip_sources: vec![IpSource::Host],
-        masters: masters.iter().map(|host| (*host).to_owned()).collect(),
-        own_name: "ns1.mesos.".to_owned(),
-        own_addresses: vec![[10, 0, 0, 53].into()],
-    })
+    State::new(Rules { masters: masters.iter().map(|host| (*host).to_owned()).collect(), ..fixture::rules() })
 }
 
 fn agent(number: u8) -> (AgentId, Agent) {
@@ -44,19 +36,7 @@ fn framework(name: &str) -> (FrameworkId, Framework) {
 }
 
 fn task(id: &str, on: u8) -> (TaskKey, Task) {
-    let task = Task {
-        name: id.split('.').next().unwrap_or_default().to_owned(),
-        agent: agent(on).0,
-        published: None,
-        is_running: true,
-        is_ending: false,
-        requests_host_network: false,
-        is_healthy: None,
-        host_ports: Default::default(),
-        discovery: None,
-        addresses: TaskAddresses::default(),
-        labels: BTreeMap::new(),
-    };
+    let task = Task { agent: agent(on).0, ..fixture::task(id.split('.').next().unwrap_or_default()) };
     (("marathon".into(), id.into()), task)
 }
 
