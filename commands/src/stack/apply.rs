@@ -1,4 +1,28 @@
 //! `tepui apply`: makes the cluster run what the files define.
+//!
+//! ```text
+//!   files::read      reads the Compose files or native definitions
+//!    ▼
+//!   Lease::acquire   waits for other commands on this stack (--dry_run takes no lease)
+//!    ▼
+//!   prepare::plan    validates, builds images, validates again, and compares with the cluster
+//!    ▼               ──▶ an error or --dry_run ends here, and no workload has changed
+//!   confirm          asks before volumes are destroyed
+//!    ▼
+//!   Begin            records the apply in the stack's history
+//!    ▼
+//!   rollout::run     creates networks, volumes and secrets, and stops what is in the way
+//!    │                ┌▶ sends the apps of a phase
+//!    │                └─ if it has jobs: waits for those apps, then runs its one-shot jobs
+//!    ▼               waits until all apps work
+//!   teardown::run    deletes what --prune removes
+//!    ▼
+//!   secrets::prune   deletes unused copies of mounted files
+//!    ▼
+//!   Finish           records the result, and releases the lease
+//! ```
+//!
+//! A failure after `Begin` undoes nothing here. Each step can be repeated, so the same command resumes.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
