@@ -46,7 +46,6 @@
 //! <cgroups_root>/<id>                 the container's cgroup, in each hierarchy that is used
 //! <cgroups_root>/keepers              the keepers' cgroup
 //! ```
-#![deny(unsafe_code)]
 
 pub mod cgroups;
 mod checks;

@@ -15,6 +15,7 @@ const STREAM: (&str, &str) = ("mesos-stream-id", "x");
 type Case<'a> = (&'a str, Method, &'a [(&'a str, &'a str)], &'a str, u16, &'a str);
 
 #[tokio::test]
+#[allow(clippy::too_many_lines, reason = "a table")]
 async fn checks_of_the_scheduler_endpoint_come_in_mesos_order() {
     let master = start(config()).await;
     let accept_text = ("accept", "text/html");
@@ -222,6 +223,7 @@ async fn checks_of_the_scheduler_endpoint_come_in_mesos_order() {
 }
 
 #[tokio::test]
+#[allow(clippy::too_many_lines, reason = "a table")]
 async fn checks_of_the_operator_endpoint_come_in_mesos_order() {
     let master = start(config()).await;
     let accept_text = ("accept", "text/html");

@@ -1,6 +1,7 @@
 //! The libFuzzer program. It runs one target, named by `FUZZ_TARGET`. tools/scripts/fuzz.sh builds and starts it.
 
 #![no_main]
+#![allow(unsafe_code)]
 
 mod counting;
 

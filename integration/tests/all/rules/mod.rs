@@ -1,5 +1,5 @@
-//! Tests the rules of the architecture: dependencies between crates, pure logic, places of unsafe code, sizes of files
-//! and functions, links.
+//! Tests the rules that neither the compiler nor clippy can enforce: dependencies between crates, pure logic, sizes of
+//! files, and style.
 #![allow(clippy::unwrap_used)]
 
 mod dependencies;
@@ -56,11 +56,7 @@ const IMPURE: &[(&str, &str)] = &[
     ("getrandom", "randomness is seeded"),
 ];
 
-/// Directories that may contain unsafe code.
-const UNSAFE: &[&str] = &["runtime/src/kernel", "runtime/src/init", "tools/fuzz/engine"];
-
 const MAX_LINES: usize = 600;
-const MAX_FUNCTION_LINES: usize = 100;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("integration lies in the workspace").to_owned()
@@ -280,27 +276,13 @@ fn the_containerizer_has_no_import_cycle() {
     fail_if_any("modules that are in an import cycle or depend on one", &violations);
 }
 
+/// The workspace denies unsafe code, but a module could allow it again.
 #[test]
-fn unsafe_code_is_only_in_allowed_directories() {
-    let mut violations = Vec::new();
-    for (name, text) in sources() {
-        let is_allowed = UNSAFE.iter().any(|directory| name.starts_with(directory));
-        for (number, line) in text.lines().enumerate() {
-            let code = line.split("//").next().unwrap_or(line);
-            let uses =
-                ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern"].iter().any(|t| code.contains(t));
-            if uses && !is_allowed && !name.ends_with("integration/tests/all/rules/mod.rs") {
-                violations.push(format!("{name}:{}", number + 1));
-            }
-        }
-        let crate_root = name.ends_with("src/lib.rs") || name.ends_with("src/main.rs");
-        let forbids = text.contains("#![forbid(unsafe_code)]");
-        if crate_root && !forbids && !(name == "runtime/src/lib.rs" && text.contains("#![deny(unsafe_code)]"))
-        {
-            violations.push(format!("{name} lacks #![forbid(unsafe_code)]"));
-        }
-    }
-    fail_if_any("unsafe code outside of its places", &violations);
+fn only_the_runtime_may_allow_unsafe_code() {
+    let mut roots = sources();
+    roots.retain(|(name, _)| name.ends_with("src/lib.rs") || name.ends_with("src/main.rs"));
+    roots.retain(|(_, text)| !text.contains("#![forbid(unsafe_code)]"));
+    assert_eq!(Vec::from_iter(roots.iter().map(|(name, _)| name)), ["runtime/src/lib.rs"]);
 }
 
 #[test]
@@ -314,74 +296,27 @@ fn every_file_begins_with_a_description() {
 }
 
 #[test]
-fn files_and_functions_stay_short() {
+fn files_stay_short() {
     let mut violations = Vec::new();
     for (name, text) in sources() {
-        let product = product(&text);
-        if product.len() > MAX_LINES {
-            violations.push(format!("{name}: {} lines", product.len()));
-        }
-        for (function, lines) in functions(&product) {
-            if lines > MAX_FUNCTION_LINES && !is_test(&name) {
-                violations.push(format!("{name}: fn {function} has {lines} lines"));
-            }
+        let lines = product(&text).len();
+        if lines > MAX_LINES {
+            violations.push(format!("{name}: {lines} lines"));
         }
     }
     fail_if_any("too long", &violations);
 }
 
-/// Names of functions and their number of lines from signature to closing brace. They are found by indentation, which
-/// rustfmt guarantees.
-fn functions(lines: &[(usize, &str)]) -> Vec<(String, usize)> {
-    let mut found = Vec::new();
-    let mut open: Option<(String, usize, usize)> = None;
-    for (number, (_, line)) in lines.iter().enumerate() {
-        let indent = line.len() - line.trim_start().len();
-        let code = line.trim_start();
-        if let Some((name, start, at)) = &open {
-            if indent == *at && code.starts_with('}') {
-                found.push((name.clone(), number - start + 1));
-                open = None;
-            }
-            continue;
-        }
-        let signature = code.split(" fn ").nth(1).or_else(|| code.strip_prefix("fn "));
-        if let Some(rest) = signature.filter(|_| !code.starts_with("//")) {
-            let name: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            if !code.ends_with(';') && !code.ends_with('}') {
-                open = Some((name, number, indent));
-            }
-        }
-    }
-    found
-}
-
 #[test]
-fn the_sources_have_no_stubs() {
-    let mut violations = Vec::new();
-    for (name, text) in sources() {
-        if name == "integration/tests/all/rules/mod.rs" {
-            continue;
-        }
-        for (number, line) in text.lines().enumerate() {
-            // `make test` runs the tests that are ignored for what they need.
-            let is_disabled =
-                line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ");
-            if is_disabled || ["todo!(", "unimplemented!(", "FIXME"].iter().any(|t| line.contains(t)) {
-                violations.push(format!("{name}:{}: {}", number + 1, line.trim()));
-            }
-        }
-    }
-    fail_if_any("stubs", &violations);
-}
-
-#[test]
-fn tests_neither_skip_themselves_nor_read_files_beside_the_repository() {
+fn tests_are_not_disabled_and_read_no_files_beside_the_repository() {
     let mut violations = Vec::new();
     for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules/mod.rs")
     {
         for (number, line) in (1..).zip(text.lines()) {
-            if ["SKIPPED:", "../shared"].iter().any(|token| line.contains(token)) {
+            // `make test` runs the tests that are ignored for what they need.
+            let is_disabled =
+                line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ");
+            if is_disabled || ["SKIPPED:", "FIXME", "../shared"].iter().any(|token| line.contains(token)) {
                 violations.push(format!("{name}:{number}: {}", line.trim()));
             }
         }
