@@ -237,6 +237,18 @@ enum Launch {
     Restart,
 }
 
+impl Launch {
+    async fn send(&self, marathon: &Marathon, app: &App) -> anyhow::Result<Accepted> {
+        match self {
+            Launch::Change(change) => put(marathon, app, change).await,
+            Launch::Restart => {
+                let path = format!("{}/restart?force=true", app_path(&PathId::new(&app.id)));
+                Ok(marathon.send(Method::POST, &path, None).await?)
+            }
+        }
+    }
+}
+
 /// `None` if the app stays as it is. See [`start`] for `edited`.
 fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>) -> Option<Launch> {
     let restarts = edited.is_some();
@@ -275,16 +287,14 @@ async fn launch_in_order(
     while let Some(step) = order.next_step() {
         match step {
             Step::Start(apps) => {
-                let mut targets = BTreeMap::new();
+                let mut targets: BTreeMap<String, Target> = BTreeMap::new();
                 for app in apps {
-                    let accepted = match launches.get(app.id.as_str()) {
-                        None => continue,
-                        Some(Launch::Change(change)) => put(marathon, app, change).await?,
-                        Some(Launch::Restart) => {
-                            let path = format!("{}/restart?force=true", app_path(&PathId::new(&app.id)));
-                            marathon.send(Method::POST, &path, None).await?
+                    let Some(launch) = launches.get(app.id.as_str()) else { continue };
+                    let accepted = launch.send(marathon, app).await.inspect_err(|_| {
+                        for id in targets.keys() {
+                            print::note(visible(&format!("{id}: is being started nevertheless")));
                         }
-                    };
+                    })?;
                     versions.insert(app.id.clone(), accepted.version.clone());
                     targets.extend([target(&app.id, Some(accepted.version))]);
                 }
@@ -328,7 +338,7 @@ async fn check_outcome(clients: &Clients, scope: &Scope) -> anyhow::Result<()> {
         {
             errors
                 .push(visible(&format!("{id}: its agent {} doesn't answer; see `tepui status`", task.host)));
-        } else if app.progress.has_exited && app.lacks_instances() {
+        } else if app.progress.has_exited && app.lacks_instances() || app.progress.state == "crashing" {
             // Docker Compose exits with 0 for a container that crashes after its start.
             print::note(visible(&format!("{id}: it has exited again; see `tepui app logs {id}`")));
         }

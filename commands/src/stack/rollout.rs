@@ -97,9 +97,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
     let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
-    if wait == Wait::Works {
-        Box::pin(super::agents::require_responsive(&clients.master, &apps)).await?;
-    }
+    Box::pin(super::agents::require_responsive(&clients.master, &apps)).await?;
     for app in &apps {
         let id = &app.id;
         if started.contains_key(id) {
