@@ -11,7 +11,7 @@ use crate::process::check_output;
 #[derive(Clone, Debug)]
 pub struct Authority {
     dir: PathBuf,
-    own: Certificate,
+    certificate: Certificate,
 }
 
 /// The files of a certificate and its key.
@@ -36,14 +36,14 @@ impl Authority {
     pub fn new(dir: &Path, name: &str) -> Authority {
         let dir = dir.join(name);
         fs::create_dir_all(&dir).or_fail(dir.display());
-        let own = Certificate { cert: dir.join("ca.pem"), key: dir.join("ca.key") };
-        check_output(request(Command::new("openssl"), &own, name).args(["-days", "30"]));
-        Authority { dir, own }
+        let certificate = Certificate { cert: dir.join("ca.pem"), key: dir.join("ca.key") };
+        check_output(request(Command::new("openssl"), &certificate, name).args(["-days", "30"]));
+        Authority { dir, certificate }
     }
 
     /// The file of its own certificate.
     pub fn file(&self) -> &Path {
-        &self.own.cert
+        &self.certificate.cert
     }
 
     /// A certificate for `hosts`, such as `IP:127.0.0.1,DNS:localhost`.
@@ -65,7 +65,12 @@ impl Authority {
             program.args(["-10 days", "openssl"]);
         }
         let mut command = request(program, &signed, name);
-        command.arg("-CA").arg(&self.own.cert).arg("-CAkey").arg(&self.own.key).args(["-days", "2"]);
+        command
+            .arg("-CA")
+            .arg(&self.certificate.cert)
+            .arg("-CAkey")
+            .arg(&self.certificate.key)
+            .args(["-days", "2"]);
         for extension in [
             &format!("subjectAltName={hosts}"),
             "basicConstraints=critical,CA:FALSE",

@@ -260,10 +260,8 @@ impl Cluster {
             self.master_flag(self.options.agent_master.unwrap_or_else(|| self.master()))
         ));
         command.arg(format!("--work_dir={}", self.work_dir().display()));
-        let runtime_dir = match self.options.runtime_on_disk {
-            true => self.work_dir().join("run"),
-            false => self.runtime_dir(),
-        };
+        let runtime_dir =
+            if self.options.runtime_on_disk { self.work_dir().join("run") } else { self.runtime_dir() };
         command.arg(format!("--runtime_dir={}", runtime_dir.display()));
         command.arg(format!("--cgroups_root={}", self.cgroups_root()));
         command.arg(format!("--resources={}", self.resources()));

@@ -45,8 +45,8 @@ impl<C: SchedulerCommand> SchedulerProcess<C> {
     pub fn start_with(cluster: &Cluster, flags: &[String], records: Option<PathBuf>) -> SchedulerProcess<C> {
         let env = TestEnv::new();
         let at = env.socket(0);
-        let own = [format!("--http_address={}", at.ip()), format!("--http_port={}", at.port())];
-        let mut flags = [&own, flags].concat();
+        let address_flags = [format!("--http_address={}", at.ip()), format!("--http_port={}", at.port())];
+        let mut flags = [&address_flags, flags].concat();
         if !flags.iter().any(|flag| flag.starts_with("--master=")) {
             flags.push(format!("--master={}", cluster.master()));
         }
@@ -82,8 +82,8 @@ impl<C: SchedulerCommand> SchedulerProcess<C> {
     /// Waits until it has won the election in ZooKeeper.
     #[track_caller]
     pub fn wait_until_it_leads(&self) {
-        let own = self.address().to_string();
-        eventually(format!("{own} leads"), || (self.leader()? == own).then_some(()));
+        let address = self.address().to_string();
+        eventually(format!("{address} leads"), || (self.leader()? == address).then_some(()));
     }
 
     /// Sends SIGKILL to its process.

@@ -40,8 +40,8 @@ impl Freezer {
     pub fn of(pid: u32, name: &str) -> Freezer {
         let root = root().or_fail("cgroup v2");
         let env = TestEnv::new();
-        let of_process = fs::read_to_string(format!("/proc/{pid}/cgroup")).or_fail("a process that runs");
-        let before = of_process.lines().find_map(|line| line.strip_prefix("0::/")).or_fail("its cgroup");
+        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).or_fail("a process that runs");
+        let before = cgroups.lines().find_map(|line| line.strip_prefix("0::/")).or_fail("its cgroup");
         let freezer =
             Freezer { pid, cgroup: root.join(env.name()), original_cgroup: root.join(before), _env: env };
         make(&freezer.cgroup);

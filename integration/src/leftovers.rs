@@ -151,12 +151,15 @@ impl Scope {
     /// A path without the agent's process id, which is in the name of its staging directory, so that it is the same after
     /// a restart.
     fn stable_path(&self, path: &Path) -> String {
-        let own = |part: &str| {
+        let is_staging_dir = |part: &str| {
             let pid = part.strip_prefix('s').and_then(|rest| rest.split('-').next()?.parse().ok());
             pid.is_some_and(|pid| self.known.contains(&pid))
         };
         let parts = path.iter().map(|part| part.to_string_lossy().into_owned());
-        parts.map(|part| if own(&part) { "s(agent)".to_owned() } else { part }).collect::<Vec<_>>().join("/")
+        parts
+            .map(|part| if is_staging_dir(&part) { "s(agent)".to_owned() } else { part })
+            .collect::<Vec<_>>()
+            .join("/")
     }
 
     /// Kills everything that [`Scope::processes`] finds, and removes the cluster's cgroups.

@@ -37,8 +37,8 @@ fn python(name: &str) -> Command {
 /// The command line of an executor for the old protocol. `LIBMESOS_EXECUTOR` may name one that does the same on the real
 /// executor driver, which has to be built from Mesos' sources.
 pub fn executor() -> String {
-    let own = || format!("exec /usr/bin/python3 {}", script("libmesos/executor.py").display());
-    std::env::var("LIBMESOS_EXECUTOR").unwrap_or_else(|_| own())
+    let default_command = || format!("exec /usr/bin/python3 {}", script("libmesos/executor.py").display());
+    std::env::var("LIBMESOS_EXECUTOR").unwrap_or_else(|_| default_command())
 }
 
 /// A process with real scheduler drivers: commands go in, callbacks come out. Killed when dropped.

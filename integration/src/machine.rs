@@ -51,8 +51,8 @@ fn workspace() -> PathBuf {
 
 /// The directory of the build that this test belongs to.
 pub fn build_dir() -> PathBuf {
-    let own = std::env::current_exe().or_fail("the tests' own program");
-    own.ancestors().nth(2).or_fail("a test lies in target/PROFILE/deps").to_owned()
+    let test_binary = std::env::current_exe().or_fail("the tests' own program");
+    test_binary.ancestors().nth(2).or_fail("a test lies in target/PROFILE/deps").to_owned()
 }
 
 fn script(name: &str) -> Command {

@@ -170,9 +170,12 @@ impl Network {
     /// Drops all packets from `from` to `to` from now on, without an error to the sender.
     #[track_caller]
     pub fn drop_packets(&self, from: &[Host], to: &[Host]) {
+        // nftables rejects an empty list of elements.
+        if from.is_empty() {
+            return;
+        }
         let senders: Vec<String> = from.iter().map(|host| host.ip.to_string()).collect();
-        // The firewall accepts no empty list.
-        for host in to.iter().filter(|_| !senders.is_empty()) {
+        for host in to {
             host.filter(&format!("add element ip faults cut {{ {} }}", senders.join(", ")));
         }
     }
@@ -199,14 +202,14 @@ impl Drop for Network {
 
 /// Starts a process that only holds a new network namespace.
 fn hold_namespace(env: &TestEnv) -> Daemon {
-    let own = fs::read_link(OWN_NAMESPACE).or_fail(OWN_NAMESPACE);
+    let test_namespace = fs::read_link(OWN_NAMESPACE).or_fail(OWN_NAMESPACE);
     let mut command = pdeathsig_command("unshare");
     command.args(["--net", "--", "sleep", "infinity"]);
     let mut holder = Daemon::start("the holder of a network", &mut command, &env.dir().join("holders.log"));
     let namespace = Host::of_process(holder.pid(), Ipv4Addr::UNSPECIFIED).namespace;
     eventually("a network namespace", || {
         assert!(holder.runs(), "no network namespace can be made: {}", holder.log());
-        fs::read_link(&namespace).is_ok_and(|now| now != own).then_some(())
+        fs::read_link(&namespace).is_ok_and(|now| now != test_namespace).then_some(())
     });
     holder
 }

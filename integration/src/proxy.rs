@@ -65,15 +65,15 @@ impl Proxy {
             protected_up_to: AtomicU64::new(0),
             sockets: Mutex::default(),
         });
-        let own = shared.clone();
+        let state = shared.clone();
         let thread = std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                if own.is_stopping.load(Ordering::SeqCst) {
+                if state.is_stopping.load(Ordering::SeqCst) {
                     return;
                 }
-                let number = own.accepted.fetch_add(1, Ordering::SeqCst) + 1;
+                let number = state.accepted.fetch_add(1, Ordering::SeqCst) + 1;
                 // If the target can't be reached, the client's connection is closed.
-                let _ = connect(&own, number, &socket);
+                let _ = connect(&state, number, &socket);
             }
         });
         Proxy { address, shared, listener: Some(thread) }

@@ -108,7 +108,7 @@ impl Scheduler {
 
     #[track_caller]
     fn check_id(&mut self, id: Value) {
-        assert!(self.info.get("id").is_none_or(|own| *own == id), "another framework id: {id}");
+        assert!(self.info.get("id").is_none_or(|known_id| *known_id == id), "another framework id: {id}");
         self.info["id"] = id;
     }
 
@@ -359,9 +359,9 @@ impl Scheduler {
     pub fn states(&self, task: &str) -> Vec<String> {
         let mut known = BTreeSet::new();
         let statuses = self.seen.iter().map(|event| &event["update"]["status"]);
-        let own = statuses.filter(|status| status["task_id"]["value"] == task);
-        let matching =
-            own.filter(|status| status.get("uuid").is_some() || status["reason"] != "REASON_RECONCILIATION");
+        let task_statuses = statuses.filter(|status| status["task_id"]["value"] == task);
+        let matching = task_statuses
+            .filter(|status| status.get("uuid").is_some() || status["reason"] != "REASON_RECONCILIATION");
         let fresh =
             matching.filter(|status| status.get("uuid").is_none_or(|uuid| known.insert(uuid.to_string())));
         fresh.filter_map(|status| status["state"].as_str().map(str::to_owned)).collect()

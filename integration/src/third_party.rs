@@ -128,8 +128,8 @@ impl ThirdPartyClient {
 
     /// The states of a task in the updates that it received and acknowledged.
     pub fn states(&self, id: &str) -> Vec<&str> {
-        let own = self.events.iter().filter(|line| line["task"] == id && line["acknowledged"] == true);
-        own.filter_map(|line| line["state"].as_str()).collect()
+        let updates = self.events.iter().filter(|line| line["task"] == id && line["acknowledged"] == true);
+        updates.filter_map(|line| line["state"].as_str()).collect()
     }
 
     /// Waits until it has exited successfully.

@@ -60,8 +60,8 @@ impl Client {
 
     /// The same with a content.
     pub fn create_sequential_with(&mut self, path: &str, content: &str) -> io::Result<String> {
-        let one = 1i32.to_be_bytes();
-        let open = [one.to_vec(), ALL.to_be_bytes().to_vec(), text("world"), text("anyone")].concat();
+        let acl_count = 1i32.to_be_bytes();
+        let open = [acl_count.to_vec(), ALL.to_be_bytes().to_vec(), text("world"), text("anyone")].concat();
         let node = [text(path), text(content), open, SEQUENTIAL.to_be_bytes().to_vec()].concat();
         let answer = self.request(CREATE, &node)?;
         Bytes(&answer).text().map(str::to_owned).ok_or_else(invalid_response)

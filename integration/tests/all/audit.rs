@@ -11,8 +11,8 @@ const SECRET: &str = "hush-hush";
 /// Action and target of each entry, oldest first.
 fn entries(page: &Value) -> Vec<String> {
     let all = page["entries"].as_array().into_iter().flatten().rev();
-    all.map(|one| {
-        format!("{} {}", one["action"].as_str().unwrap_or("?"), one["target"].as_str().unwrap_or("-"))
+    all.map(|entry| {
+        format!("{} {}", entry["action"].as_str().unwrap_or("?"), entry["target"].as_str().unwrap_or("-"))
     })
     .collect()
 }
@@ -36,10 +36,10 @@ fn each_server_audits_changes_without_request_bodies() {
     post(cluster.master(), "/api/v1", &json!({"type": "GET_STATE"})).expect(200);
 
     assert_eq!(entries(&get(marathon.address(), "/audit").json()), ["POST /v2/apps /web"]);
-    let of_agent = entries(&cluster.state(&format!("/agent/{agent}/audit")));
+    let agent_entries = entries(&cluster.state(&format!("/agent/{agent}/audit")));
     assert!(
-        of_agent.iter().any(|entry| entry.starts_with("LAUNCH_NESTED_CONTAINER_SESSION ")),
-        "{of_agent:?}"
+        agent_entries.iter().any(|entry| entry.starts_with("LAUNCH_NESTED_CONTAINER_SESSION ")),
+        "{agent_entries:?}"
     );
     let before = cluster.state("/audit");
     let actions: Vec<String> =
@@ -53,7 +53,7 @@ fn each_server_audits_changes_without_request_bodies() {
     let found = cluster.cli(&["audit", "--path=/web", "--json", &flag]).wait().expect(0).stdout;
     let found: Value = serde_json::from_str(&found).unwrap();
     let servers: Vec<&Value> =
-        found["entries"].as_array().unwrap().iter().map(|one| &one["server"]).collect();
+        found["entries"].as_array().unwrap().iter().map(|entry| &entry["server"]).collect();
     assert!(servers == ["agent", "marathon"] && found["missing"][0]["components"][0] == "chronos", "{found}");
     assert!(
         get(cluster.master(), "/ui/audit?path=/web").expect(200).text().contains("run a command in /web")

@@ -234,7 +234,7 @@ fn a_framework_has_the_principal_of_its_scheduler() {
         let reply = reply.expect(200);
         let all = eventually("the framework is shown", || {
             let all = cluster.state("/frameworks")["frameworks"].as_array().cloned()?;
-            all.iter().find(|one| one["active"] == true).cloned()
+            all.iter().find(|framework| framework["active"] == true).cloned()
         });
         assert_eq!(all["principal"], "web");
         // Further calls of this framework, with its own login and with another one.
@@ -321,8 +321,8 @@ fn k20_a_container_in_the_hosts_network_gets_no_access() {
     let web = file(&cluster, "web", r#"{"principal": "web", "secret": "hush-2"}"#);
     let agents = file(&cluster, "agents", "agents hush-3");
     let logins = format!("--http_credentials={}", cluster.path("logins").display());
-    let own = [format!("--credential={}", agents.display()), logins];
-    cluster.options().agent = own.into_iter().chain(closed.map(str::to_owned)).collect();
+    let credential_flags = [format!("--credential={}", agents.display()), logins];
+    cluster.options().agent = credential_flags.into_iter().chain(closed.map(str::to_owned)).collect();
     cluster.start_master();
     cluster.launch_agent();
     // The container has the host's network, and requests everything that shows tasks or changes something.

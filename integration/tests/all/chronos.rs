@@ -22,12 +22,12 @@ fn frequent_job() -> Value {
 
 /// The times in milliseconds at which the runs in a history were due. One entry may stand for several missed runs.
 fn due_times(runs: &[Value]) -> Vec<i64> {
-    let one = |run: &Value| {
+    let times_of_run = |run: &Value| {
         let first = run["due"].as_str().and_then(parse_millis).or_fail(run);
         let count = run["runs"].as_i64().or_fail(run);
         (0..count).map(move |number| first + number * 2000)
     };
-    let mut all: Vec<i64> = runs.iter().flat_map(one).collect();
+    let mut all: Vec<i64> = runs.iter().flat_map(times_of_run).collect();
     all.sort_unstable();
     all
 }
@@ -148,12 +148,13 @@ fn standby_process_takes_over_the_jobs() {
     needs!("java");
     let (ensemble, cluster) = (Ensemble::shared(), Cluster::start());
     let flags = [format!("--zk={}", ensemble.url("/chronos")), session_timeout_flag()];
-    let [one, other] = [(); 2].map(|()| Chronos::start(&cluster, &flags));
+    let [instance, other] = [(); 2].map(|()| Chronos::start(&cluster, &flags));
     let known = eventually("both know the same leader", || {
-        let known = one.leader()?;
+        let known = instance.leader()?;
         (other.leader()? == known).then_some(known)
     });
-    let (mut first, second) = if known == one.address().to_string() { (one, other) } else { (other, one) };
+    let (mut first, second) =
+        if known == instance.address().to_string() { (instance, other) } else { (other, instance) };
     // The standby forwards requests to the leader.
     second.put(&frequent_job());
     first.wait_for_runs("clock", 2, "succeeded");

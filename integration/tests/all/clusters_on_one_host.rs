@@ -50,32 +50,32 @@ fn run_hello(env: &TestEnv, master: SocketAddr) {
 fn development_clusters_run_side_by_side() {
     needs!();
     let env = TestEnv::new();
-    let (mut first, one) = start_dev(&env, "first");
-    let (mut second, other) = start_dev(&env, "second");
-    assert_ne!(one, other);
+    let (mut first, first_master) = start_dev(&env, "first");
+    let (mut second, second_master) = start_dev(&env, "second");
+    assert_ne!(first_master, second_master);
     // A port that the user gives is not replaced by another one. If another cluster has it, the command fails and
     // changes nothing there.
-    let port = format!("--port={}", one.port());
+    let port = format!("--port={}", first_master.port());
     let directory = format!("--work_dir={}", env.dir().join("third").display());
     let refused = TestCommand::start(pdeathsig_command(binary()).args(["dev", &port, &directory]), env.dir())
         .wait()
         .expect(1);
     assert!(refused.stderr.contains(&port), "{}", refused.stderr);
-    let agent = agents(one).pop_first().or_fail("an agent");
+    let agent = agents(first_master).pop_first().or_fail("an agent");
     let port = format!("--agent_port={}", agent.rsplit(':').next().or_fail("a port"));
     let refused = TestCommand::start(pdeathsig_command(binary()).args(["dev", &port, &directory]), env.dir())
         .wait()
         .expect(1);
     assert!(refused.stderr.contains(&port), "{}", refused.stderr);
-    run_hello(&env, one);
-    run_hello(&env, other);
+    run_hello(&env, first_master);
+    run_hello(&env, second_master);
     second.signal(Signal::INT);
     assert!(second.wait().success(), "{}", second.log());
-    run_hello(&env, one);
+    run_hello(&env, first_master);
     // A killed cluster gets its old port again.
     first.kill();
     let (mut first, again) = start_dev(&env, "first");
-    assert_eq!(again, one);
+    assert_eq!(again, first_master);
     run_hello(&env, again);
     first.signal(Signal::INT);
     assert!(first.wait().success(), "{}", first.log());

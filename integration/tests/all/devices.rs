@@ -112,8 +112,12 @@ fn gpu_assignments_stay_exclusive_after_an_agent_crash() {
     scheduler.wait_for_running("second");
     assert_eq!(opened(&cluster.sandbox(scheduler.id(), "pod").join("tasks/second")), "gpu1");
     let containers = cluster.agent_state("/containers");
-    let mut names: Vec<String> =
-        containers.as_array().or_fail("a list").iter().map(|one| one["tepui_gpus"].to_string()).collect();
+    let mut names: Vec<String> = containers
+        .as_array()
+        .or_fail("a list")
+        .iter()
+        .map(|container| container["tepui_gpus"].to_string())
+        .collect();
     names.sort();
     assert_eq!(names, [r#"["nvidia.com/gpu=0"]"#, r#"["nvidia.com/gpu=1"]"#]);
 

@@ -98,7 +98,7 @@ fn tasks_are_found_by_name_while_they_run() {
     scheduler.wait_for_running("web");
     eventually("it has a name", || (names.dig("web.shop.integration.mesos") == agent).then_some(()));
     let leader = format!("0 1 {} leader.mesos.", master.port());
-    let own = names.env.socket(0).ip().to_string();
+    let server_ip = names.env.socket(0).ip().to_string();
     for (question, expected) in [
         ("WEB-Shop.integration.mesos", agent.as_str()),
         ("+tcp web-shop.integration.slave.mesos", &agent),
@@ -107,7 +107,7 @@ fn tasks_are_found_by_name_while_they_run() {
         ("leader.mesos", &master.ip().to_string()),
         ("_leader._udp.mesos SRV", &leader),
         ("mesos NS", "ns1.mesos."),
-        ("ns1.mesos", &own),
+        ("ns1.mesos", &server_ip),
     ] {
         assert_eq!(names.dig(question), expected, "{question}");
     }

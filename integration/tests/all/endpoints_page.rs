@@ -253,9 +253,9 @@ fn write_paths(page: &mut String) {
 
 /// The variants of `Type` that a server's handlers name, in upper case: `GETSTATE` for GET_STATE.
 fn handled_calls(server: &str, files: &[&str]) -> BTreeSet<String> {
-    let own = files.iter().map(|file| format!("{server}/src/api/{file}"));
+    let server_files = files.iter().map(|file| format!("{server}/src/api/{file}"));
     let mut handled = BTreeSet::new();
-    for file in own.chain(["lib/serving/src/process_api.rs".to_owned()]) {
+    for file in server_files.chain(["lib/serving/src/process_api.rs".to_owned()]) {
         let text = fs::read_to_string(repository().join(&file)).or_fail(&file);
         let variants = text.split("Type::").skip(1);
         let names = variants.filter_map(|rest| rest.split(|c: char| !c.is_ascii_alphabetic()).next());

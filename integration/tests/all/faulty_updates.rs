@@ -123,7 +123,7 @@ impl BusyApp<'_> {
         let update = self.command(&["update", &self.id, &file.display().to_string()]).wait().expect(1);
         assert_contains(&update.stderr, &[expected]);
         assert_eq!(
-            self.instances().iter().filter(|one| before.contains(one)).count(),
+            self.instances().iter().filter(|instance| before.contains(instance)).count(),
             before.len(),
             "{kind}"
         );

@@ -66,12 +66,12 @@ fn page() -> String {
     let shared: Vec<&Flag> = count.keys().copied().filter(|flag| is_shared(flag)).collect();
     table(&mut text, &shared);
     for (name, flags) in &commands {
-        let own: Vec<&Flag> = flags.iter().filter(|flag| !is_shared(flag)).collect();
+        let command_flags: Vec<&Flag> = flags.iter().filter(|flag| !is_shared(flag)).collect();
         let help = help(name, &[]).or_fail(format!("the help of {name}"));
         let summary = help.lines().next().unwrap_or_default().trim_end_matches('.');
         let _ = write!(text, "\n## tepui {name}\n\n{summary}.\n");
-        if !own.is_empty() {
-            table(&mut text, &own);
+        if !command_flags.is_empty() {
+            table(&mut text, &command_flags);
         }
     }
     text

@@ -29,8 +29,8 @@ fn a_container_has_its_own_namespaces() {
         assert_eq!(lines.len(), names.len());
         for (name, line) in names.iter().zip(lines) {
             let host = fs::read_link(format!("/proc/self/ns/{name}")).unwrap();
-            let own = !["net", "user"].contains(name);
-            assert_eq!(line != host.to_str().unwrap(), own, "{name}: {line}");
+            let is_isolated = !["net", "user"].contains(name);
+            assert_eq!(line != host.to_str().unwrap(), is_isolated, "{name}: {line}");
         }
     }
 }

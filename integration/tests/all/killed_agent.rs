@@ -57,7 +57,10 @@ pub fn handle_events(scheduler: &mut Scheduler, span: Duration) {
 pub fn wait_until_started(scheduler: &mut Scheduler, name: &str) {
     let status_of = |event: &Value| {
         let status = &event["update"]["status"];
-        let state = status["state"].as_str().filter(|_| status["task_id"]["value"] == name)?;
+        if status["task_id"]["value"] != name {
+            return None;
+        }
+        let state = status["state"].as_str()?;
         (state == "TASK_RUNNING" || is_terminal(state)).then_some(())
     };
     if !scheduler.seen.iter().any(|event| status_of(event).is_some()) {
@@ -68,8 +71,9 @@ pub fn wait_until_started(scheduler: &mut Scheduler, name: &str) {
 /// The reported ends of a task, each once however often it arrived.
 pub fn final_states(scheduler: &Scheduler, name: &str) -> BTreeSet<(String, String)> {
     let statuses = scheduler.seen.iter().map(|event| &event["update"]["status"]);
-    let own = statuses.filter(|status| status["task_id"]["value"] == name);
-    let status_of = own.filter_map(|status| Some((status["state"].as_str()?, status["uuid"].to_string())));
+    let task_statuses = statuses.filter(|status| status["task_id"]["value"] == name);
+    let status_of =
+        task_statuses.filter_map(|status| Some((status["state"].as_str()?, status["uuid"].to_string())));
     status_of.filter(|(state, _)| is_terminal(state)).map(|(state, uuid)| (state.to_owned(), uuid)).collect()
 }
 

@@ -91,8 +91,10 @@ impl Load {
         loop {
             let offer = self.scheduler.offer();
             let resources = offer["resources"].as_array().into_iter().flatten();
-            let cpus = resources.filter(|one| one["name"] == "cpus");
-            if cpus.filter_map(|one| one["scalar"]["value"].as_f64()).sum::<f64>() >= MIN_OFFERED_CPUS {
+            let cpus = resources.filter(|resource| resource["name"] == "cpus");
+            if cpus.filter_map(|resource| resource["scalar"]["value"].as_f64()).sum::<f64>()
+                >= MIN_OFFERED_CPUS
+            {
                 return offer;
             }
             let decline = json!({"offer_ids": [offer["id"]], "filters": {"refuse_seconds": 0.0}});
@@ -127,16 +129,18 @@ impl Load {
             Kind::Executor => {
                 let arguments = [script("python/executor.py"), self.starts.clone()];
                 let [script, starts] = arguments.map(|path| path.display().to_string());
-                let own = executor(&id, &framework, Some(program(&["python3", &script, &starts])));
-                self.scheduler.launch(&offer, [&first, &second].map(|id| task_of(&own, id, &offer)).into());
+                let custom_executor =
+                    executor(&id, &framework, Some(program(&["python3", &script, &starts])));
+                self.scheduler
+                    .launch(&offer, [&first, &second].map(|id| task_of(&custom_executor, id, &offer)).into());
                 vec![(first, "TASK_KILLED"), (second, "TASK_KILLED")]
             }
             Kind::Group => {
                 let commands = [&first, &second].map(|id| self.random_command(id));
-                let [(one, one_end), (other, other_end)] = commands;
-                let tasks = vec![task(&first, &offer, one), task(&second, &offer, other)];
+                let [(first_command, first_end), (second_command, second_end)] = commands;
+                let tasks = vec![task(&first, &offer, first_command), task(&second, &offer, second_command)];
                 self.scheduler.launch_group(&offer, &executor(&id, &framework, None), tasks);
-                vec![(first, one_end), (second, other_end)]
+                vec![(first, first_end), (second, second_end)]
             }
         };
         let tasks =

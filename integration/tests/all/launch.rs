@@ -275,7 +275,7 @@ mod system {
         let script = "find / -xdev -printf '%P %y %m %U %G %l %s\\n'";
         let inside = cluster.run_in_image(&image, script);
         let attributes = |text: &str| -> BTreeMap<String, String> {
-            let own = [
+            let runtime_paths = [
                 "",
                 "dev",
                 "proc",
@@ -287,7 +287,7 @@ mod system {
                 "etc/resolv.conf",
             ];
             let rows = text.lines().filter_map(|line| line.split_once(' '));
-            let rows = rows.filter(|(path, _)| !own.contains(path) && !path.starts_with("dev/"));
+            let rows = rows.filter(|(path, _)| !runtime_paths.contains(path) && !path.starts_with("dev/"));
             // The size of a directory depends on the file system.
             let shown = |rest: &str| {
                 if rest.starts_with('d') {

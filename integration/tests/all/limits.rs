@@ -58,7 +58,7 @@ fn limits_are_set_in_the_hosts_cgroups() {
     assert_setting(("cpu.cfs_quota_us", "150000"), ("cpu.max", "150000 100000"));
     assert_setting(("pids.max", "16384"), ("pids.max", "16384"));
     // The container's processes are in these cgroups.
-    let own = eventually("its processes", || {
+    let process_counts = eventually("its processes", || {
         let procs = roots(cluster.cgroups_root()).into_iter().flat_map(|root| {
             let directory = root.join(&id);
             [directory.join("cgroup.procs"), directory.join("leaf/cgroup.procs")]
@@ -68,7 +68,11 @@ fn limits_are_set_in_the_hosts_cgroups() {
         // The init and the command, in every hierarchy.
         counts.contains(&2).then_some(counts)
     });
-    assert!(own.iter().filter(|count| **count == 2).count() >= own.len().saturating_sub(1).max(1), "{own:?}");
+    assert!(
+        process_counts.iter().filter(|count| **count == 2).count()
+            >= process_counts.len().saturating_sub(1).max(1),
+        "{process_counts:?}"
+    );
     scheduler.kill("limited");
     scheduler.wait_for_end("limited");
     eventually("its cgroups are gone", || cluster.scope().cgroups().is_empty().then_some(()));

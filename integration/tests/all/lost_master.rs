@@ -154,8 +154,8 @@ fn schedulers_report_when_they_lost_the_master() {
     // All traffic stalls, but no connection ends.
     proxy.stall();
     let silent = eventually("both have noticed the stalled connection", || {
-        let [of_marathon, of_chronos] = problems();
-        Some([of_marathon?, of_chronos?])
+        let [marathon_problem, chronos_problem] = problems();
+        Some([marathon_problem?, chronos_problem?])
     });
     assert!(silent.iter().all(|text| text.starts_with("no connection to the master since 20")), "{silent:?}");
     proxy.release();

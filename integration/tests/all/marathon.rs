@@ -198,12 +198,12 @@ fn waiting_apps_and_invalid_requests_are_explained() {
 /// Starts two processes that keep their apps in ZooKeeper, and returns the leader first.
 fn leader_and_standby(cluster: &Cluster, ensemble: &Ensemble) -> [Marathon; 2] {
     let flags = [format!("--zk={}", ensemble.url("/marathon")), session_timeout_flag()];
-    let [one, other] = [(); 2].map(|()| Marathon::start(cluster, &flags));
+    let [first, second] = [(); 2].map(|()| Marathon::start(cluster, &flags));
     let known = eventually("both know the same leader", || {
-        let known = one.leader()?;
-        (other.leader()? == known).then_some(known)
+        let known = first.leader()?;
+        (second.leader()? == known).then_some(known)
     });
-    if known == one.address().to_string() { [one, other] } else { [other, one] }
+    if known == first.address().to_string() { [first, second] } else { [second, first] }
 }
 
 #[test]

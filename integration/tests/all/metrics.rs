@@ -59,8 +59,9 @@ fn differences(daemon: &str, page: &Value, prometheus: &str) -> Vec<String> {
         }
     }
     for key in have {
-        let own = key.starts_with("tepui/") || UNLISTED.iter().any(|pattern| matches(pattern, key));
-        if !own && !is_timer_statistic(key, &known) && !known.iter().any(|known| matches(known, key)) {
+        let is_extension = key.starts_with("tepui/") || UNLISTED.iter().any(|pattern| matches(pattern, key));
+        if !is_extension && !is_timer_statistic(key, &known) && !known.iter().any(|known| matches(known, key))
+        {
             wrong.push(format!("{daemon} reports {key}, which metrics.tsv lacks"));
         }
     }

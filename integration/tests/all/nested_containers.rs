@@ -56,10 +56,13 @@ fn nested_container_has_its_own_sandbox_and_exit_status() {
     // Its directory for files that others see is in the sandbox of the task.
     let copy = cluster.sandbox(scheduler.id(), "sleeper").join("shared/copy");
     assert_eq!(fs::read_to_string(&copy).or_fail(copy.display()), "red\nnobody\n");
-    let own = cluster.sandbox(scheduler.id(), "sleeper").join("containers/c");
-    assert_eq!(fs::read_to_string(own.join("stdout")).or_fail(own.display()), "red\nnobody\n");
+    let nested_sandbox = cluster.sandbox(scheduler.id(), "sleeper").join("containers/c");
+    assert_eq!(
+        fs::read_to_string(nested_sandbox.join("stdout")).or_fail(nested_sandbox.display()),
+        "red\nnobody\n"
+    );
     call(&cluster, "REMOVE_CONTAINER", &json!({"container_id": id})).expect(200);
-    eventually("its sandbox is deleted", || (!own.exists()).then_some(()));
+    eventually("its sandbox is deleted", || (!nested_sandbox.exists()).then_some(()));
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn busy_scheduler(cluster: &Cluster) -> Scheduler {
         .as_array()
         .or_fail("the offered ports")
         .iter()
-        .find(|one| one["name"] == "ports")
+        .find(|resource| resource["name"] == "ports")
         .or_fail("the offered ports");
     let ranges = offered["ranges"]["range"].as_array().or_fail("the offered ports").iter();
     let free = ranges.flat_map(|range| {
@@ -118,15 +118,15 @@ fn busy_scheduler(cluster: &Cluster) -> Scheduler {
     scheduler.kill("late");
     scheduler.offer();
     eventually("master and agent list both tasks that have ended", || {
-        let own = |state: Value| {
+        let find_framework = |state: Value| {
             let all = state["frameworks"].as_array()?.clone();
             all.into_iter().find(|framework| framework["id"] == scheduler.id())
         };
-        let framework = own(cluster.agent_state("/state"))?;
+        let framework = find_framework(cluster.agent_state("/state"))?;
         framework.pointer("/completed_executors/0")?;
         let executors = framework["executors"].as_array()?;
         executors.iter().find_map(|executor| executor.pointer("/completed_tasks/0"))?;
-        own(cluster.state("/frameworks"))?.pointer("/completed_tasks/0").map(|_| ())
+        find_framework(cluster.state("/frameworks"))?.pointer("/completed_tasks/0").map(|_| ())
     });
     scheduler
 }

@@ -20,13 +20,13 @@ fn rotated_credentials_replace_the_old_ones() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
     let logins = file(&cluster, "logins", "ops hush-1\nagents hush-3\n");
-    let own = file(&cluster, "own", "agents hush-3");
+    let agent_credential = file(&cluster, "own", "agents hush-3");
     cluster.options().master = vec![
         format!("--credentials={}", logins.display()),
         "--authenticate_http_readwrite".to_owned(),
         "--authenticate_agents".to_owned(),
     ];
-    cluster.options().agent = vec![format!("--credential={}", own.display())];
+    cluster.options().agent = vec![format!("--credential={}", agent_credential.display())];
     cluster.start_master();
     cluster.start_agent();
     let id = cluster.agent_id();
@@ -45,7 +45,7 @@ fn rotated_credentials_replace_the_old_ones() {
     });
     assert_eq!(status("hush-7"), 400);
     // The agent reregisters with the new content of its file.
-    replace(&own, "agents hush-8");
+    replace(&agent_credential, "agents hush-8");
     let agent_log = cluster.path("agent.log");
     eventually("the agent has read it", || {
         fs::read_to_string(&agent_log)

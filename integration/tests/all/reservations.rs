@@ -61,7 +61,8 @@ fn offer_with(scheduler: &mut Scheduler, volume: &Value) -> Value {
     eventually("an offer with the volume", || {
         let offer = scheduler.offer();
         let id = &volume["disk"]["persistence"]["id"];
-        if offer["resources"].as_array()?.iter().any(|one| one["disk"]["persistence"]["id"] == *id) {
+        if offer["resources"].as_array()?.iter().any(|resource| resource["disk"]["persistence"]["id"] == *id)
+        {
             return Some(offer);
         }
         accept(scheduler, &offer, &[]);
@@ -201,9 +202,9 @@ fn volumes_are_mounted_for_the_users_of_tasks_and_groups() {
 fn tasks_share_a_volume_only_if_it_is_a_shared_one() {
     needs!();
     let cluster = Cluster::start();
-    let (own, mut shared) = (volume("own", "data"), volume("shared", "data"));
+    let (exclusive, mut shared) = (volume("own", "data"), volume("shared", "data"));
     shared["shared"] = json!({});
-    create(&cluster, &own);
+    create(&cluster, &exclusive);
     create(&cluster, &shared);
     let mut db = scheduler(&cluster);
     start(&mut db, "reader", &shared, "until test -e data/news; do sleep 0.05; done", |_| {});
@@ -214,11 +215,11 @@ fn tasks_share_a_volume_only_if_it_is_a_shared_one() {
 
     // The volume of a removed framework is offered at once, while its task still writes to it.
     let slow = "trap 'sleep 1.5; rm data/lock; exit' TERM; touch data/lock; while :; do sleep 0.05; done";
-    start(&mut db, "slow", &own, slow, |_| {});
+    start(&mut db, "slow", &exclusive, slow, |_| {});
     eventually("the lock", || directory(&cluster, "own").join("lock").exists().then_some(()));
     db.send(json!({"type": "TEARDOWN"}));
     let mut next = scheduler(&cluster);
-    start(&mut next, "next", &own, "test ! -e data/lock", |_| {});
+    start(&mut next, "next", &exclusive, "test ! -e data/lock", |_| {});
     expect_finished(&mut next, "next");
 }
 

@@ -275,7 +275,7 @@ fn database_volume_is_resized_and_restored_from_the_trash() {
     let trashed = || {
         eventually("a volume in the trash", || {
             let all = fixture.volume(&["list"]);
-            let found = all["volumes"].as_array()?.iter().find(|one| one["state"] == "trashed")?;
+            let found = all["volumes"].as_array()?.iter().find(|volume| volume["state"] == "trashed")?;
             found["id"].as_str().map(str::to_owned)
         })
     };
@@ -315,7 +315,7 @@ fn directories_of_mesos_are_copied_to_the_instances_of_an_app() {
     }
     let orphans = || {
         let all = fixture.volume(&["list"])["volumes"].as_array().cloned().unwrap_or_default();
-        all.iter().filter(|one| one["state"] == "orphaned" && one["role"] == "old/eu").count()
+        all.iter().filter(|volume| volume["state"] == "orphaned" && volume["role"] == "old/eu").count()
     };
     assert_eq!(orphans(), 4);
     let volumes = ["--volume=data,10", "--volume=wal,10"];

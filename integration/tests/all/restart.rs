@@ -22,8 +22,8 @@ fn setup() -> (Cluster, Registry, String) {
 
 /// The processes of a task on the host.
 fn processes(task: &str, scheduler: &Scheduler) -> BTreeSet<(u32, u64)> {
-    let of_framework = processes_with(&format!("MESOS_FRAMEWORK_ID={}", scheduler.id()));
-    processes_with(&format!("MESOS_EXECUTOR_ID={task}")).intersection(&of_framework).copied().collect()
+    let framework_processes = processes_with(&format!("MESOS_FRAMEWORK_ID={}", scheduler.id()));
+    processes_with(&format!("MESOS_EXECUTOR_ID={task}")).intersection(&framework_processes).copied().collect()
 }
 
 /// Starts long-running tasks, with an image and without, and returns their processes.
@@ -209,7 +209,10 @@ fn agent_crash_during_launches_yields_one_terminal_update_per_task() {
         // The task runs or has ended, and either is reported.
         let ended = scheduler.wait(&format!("news of {name}"), |event| {
             let status = &event["update"]["status"];
-            let state = status["state"].as_str().filter(|_| status["task_id"]["value"] == name)?;
+            if status["task_id"]["value"] != name {
+                return None;
+            }
+            let state = status["state"].as_str()?;
             let ended = integration::task::is_terminal(state);
             (ended || state == "TASK_RUNNING").then_some(ended)
         });

@@ -42,12 +42,12 @@ fn assert_fails(output: CommandOutput, part: &str) {
 /// All regular files below a directory.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let of_entry = |entry: fs::DirEntry| match entry.file_type() {
+    let files_in_entry = |entry: fs::DirEntry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => files(&entry.path()),
         Ok(kind) if kind.is_file() => vec![entry.path()],
         _ => Vec::new(),
     };
-    entries.flat_map(of_entry).collect()
+    entries.flat_map(files_in_entry).collect()
 }
 
 fn events(stream: &Stream) -> String {
@@ -102,9 +102,9 @@ fn secrets_never_appear_in_plaintext() {
     });
     let (marathon, chronos) = (Marathon::start(&cluster, &[]), Chronos::start(&cluster, &[]));
     let subscribe = Request::post("/api/v1", &json!({"type": "SUBSCRIBE"}));
-    let of_master = subscribe.stream(cluster.master()).unwrap().1.or_fail("a stream");
-    let of_marathon = Request::new("GET", "/v2/events").header("Accept", "text/event-stream");
-    let of_marathon = of_marathon.events(marathon.address()).unwrap();
+    let master_events = subscribe.stream(cluster.master()).unwrap().1.or_fail("a stream");
+    let events_request = Request::new("GET", "/v2/events").header("Accept", "text/event-stream");
+    let marathon_events = events_request.events(marathon.address()).unwrap();
     set(&cluster, "/shop/db", CANARY).expect(0);
     start_workloads(&marathon, &chronos);
     run_check(&cluster).expect(0);
@@ -117,9 +117,9 @@ fn secrets_never_appear_in_plaintext() {
     let app = marathon.wait_healthy("shop/web", 1).remove(0);
     cluster.cli(&["exec", &app, "--", "sh", "-c", CHECK]).wait().expect(0);
 
-    let of_master_pages = ["/state", "/tasks", "/frameworks", "/flags", "/secrets", "/registrar(1)/registry"];
+    let master_pages = ["/state", "/tasks", "/frameworks", "/flags", "/secrets", "/registrar(1)/registry"];
     let pages = [
-        (cluster.master(), &of_master_pages[..]),
+        (cluster.master(), &master_pages[..]),
         (cluster.agent(), &["/state", "/containers", "/flags"]),
         (marathon.address(), &["/v2/apps?embed=apps.tasks", "/v2/groups", "/v2/pods/::status", "/v2/queue"]),
         (chronos.address(), &["/v1/scheduler/jobs"]),
@@ -133,7 +133,7 @@ fn secrets_never_appear_in_plaintext() {
         let state = post(server, "/api/v1", &json!({"type": "GET_STATE"})).expect(200).text();
         assert!(state.contains("shop/db") && !leaks_in(state.as_bytes()), "{state}");
     }
-    for (stream, expected) in [(&of_master, "TASK_ADDED"), (&of_marathon, "status_update_event")] {
+    for (stream, expected) in [(&master_events, "TASK_ADDED"), (&marathon_events, "status_update_event")] {
         let seen = events(stream);
         assert!(seen.contains(expected) && !leaks_in(seen.as_bytes()), "{seen}");
     }
@@ -185,12 +185,12 @@ fn tasks_and_executors_get_the_secrets_of_their_path() {
     }
 
     // An executor is recognised by its reference, also when the value has changed and only the agent knew it.
-    let mut own =
+    let mut custom_executor =
         executor("own", scheduler.id(), Some(shell(r#"[ "$S" = anna ] && touch checked; exec sleep 1000"#)));
-    own["command"]["environment"] = variable(&user);
+    custom_executor["command"]["environment"] = variable(&user);
     let launch = |scheduler: &mut integration::Scheduler, id: &str| {
         scheduler.start(|offer| {
-            let mut task = task_of(&own, id, offer);
+            let mut task = task_of(&custom_executor, id, offer);
             task["labels"] = at("/shop");
             task
         });

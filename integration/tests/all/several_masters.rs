@@ -25,8 +25,8 @@ fn start_sleeper(scheduler: &mut Scheduler, name: &str) -> BTreeSet<(u32, u64)> 
 }
 
 fn processes(scheduler: &Scheduler, task: &str) -> BTreeSet<(u32, u64)> {
-    let of_framework = processes_with(&format!("MESOS_FRAMEWORK_ID={}", scheduler.id()));
-    processes_with(&format!("MESOS_EXECUTOR_ID={task}")).intersection(&of_framework).copied().collect()
+    let framework_processes = processes_with(&format!("MESOS_FRAMEWORK_ID={}", scheduler.id()));
+    processes_with(&format!("MESOS_EXECUTOR_ID={task}")).intersection(&framework_processes).copied().collect()
 }
 
 /// Follows the leadership to a master: waits until the agent is registered there, and subscribes the scheduler.

@@ -70,9 +70,9 @@ fn calls_need_the_id_of_their_stream() {
     assert_eq!(send(&unknown, Some(scheduler.stream_id())), 400);
     let subscribe = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": framework()}});
     assert_eq!(send(&subscribe, Some(scheduler.stream_id())), 400);
-    let (top, own) = (json!({"value": "a"}), json!({"value": "b"}));
+    let (top, inner) = (json!({"value": "a"}), json!({"value": "b"}));
     let mut info = framework();
-    info["id"] = own;
+    info["id"] = inner;
     let mismatch = json!({"type": "SUBSCRIBE", "framework_id": top, "subscribe": {"framework_info": info}});
     assert_eq!(send(&mismatch, None), 400);
     let mut scheduler = scheduler;

@@ -154,8 +154,8 @@ fn many_sessions_leave_nothing_behind() {
         let open = |number: usize| match number % 5 {
             0..3 => exec(cluster, &["--", "echo", "hello"]),
             _ => {
-                let own = format!("--env=NUMBER=dropped-{number}");
-                exec(cluster, &["--env=SESSION=dropped", &own, "--", "sleep", "1000"])
+                let env_flag = format!("--env=NUMBER=dropped-{number}");
+                exec(cluster, &["--env=SESSION=dropped", &env_flag, "--", "sleep", "1000"])
             }
         };
         let jobs: Vec<TestCommand> = (0..10).map(open).collect();
@@ -165,8 +165,8 @@ fn many_sessions_leave_nothing_behind() {
                 // One session is dropped while it starts, one while its command runs.
                 3 => drop(job),
                 _ => {
-                    let own = format!("NUMBER=dropped-{number}");
-                    eventually("its command runs", || (!processes_with(&own).is_empty()).then_some(()));
+                    let variable = format!("NUMBER=dropped-{number}");
+                    eventually("its command runs", || (!processes_with(&variable).is_empty()).then_some(()));
                     drop(job);
                 }
             }

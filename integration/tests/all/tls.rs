@@ -239,8 +239,10 @@ fn clients_without_a_certificate_are_refused_if_it_is_required() {
     flags.push("--ssl_require_client_cert".to_owned());
     cluster.launch_master();
     let url = format!("https://{}/health", cluster.master());
-    let own = authority.issue("operator", "DNS:operator");
-    eventually("the master answers", || (curl(authority, Some(&own), &url, &[]).code == 0).then_some(()));
+    let operator = authority.issue("operator", "DNS:operator");
+    eventually("the master answers", || {
+        (curl(authority, Some(&operator), &url, &[]).code == 0).then_some(())
+    });
     let stranger = Authority::new(&cluster.path("tls"), "stranger");
     let foreign = stranger.issue("foreign", "DNS:operator");
     let expired = authority.sign("expired", "DNS:operator", Validity::Expired);
@@ -250,7 +252,7 @@ fn clients_without_a_certificate_are_refused_if_it_is_required() {
         assert_eq!(answer.body, "", "{certificate:?}");
     }
     let mut arguments = vec!["agents".to_owned(), "list".to_owned()];
-    arguments.extend(own.flags(authority));
+    arguments.extend(operator.flags(authority));
     cluster.cli(&arguments).wait().expect(0);
 }
 
@@ -358,17 +360,17 @@ fn unusable_tls_flags_prevent_the_start() {
     needs!("openssl");
     let cluster = Cluster::empty(Options::default());
     let certificates = Certificates::of(&cluster);
-    let (authority, own) = (&certificates.authority, &certificates.master);
-    let other = Certificate { cert: own.cert.clone(), key: certificates.agent.key.clone() };
-    let nothing = Certificate { cert: cluster.path("nothing"), key: own.key.clone() };
-    let key_twice = Certificate { cert: own.key.clone(), key: own.key.clone() };
+    let (authority, valid) = (&certificates.authority, &certificates.master);
+    let other = Certificate { cert: valid.cert.clone(), key: certificates.agent.key.clone() };
+    let nothing = Certificate { cert: cluster.path("nothing"), key: valid.key.clone() };
+    let key_twice = Certificate { cert: valid.key.clone(), key: valid.key.clone() };
     let mut master = vec![
         (other.flags(authority), "--ssl_key_file="),
         (nothing.flags(authority), "--ssl_cert_file="),
         (key_twice.flags(authority), "there is no certificate in it"),
         (trust_flags(authority), "--ssl_enabled needs --ssl_cert_file and --ssl_key_file"),
     ];
-    let mut without = own.flags(authority);
+    let mut without = valid.flags(authority);
     without.remove(1);
     without.push("--ssl_require_client_cert".to_owned());
     master.push((without, "--ssl_require_client_cert needs --ssl_ca_file"));
@@ -384,7 +386,7 @@ fn unusable_tls_flags_prevent_the_start() {
     // All peers have certificates, so --insecure isn't needed beyond the loopback interface.
     let mut arguments =
         vec!["master".to_owned(), "--ip=192.0.2.77".to_owned(), "--registry=in_memory".to_owned()];
-    arguments.extend(own.flags(authority));
+    arguments.extend(valid.flags(authority));
     let error = cluster.tepui(&arguments).wait().expect(2).stderr;
     assert!(error.contains("turn authentication on"), "{error}");
     arguments.push("--ssl_require_client_cert".to_owned());
@@ -399,8 +401,8 @@ fn agents_and_schedulers_follow_several_masters_over_tls() {
     let cluster = Cluster::empty(Options::default());
     let authority = Authority::new(&cluster.path("tls"), "authority");
     // All servers of this test process have the same IP address.
-    let own = authority.issue("all", &format!("IP:{},DNS:localhost", cluster.master().ip()));
-    let mut flags = own.flags(&authority);
+    let certificate = authority.issue("all", &format!("IP:{},DNS:localhost", cluster.master().ip()));
+    let mut flags = certificate.flags(&authority);
     flags.push("--ssl_support_downgrade".to_owned());
     let texts: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut masters = Masters::start(3, &texts);

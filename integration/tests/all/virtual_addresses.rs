@@ -70,14 +70,15 @@ type Distribution = BTreeMap<String, usize>;
 /// Opens this many connections on a host, and closes each when its instance has answered.
 fn spread(host: &Host, at: SocketAddr, count: usize) -> Distribution {
     let open = || -> Vec<String> {
-        let name = |session: io::Result<Session>| session.map_or_else(|_| String::new(), |one| one.instance);
+        let name =
+            |session: io::Result<Session>| session.map_or_else(|_| String::new(), |session| session.instance);
         (0..count / THREADS).map(|_| name(Session::open(at))).collect()
     };
     let names = host.run(|| {
         // They inherit the host's network.
         thread::scope(|scope| {
             let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(open)).collect();
-            threads.into_iter().flat_map(|one| one.join().or_fail("a client")).collect::<Vec<_>>()
+            threads.into_iter().flat_map(|client| client.join().or_fail("a client")).collect::<Vec<_>>()
         })
     });
     let mut distribution = Distribution::new();
@@ -145,9 +146,9 @@ impl Fixture {
     fn address(&self, name: &str, instances: usize) -> SocketAddr {
         eventually(format!("{name} has {instances} instances"), || {
             let all = self.shown();
-            let own = all.iter().find(|address| address["name"] == name)?;
-            let is_complete = own["backends"].as_array()?.len() == instances;
-            let at = format!("{}:{}", own["address"].as_str()?, own["port"]);
+            let vip = all.iter().find(|address| address["name"] == name)?;
+            let is_complete = vip["backends"].as_array()?.len() == instances;
+            let at = format!("{}:{}", vip["address"].as_str()?, vip["port"]);
             is_complete.then(|| at.parse().or_fail(at))
         })
     }
@@ -260,7 +261,8 @@ fn vips_survive_agent_restarts_and_firewall_flushes() {
     wait("both addresses work on both hosts");
     let mut sessions: Vec<Session> =
         hosts.iter().map(|host| host.run(|| Session::open(fixed)).or_fail("a connection")).collect();
-    let mut use_sessions = || sessions.iter_mut().for_each(|one| one.exchange("still there").or_fail("it"));
+    let mut use_sessions =
+        || sessions.iter_mut().for_each(|session| session.exchange("still there").or_fail("it"));
 
     fixture.nodes.agents.iter_mut().for_each(Cluster::kill_agent);
     use_sessions();

@@ -29,7 +29,8 @@ fn keeper(cluster: &Cluster) -> u32 {
     eventually("one keeper", || {
         let processes = cluster.scope().processes();
         let mut keepers = processes.iter().filter(|(_, line)| line.contains("supervise"));
-        keepers.next().filter(|_| keepers.next().is_none()).map(|(pid, _)| *pid)
+        let (pid, _) = keepers.next()?;
+        keepers.next().is_none().then_some(*pid)
     })
 }
 

@@ -139,8 +139,9 @@ fn with_tls_both_directions_have_verified_certificates() {
     needs!("python3", "openssl");
     let mut cluster = Cluster::empty(Options::default());
     let authority = Authority::new(&cluster.path(""), "ca");
-    let own = authority.issue("master", &format!("IP:{}", cluster.master().ip()));
-    cluster.options().master = [own.flags(&authority), vec!["--ssl_require_client_cert".to_owned()]].concat();
+    let certificate = authority.issue("master", &format!("IP:{}", cluster.master().ip()));
+    cluster.options().master =
+        [certificate.flags(&authority), vec!["--ssl_require_client_cert".to_owned()]].concat();
     cluster.launch_master();
     eventually("the master leads", || cluster.master_process().log().contains("leading").then_some(()));
     let master = cluster.master();

@@ -84,7 +84,7 @@ fn valid_messages(driver: &RawDriver, framework: &str) -> Vec<(String, Vec<u8>)>
         ("message", json!({"agent_id": value("a"), "executor_id": value("x"), "data": "aGk="})),
         ("revive", json!({})),
     ];
-    let of_call = |(name, fields): (&str, Value)| {
+    let call_message = |(name, fields): (&str, Value)| {
         (
             CALL.to_owned(),
             call(&json!({"type": name.to_uppercase(), "framework_id": value("fuzzed"), name: fields})),
@@ -107,7 +107,7 @@ fn valid_messages(driver: &RawDriver, framework: &str) -> Vec<(String, Vec<u8>)>
         ("ExecutorToFramework", data),
     ];
     let internal = internal.map(|(name, body)| (format!("mesos.internal.{name}Message"), body));
-    calls.map(of_call).into_iter().chain(internal).collect()
+    calls.map(call_message).into_iter().chain(internal).collect()
 }
 
 #[test]

@@ -65,11 +65,11 @@ fn callbacks(lines: &[String]) -> Vec<String> {
 #[track_caller]
 fn compare(tepui: SocketAddr, mesos: &RealMesos, scenario: fn(SocketAddr) -> Vec<Vec<String>>) {
     let play = |master| scenario(master).iter().map(|lines| callbacks(lines)).collect::<Vec<_>>();
-    let (own, real) = std::thread::scope(|scope| {
+    let (actual, real) = std::thread::scope(|scope| {
         let real = scope.spawn(|| play(mesos.master()));
         (play(tepui), real.join().or_fail("the scenario with Mesos"))
     });
-    assert!(own == real, "tepui: {own:#?}\nMesos: {real:#?}");
+    assert!(actual == real, "tepui: {actual:#?}\nMesos: {real:#?}");
     assert!(real.iter().all(|callbacks| !callbacks.is_empty()), "{real:?}");
 }
 
@@ -244,14 +244,14 @@ fn leader_failover_callbacks_match_mesos() {
 
     let mut masters = Masters::start(2, &[]);
     let _agent = masters.agent(Options::default());
-    let own = across_leaders(&masters.url(), || masters.kill(masters.leader()));
+    let actual = across_leaders(&masters.url(), || masters.kill(masters.leader()));
     // The driver repeats its subscription at random times until it has an answer, and a repeated one rescinds offers.
-    let [own, real] = [own, real].map(|driver| {
+    let [actual, real] = [actual, real].map(|driver| {
         let mut all = callbacks(&driver.end("stop"));
         all.retain(|callback| callback != "offerRescinded");
         all
     });
-    assert_eq!(own, real);
+    assert_eq!(actual, real);
 }
 
 #[test]
@@ -262,9 +262,9 @@ fn reservations_and_volumes_use_the_legacy_mesos_format() {
     let cluster =
         Cluster::start_with(Options { resources: Some(resources.to_owned()), ..Options::default() });
     let mesos = RealMesos::start(&[&format!("resources={resources}")]);
-    let [own, real] = [cluster.master(), mesos.master()].map(Driver::reserving).map(|mut driver| {
+    let [actual, real] = [cluster.master(), mesos.master()].map(Driver::reserving).map(|mut driver| {
         driver.wait_for("done");
         std::mem::take(&mut driver.lines)
     });
-    assert!(own == real, "tepui: {own:#?}\nMesos: {real:#?}");
+    assert!(actual == real, "tepui: {actual:#?}\nMesos: {real:#?}");
 }

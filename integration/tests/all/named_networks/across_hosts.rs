@@ -98,9 +98,9 @@ fn apps_reach_each_other_on_other_hosts_but_not_in_other_networks() {
     }
 
     let explained = nodes.master.cli(&["network", "explain", &web[0].id]).wait().expect(0).stdout;
-    let own = web[0].addresses.iter().map(ToString::to_string);
+    let addresses = web[0].addresses.iter().map(ToString::to_string);
     let words = ["eth0", "eth1", "nw-vnet1", "nw-vnet3", "192.168.0.1", "gateway", "host", "outside"];
-    for word in words.map(str::to_owned).into_iter().chain(own) {
+    for word in words.map(str::to_owned).into_iter().chain(addresses) {
         assert!(explained.contains(&word), "{word}:\n{explained}");
     }
 

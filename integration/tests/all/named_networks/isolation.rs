@@ -78,7 +78,7 @@ fn start_apps(marathon: &Marathon, image: &str, targets: &mut Targets) -> Vec<In
         post(marathon.address(), "/v2/apps", &app).expect(201);
     }
     let shop = instances(marathon, "shop/web", 2);
-    targets.open.extend(shop.iter().flat_map(|own| [own.server(0), own.published()]));
+    targets.open.extend(shop.iter().flat_map(|instance| [instance.server(0), instance.published()]));
     targets.open.extend([SHOP_VIP, SHARED_VIP].map(|vip| vip.parse::<SocketAddr>().or_fail(vip)));
     targets.blocked.push(BANK_VIP.parse().or_fail(BANK_VIP));
     for (other, count) in [("bank/db", 2), ("bank/api", 1), ("tools", 1)] {
@@ -114,14 +114,14 @@ fn isolation_tracks_policy_and_host_changes_and_survives_restarts() {
     let shop = start_apps(&marathon, &image, &mut targets);
     let Targets { open, mut blocked } = targets;
     let everything = [&open[..], &blocked].concat();
-    shop.iter().for_each(|own| expect_reach(own, &everything, &[]));
+    shop.iter().for_each(|instance| expect_reach(instance, &everything, &[]));
     assert!(!hosts[1].shell("nft list tables").contains("isolation"));
 
     set_policy(&nodes.master, "shop", &[]);
-    for own in &shop {
-        expect_reach(own, &[], &blocked);
-        expect_reach(own, &open, &blocked);
-        assert_eq!(get_index(own.published()).as_ref(), Some(&own.id), "replies pass");
+    for instance in &shop {
+        expect_reach(instance, &[], &blocked);
+        expect_reach(instance, &open, &blocked);
+        assert_eq!(get_index(instance.published()).as_ref(), Some(&instance.id), "replies pass");
     }
 
     // The rules are there before a container's first packet, also in the bridge network.
@@ -140,8 +140,8 @@ fn isolation_tracks_policy_and_host_changes_and_survives_restarts() {
         host.shell("nft flush ruleset");
         agent.start_agent();
     }
-    for own in [&shop[0], &shop[1], &probe] {
-        expect_reach(own, &[hosts[3].socket(PORT), hosts[4].socket(PORT)], &blocked);
+    for instance in [&shop[0], &shop[1], &probe] {
+        expect_reach(instance, &[hosts[3].socket(PORT), hosts[4].socket(PORT)], &blocked);
     }
     nodes.master.start_master();
 
@@ -149,7 +149,7 @@ fn isolation_tracks_policy_and_host_changes_and_survives_restarts() {
         Cluster::empty(Options { host: Some(hosts[4].clone()), ..nodes.agents[0].options().clone() });
     late.start_agent();
     blocked.push(hosts[4].socket(PORT));
-    shop.iter().for_each(|own| expect_reach(own, &open, &blocked));
+    shop.iter().for_each(|instance| expect_reach(instance, &open, &blocked));
     let explained = nodes.master.cli(&["network", "explain", &shop[0].id]).wait().expect(0).stdout;
     assert!(explained.contains("workload policy of /shop"), "{explained}");
 
@@ -161,5 +161,5 @@ fn isolation_tracks_policy_and_host_changes_and_survives_restarts() {
     expect_reach(&shop[0], &[], &blocked);
 
     set_policy(&nodes.master, "shop", &["cluster-access"]);
-    [&shop[0], &shop[1], &probe].into_iter().for_each(|own| expect_reach(own, &blocked, &[]));
+    [&shop[0], &shop[1], &probe].into_iter().for_each(|instance| expect_reach(instance, &blocked, &[]));
 }

@@ -53,7 +53,7 @@ impl Instance {
             text.parse::<Ipv4Addr>().or_fail(text)
         };
         let addresses: Vec<Ipv4Addr> =
-            list("ipAddresses").iter().map(|one| address(&one["ipAddress"])).collect();
+            list("ipAddresses").iter().map(|entry| address(&entry["ipAddress"])).collect();
         let id = task["id"].as_str().or_fail("an id").to_owned();
         let first = *addresses.first().or_fail(format!("an address of {task}"));
         let ports = list("ports").iter().filter_map(|port| port.as_u64()?.try_into().ok()).collect();

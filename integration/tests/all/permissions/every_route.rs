@@ -53,7 +53,7 @@ fn refused_calls(shop: &Shop, server: &str) -> Value {
         "list_files": {"path": path}, "read_file": {"path": format!("{path}/stdout"), "offset": 0},
     });
     let cpus = json!([{"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}}]);
-    let of_master = json!({
+    let master_calls = json!({
         "update_weights": {"weight_infos": [{"role": "shop", "weight": 2}]},
         "update_quota": {"quota_configs": [{"role": "shop", "limits": {"cpus": {"value": 1}}}]},
         "set_quota": {"quota_request": {"role": "shop", "guarantee": cpus}}, "remove_quota": {"role": "shop"},
@@ -69,21 +69,21 @@ fn refused_calls(shop: &Shop, server: &str) -> Value {
         "reactivate_agent": {"agent_id": agent}, "mark_agent_gone": {"agent_id": agent},
         "teardown": {"framework_id": {"value": shop.scheduler.id()}},
     });
-    let [own, hidden] = [0, 1].map(|index| json!({"container_id": {"value": shop.containers[index]}}));
+    let [visible, hidden] = [0, 1].map(|index| json!({"container_id": {"value": shop.containers[index]}}));
     let nested = |parent: &Value| json!({"container_id": {"value": "n", "parent": parent["container_id"]}, "command": {"value": "true"}});
     let provider = json!({"info": {"type": "t", "name": "n"}});
-    let of_agent = json!({
-        "launch_nested_container": nested(&own), "launch_nested_container_session": nested(&own),
+    let agent_calls = json!({
+        "launch_nested_container": nested(&visible), "launch_nested_container_session": nested(&visible),
         "launch_container": {"container_id": {"value": "s"}, "command": {"value": "true"}, "resources": cpus},
         "wait_container": hidden, "wait_nested_container": nested(&hidden), "attach_container_output": hidden,
-        "attach_container_input": {"type": "CONTAINER_ID", "container_id": own["container_id"]},
-        "kill_container": own, "kill_nested_container": nested(&own),
-        "remove_container": own, "remove_nested_container": nested(&own), "prune_images": {},
+        "attach_container_input": {"type": "CONTAINER_ID", "container_id": visible["container_id"]},
+        "kill_container": visible, "kill_nested_container": nested(&visible),
+        "remove_container": visible, "remove_nested_container": nested(&visible), "prune_images": {},
         "add_resource_provider_config": provider, "update_resource_provider_config": provider,
         "remove_resource_provider_config": {"type": "t", "name": "n"},
         "mark_resource_provider_gone": {"resource_provider_id": {"value": "p"}},
     });
-    let more = if server == "master" { of_master } else { of_agent };
+    let more = if server == "master" { master_calls } else { agent_calls };
     calls.as_object_mut().or_fail("calls").extend(more.as_object().or_fail("calls").clone());
     calls
 }
@@ -146,13 +146,13 @@ fn snapshot(shop: &Shop) -> BTreeMap<String, Value> {
     let get = |path: &str| shop.get("ops", path).expect(200);
     let pages = ["/access", "/networks", "/quota", "/weights", "/maintenance/schedule", "/tasks"];
     let mut all: BTreeMap<_, _> = pages.into_iter().map(|path| (path.to_owned(), get(path).json())).collect();
-    let (state, of_agent) = (get("/state").json(), format!("/agent/{}", shop.agent));
+    let (state, agent_path) = (get("/state").json(), format!("/agent/{}", shop.agent));
     for field in ["active", "deactivated", "reserved_resources"] {
         all.insert(field.to_owned(), state["slaves"][0][field].clone());
     }
     all.insert("ended frameworks".to_owned(), state["completed_frameworks"].clone());
-    all.insert("agent".to_owned(), get(&format!("{of_agent}/state")).json()["frameworks"].clone());
-    for path in ["/logging/toggle".to_owned(), format!("{of_agent}/logging/toggle")] {
+    all.insert("agent".to_owned(), get(&format!("{agent_path}/state")).json()["frameworks"].clone());
+    for path in ["/logging/toggle".to_owned(), format!("{agent_path}/logging/toggle")] {
         all.insert(path.clone(), get(&path).text().into());
     }
     all

@@ -87,8 +87,10 @@ fn tokens_cannot_exceed_their_issuers_rights_and_sign_ins_are_audited() {
     let entries = eventually("three entries are written", || {
         shop.get("ops", "/audit?q=SIGN_").json()["entries"].as_array().filter(|all| all.len() == 3).cloned()
     });
-    let entries: Vec<_> =
-        entries.iter().map(|one| json!([one["action"], one["who"], one["target"], one["allowed"]])).collect();
+    let entries: Vec<_> = entries
+        .iter()
+        .map(|entry| json!([entry["action"], entry["who"], entry["target"], entry["allowed"]]))
+        .collect();
     let expected = json!([
         ["SIGN_OUT", "vera", "vera", true],
         ["SIGN_IN", "vera", "vera", true],

@@ -56,18 +56,21 @@ impl Shop {
         }
         let (all, key) = (file(&cluster, "logins", &lines.concat()), file(&cluster, "key", KEY));
         let flags = |logins: &str, more: &[&str]| -> Vec<String> {
-            let own =
+            let file_flags =
                 [format!("--{logins}={}", all.display()), format!("--jwt_secret_key={}", key.display())];
             let realms = ["--authenticate_http_readwrite", "--authenticate_http_readonly"];
-            own.into_iter().chain(realms.iter().chain(more).map(|flag| (*flag).to_owned())).collect()
+            file_flags.into_iter().chain(realms.iter().chain(more).map(|flag| (*flag).to_owned())).collect()
         };
         cluster.options().master = flags("credentials", master_flags);
         cluster.options().agent = flags("http_credentials", agent_flags);
         cluster.start_master();
         cluster.launch_agent();
-        let subscribe = |info| match master_flags.contains(&FRAMEWORK_LOGINS) {
-            true => Scheduler::subscribe_as(cluster.master(), info, login("ops", "hush-ops")),
-            false => Scheduler::subscribe(cluster.master(), info),
+        let subscribe = |info| {
+            if master_flags.contains(&FRAMEWORK_LOGINS) {
+                Scheduler::subscribe_as(cluster.master(), info, login("ops", "hush-ops"))
+            } else {
+                Scheduler::subscribe(cluster.master(), info)
+            }
         };
         let mut scheduler = subscribe(framework());
         let offer = scheduler.offer();
@@ -119,7 +122,7 @@ impl Shop {
     }
 
     fn login(&self, name: &str) -> &str {
-        &self.logins[PEOPLE.iter().position(|one| *one == name).or_fail(name)]
+        &self.logins[PEOPLE.iter().position(|person| *person == name).or_fail(name)]
     }
 
     /// Runs a command of two words, such as `task logs`, with a person's login.

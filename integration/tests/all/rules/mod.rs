@@ -156,9 +156,10 @@ fn every_test_is_run() {
         let tests = format!("{}tests/", directory(&package, "manifest_path"));
         let built = |target: &&Value| all(target, "kind").any(|kind| kind == "lib" || kind == "bin");
         let untested = all(&package, "targets").filter(built).filter(|target| target["test"] == false);
-        for own in untested.map(|target| directory(target, "src_path")) {
-            let marked =
-                sources.iter().filter(|(name, text)| name.starts_with(&own) && text.contains("#[test]"));
+        for source_dir in untested.map(|target| directory(target, "src_path")) {
+            let marked = sources
+                .iter()
+                .filter(|(name, text)| name.starts_with(&source_dir) && text.contains("#[test]"));
             for (name, _) in marked {
                 let (_, file) = name.split_once("/src/").unwrap_or(("", name));
                 let include = format!("#[path = \"../../src/{file}\"]");

@@ -13,7 +13,9 @@ use super::site::{Site, Size, start_first_server};
 fn listed(output: &CommandOutput) -> BTreeSet<String> {
     let status: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
     let problems = status["problems"].as_array().into_iter().flatten();
-    problems.map(|one| format!("{} {}", one["kind"], one["subject"]["name"]).replace('"', "")).collect()
+    problems
+        .map(|problem| format!("{} {}", problem["kind"], problem["subject"]["name"]).replace('"', ""))
+        .collect()
 }
 
 #[test]

@@ -37,7 +37,10 @@ fn get(site: &Site, gateway: &str, path: &str) -> Value {
     let request = Https::get(&site.user, &format!("https://{gateway}{path}")).with("--oauth2-bearer", &token);
     eventually(path, || {
         let response = request.send();
-        serde_json::from_str(&response.text).ok().filter(|_| response.status == 200)
+        if response.status != 200 {
+            return None;
+        }
+        serde_json::from_str(&response.text).ok()
     })
 }
 
@@ -91,9 +94,10 @@ fn taken_ports_can_be_moved_and_joined_hosts_learn_them() {
 
     // The cluster has stored its ports, and a running agent follows a change.
     stop(&server);
-    let own = &line[line.find("--dns_http_port").or_fail("the host's own ports")..];
-    server
-        .start(&format!("tepui server --agent --resources=cpus:0 --master_port=6050 --dns_port=6053 {own}"));
+    let host_ports = &line[line.find("--dns_http_port").or_fail("the host's own ports")..];
+    server.start(&format!(
+        "tepui server --agent --resources=cpus:0 --master_port=6050 --dns_port=6053 {host_ports}"
+    ));
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
     assert_name_resolves(&site);
 
@@ -120,10 +124,10 @@ fn components_get_their_flags_and_the_clusters_defaults() {
     assert_eq!(master()["roles"], Value::Null);
     assert_eq!(master()["refused_rate_limit"], "100/10mins");
     assert_eq!(get(&site, &gateway, "/marathon/v2/info")["marathon_config"]["mesos_role"], "web");
-    let own = agent_flags(&site, &server, &server);
-    assert_eq!(own["container_network_mtu"], "1300");
-    assert_eq!(own["container_logger"], "sandbox");
-    assert_eq!(own["pulls_keep_min_free_disk"], "true");
+    let server_agent = agent_flags(&site, &server, &server);
+    assert_eq!(server_agent["container_network_mtu"], "1300");
+    assert_eq!(server_agent["container_logger"], "sandbox");
+    assert_eq!(server_agent["pulls_keep_min_free_disk"], "true");
     assert_eq!(agent_flags(&site, &server, &agent)["container_logger"], "rotate");
 
     for flag in ["--defaults=legacy", ""] {

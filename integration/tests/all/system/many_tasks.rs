@@ -132,8 +132,8 @@ impl SchedulerView {
         let amount = |name: &str| {
             let resources = offer["resources"].as_array().into_iter().flatten();
             resources
-                .filter(|one| one["name"] == name)
-                .filter_map(|one| one["scalar"]["value"].as_f64())
+                .filter(|resource| resource["name"] == name)
+                .filter_map(|resource| resource["scalar"]["value"].as_f64())
                 .sum()
         };
         let (cpus, mem): (f64, f64) = (amount("cpus"), amount("mem"));

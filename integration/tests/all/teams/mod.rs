@@ -51,21 +51,22 @@ impl TeamCluster {
         let logins = file("logins", &NAMES.map(|name| format!("{name} {SECRET}\n")).concat());
         let key = format!("--jwt_secret_key={}", file("key", KEY));
         let flags = |name: &str, logins_flag: &str| {
-            let own = file(name, &format!("{name} {SECRET}"));
-            [format!("--credential={own}"), format!("--{logins_flag}={logins}"), key.clone()]
+            let credential = file(name, &format!("{name} {SECRET}"));
+            [format!("--credential={credential}"), format!("--{logins_flag}={logins}"), key.clone()]
         };
-        let [of_marathon, of_chronos] =
+        let [marathon_flags, chronos_flags] =
             ["marathon", "chronos"].map(|name| [&flags(name, "http_credentials")[..], api_flags].concat());
-        let of_gateway = flags("gateway", "credentials");
+        let gateway_flags = flags("gateway", "credentials");
         let realms =
             ["readonly", "readwrite", "frameworks"].map(|realm| format!("--authenticate_http_{realm}"));
-        cluster.options().master = [&realms, &of_gateway[1..], master_flags, api_flags].concat();
+        cluster.options().master = [&realms, &gateway_flags[1..], master_flags, api_flags].concat();
         cluster.start_master();
         cluster.start_agent();
         let (marathon, chronos) =
-            (Marathon::start(&cluster, &of_marathon), Chronos::start(&cluster, &of_chronos));
-        let of_gateway = [&of_gateway[..], &[format!("--chronos=http://{}", chronos.address())]].concat();
-        let gateway = Gateway::start_at(gateway.0, gateway.1, &cluster, &marathon, &of_gateway);
+            (Marathon::start(&cluster, &marathon_flags), Chronos::start(&cluster, &chronos_flags));
+        let gateway_flags =
+            [&gateway_flags[..], &[format!("--chronos=http://{}", chronos.address())]].concat();
+        let gateway = Gateway::start_at(gateway.0, gateway.1, &cluster, &marathon, &gateway_flags);
         let teams = TeamCluster { gateway, chronos, marathon, cluster };
         for (who, role, path) in [
             ("ops", "admin", "/"),

@@ -144,7 +144,7 @@ fn create_team(teams: &TeamCluster, group: &str) -> [(&'static str, String); 5] 
     let task = eventually("the app runs", || {
         let app = get("ops", marathon, &format!("/v2/apps/{group}/web")).json()["app"].take();
         let is_deployed = app["tasksRunning"] == 1 && app["deployments"] == json!([]);
-        Some(app["tasks"][0]["id"].as_str().filter(|_| is_deployed)?.to_owned())
+        if is_deployed { app["tasks"][0]["id"].as_str().map(str::to_owned) } else { None }
     });
     let service = format!("/service/{group}/");
     eventually("it is a service", || {
@@ -161,9 +161,10 @@ fn create_team(teams: &TeamCluster, group: &str) -> [(&'static str, String); 5] 
 
 /// All that a request could change.
 fn everything(teams: &TeamCluster) -> Vec<Value> {
-    let of_marathon = |path| get("ops", teams.marathon.address(), path).expect(200).json();
-    let mut all =
-        ["/v2/apps?embed=apps.tasks", "/v2/pods", "/v2/deployments", "/logging"].map(of_marathon).to_vec();
+    let get_from_marathon = |path| get("ops", teams.marathon.address(), path).expect(200).json();
+    let mut all = ["/v2/apps?embed=apps.tasks", "/v2/pods", "/v2/deployments", "/logging"]
+        .map(get_from_marathon)
+        .to_vec();
     all.push(get("ops", teams.chronos.address(), "/scheduler/jobs/summary").expect(200).json());
     all
 }

@@ -130,7 +130,7 @@ impl<'a> Cluster<'a> {
         let page = self.site.api(&self.servers[0], "/mesos/slaves").send().text;
         let page: serde_json::Value = serde_json::from_str(&page).or_fail(&page);
         let hostname = format!("a{agent}");
-        page["slaves"].as_array()?.iter().find(|one| one["hostname"] == hostname)?["reregistered_time"]
+        page["slaves"].as_array()?.iter().find(|entry| entry["hostname"] == hostname)?["reregistered_time"]
             .as_f64()
     }
 

@@ -30,8 +30,8 @@ pub struct Term {
 pub fn check(cluster: &ChaosCluster) -> Vec<Term> {
     let masters: Vec<Vec<Line>> = (0..MASTERS).map(|master| read(&cluster.masters.log(master))).collect();
     let agents: Vec<Vec<Line>> = cluster.agents.iter().map(|agent| read(&agent.path("agent.log"))).collect();
-    let of_agents = cluster.agents.iter().map(|agent| agent.path("agent.log"));
-    for log in (0..MASTERS).map(|master| cluster.masters.log(master)).chain(of_agents) {
+    let agent_logs = cluster.agents.iter().map(|agent| agent.path("agent.log"));
+    for log in (0..MASTERS).map(|master| cluster.masters.log(master)).chain(agent_logs) {
         assert_eq!(count(&log, "panicked at"), 0, "{}", log.display());
     }
     let terms = terms(&masters);
@@ -92,8 +92,8 @@ fn terms(masters: &[Vec<Line>]) -> Vec<Term> {
                 assert!(former.is_none(), "an epoch was used twice: {former:?} {term:?}");
             }
             if line.contains(" leading epoch=") {
-                let own = terms.get_mut(&line.number("epoch")).filter(|term| term.master == master);
-                own.or_fail(format!("its own takeover: {}", line.text)).led = Some(line.at);
+                let term = terms.get_mut(&line.number("epoch")).filter(|term| term.master == master);
+                term.or_fail(format!("its own takeover: {}", line.text)).led = Some(line.at);
             }
         }
     }
@@ -170,8 +170,8 @@ fn log(lines: &[(u64, &str)]) -> Vec<Line> {
 fn checker_detects_invariant_violations() {
     let first = [(1, "registry taken over epoch=5 zxid=1"), (2, "leading epoch=5 agents=1")];
     let second = [(5, "registry taken over epoch=6 zxid=4"), (6, "leading epoch=6 agents=1")];
-    let check = |one: &[(u64, &str)], two: &[(u64, &str)], agent: &[(u64, &str)]| {
-        let masters = [log(&[&first, one].concat()), log(&[&second, two].concat())];
+    let check = |first_lines: &[(u64, &str)], second_lines: &[(u64, &str)], agent: &[(u64, &str)]| {
+        let masters = [log(&[&first, first_lines].concat()), log(&[&second, second_lines].concat())];
         std::panic::catch_unwind(|| {
             let terms = terms(&masters);
             let launched = check_launches(&masters, &terms);

@@ -140,9 +140,12 @@ impl ChaosCluster {
             request.send(self.leader_monitor.leader()?).ok().filter(|reply| reply.status == 200)?.json();
         let all = reply[list].as_array()?;
         let is_short_lived =
-            |one: &&Value| one["hostname"].as_str().is_some_and(|name| name.starts_with(NAME_PREFIX));
-        let persistent = all.iter().filter(|one| !is_short_lived(one));
-        persistent.map(|one| Some(one["id"].as_str().filter(|_| one["active"] == true)?.to_owned())).collect()
+            |entry: &&Value| entry["hostname"].as_str().is_some_and(|name| name.starts_with(NAME_PREFIX));
+        let persistent = all.iter().filter(|entry| !is_short_lived(entry));
+        let active_id = |entry: &Value| {
+            if entry["active"] == true { entry["id"].as_str().map(str::to_owned) } else { None }
+        };
+        persistent.map(active_id).collect()
     }
 
     /// Inventories of the agents' hosts.

@@ -79,9 +79,12 @@ fn all_of(schedulers: &[ChaosScheduler], what: fn(&ChaosScheduler) -> Vec<String
 
 /// The processes of the tasks that must run during the whole test.
 fn persistent_processes(scheduler: &ChaosScheduler) -> BTreeMap<String, BTreeSet<(u32, u64)>> {
-    let of_framework = processes_with(&format!("MESOS_FRAMEWORK_ID={}", scheduler.id()));
+    let framework_processes = processes_with(&format!("MESOS_FRAMEWORK_ID={}", scheduler.id()));
     let of = |task: &String| {
-        processes_with(&format!("MESOS_EXECUTOR_ID={task}")).intersection(&of_framework).copied().collect()
+        processes_with(&format!("MESOS_EXECUTOR_ID={task}"))
+            .intersection(&framework_processes)
+            .copied()
+            .collect()
     };
     scheduler.persistent_tasks().into_iter().map(|task| (task.clone(), of(&task))).collect()
 }
@@ -205,7 +208,9 @@ fn partition_until_enough_happened(
 /// Checks that the leader makes offers. The benchmark `kills` measures how soon after an election it does.
 #[track_caller]
 fn wait_for_new_offer(cluster: &ChaosCluster, schedulers: &mut [ChaosScheduler]) {
-    let count = |schedulers: &[ChaosScheduler]| schedulers.iter().map(|one| one.offer_events).sum::<usize>();
+    let count = |schedulers: &[ChaosScheduler]| {
+        schedulers.iter().map(|scheduler| scheduler.offer_events).sum::<usize>()
+    };
     let before = count(schedulers);
     drive_until(cluster, schedulers, RECOVERY, |schedulers| {
         Vec::from_iter((count(schedulers) == before).then(|| "an offer after the faults".to_owned()))

@@ -68,8 +68,8 @@ impl History {
     pub fn check_logs(&self, masters: &[Vec<Line>]) {
         let written: BTreeMap<i64, (u64, u64)> =
             self.writes.iter().map(|write| (write.zxid, (write.epoch, write.serial))).collect();
-        let of_registry = |line: &&Line| WRITE_MESSAGES.iter().any(|what| line.contains(what));
-        for line in masters.iter().flatten().filter(of_registry) {
+        let is_registry_write = |line: &&Line| WRITE_MESSAGES.iter().any(|what| line.contains(what));
+        for line in masters.iter().flatten().filter(is_registry_write) {
             // The first write created the node, so the master doesn't know its transaction id.
             let zxid = i64::try_from(line.number("zxid")).or_fail("a zxid");
             let serial = field(&line.text, "serial").and_then(|text| text.parse().ok()).unwrap_or(0);

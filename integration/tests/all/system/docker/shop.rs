@@ -67,7 +67,8 @@ impl Shop {
     fn update_backend(&self) {
         let urls = self.0.hosts.iter().map(|host| format!("http://{}:3000/api", host.network.ip));
         let requests: Vec<Https> = urls.map(|url| Https::get(&self.0.site.user, &url)).collect();
-        let traffic: Vec<Traffic> = requests.iter().map(|one| Traffic::start(one.clone(), "2")).collect();
+        let traffic: Vec<Traffic> =
+            requests.iter().map(|request| Traffic::start(request.clone(), "2")).collect();
         self.run("echo VERSION=2.1 >>.env && tepui apply --strict").expect(0);
         traffic.into_iter().for_each(Traffic::assert_none_failed);
         for request in requests {

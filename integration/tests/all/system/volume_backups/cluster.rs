@@ -147,8 +147,8 @@ impl Cluster {
     }
 
     pub fn set_target_command(&self, passphrase_file: &str) -> String {
-        let of_s3 = "--env_file=s3.env --cluster_passphrase_file=cluster";
-        let env = if matches!(self.backend, Backend::S3) { of_s3 } else { "" };
+        let s3_flags = "--env_file=s3.env --cluster_passphrase_file=cluster";
+        let env = if matches!(self.backend, Backend::S3) { s3_flags } else { "" };
         format!("tepui volume target set {} {env} --passphrase_file={passphrase_file}", self.target_url())
     }
 
@@ -201,9 +201,9 @@ impl Cluster {
     pub fn volume_in_use(&self, prefix: &str, agent: usize) -> Value {
         let host = format!("a{agent}");
         eventually(format!("{prefix} is in use on {host}"), || {
-            self.list("tepui volume list", "volumes").into_iter().find(|one| {
-                let is_named = one["volume"].as_str().is_some_and(|name| name.starts_with(prefix));
-                is_named && one["state"] == "in use" && one["host"] == host
+            self.list("tepui volume list", "volumes").into_iter().find(|volume| {
+                let is_named = volume["volume"].as_str().is_some_and(|name| name.starts_with(prefix));
+                is_named && volume["state"] == "in use" && volume["host"] == host
             })
         })
     }

@@ -61,7 +61,7 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
     let moved = cluster.volume_in_use("map#", 1);
     assert!(!cluster.list(&format!("tepui volume backups {}", moved["id"]), "backups").is_empty());
     let statuses = cluster.list("tepui volume backups map", "volumes");
-    assert!(statuses.iter().any(|one| one["volume"]["name"] == moved["volume"]), "{statuses:?}");
+    assert!(statuses.iter().any(|status| status["volume"]["name"] == moved["volume"]), "{statuses:?}");
     seal_on_return(&mut cluster);
     assert!(wait_for_mmap_starts(&cluster, 1, 3).starts_with(&starts));
 

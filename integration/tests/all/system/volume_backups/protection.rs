@@ -48,7 +48,7 @@ fn keep_manual_backups(cluster: &Cluster) {
     let manual = backups(cluster);
     cluster.run(&format!("tepui volume schedule {NOTES} --every=1s --keep=1"));
     let first = eventually("a scheduled backup", || {
-        backups(cluster).into_iter().find(|one| one["job"] == "scheduled")
+        backups(cluster).into_iter().find(|backup| backup["job"] == "scheduled")
     });
     eventually("it expires", || (!backups(cluster).contains(&first)).then_some(()));
     cluster.run(&format!("tepui volume schedule {NOTES} --remove"));

@@ -98,7 +98,9 @@ fn send_requests(history: &History, app: App, route: Route, to: SocketAddr) {
             Identity::fetch(&app.request(method, &path).timeout(testkit::timeout(REQUEST_TIMEOUT)), to);
         let mut outages = history.outages.lock().or_fail("the history");
         let since = outages.remove(&(app, route)).unwrap_or(began);
-        outages.extend(result.is_err().then_some(((app, route), since)));
+        if result.is_err() {
+            outages.insert((app, route), since);
+        }
         drop(outages);
         match result {
             Ok(writer) if app.is_stateful() => {

@@ -85,8 +85,10 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     random.shuffle(&mut steps);
     // Late, so that much has happened since the backup.
     steps.insert(steps.len().saturating_sub(pick(&mut random, [0, 1, 3])), Step::RestoreOldBackup);
-    // In addition and last, because these separate the stateful apps.
-    steps.extend(seed.is_multiple_of(2).then_some(Step::ReadOnlyDisk));
+    // These extra steps come last, because they separate the stateful apps.
+    if seed.is_multiple_of(2) {
+        steps.push(Step::ReadOnlyDisk);
+    }
     steps.extend(match seed % 2 {
         0 => [Step::MoveVolume, Step::LoseHost],
         _ => [Step::LoseHost, Step::MoveVolume],

@@ -41,8 +41,9 @@ impl Run {
         assert_eq!(self.clients.failures_since(start, &[Route::Vip]), [""; 0]);
 
         let problems = self.system.problems().or_fail("the problems");
-        let is_unknown =
-            |one: &Problem| one.kind.as_str() == "unknown_tasks" && one.subject.name.ends_with(&newer);
+        let is_unknown = |problem: &Problem| {
+            problem.kind.as_str() == "unknown_tasks" && problem.subject.name.ends_with(&newer)
+        };
         assert!(problems.iter().any(is_unknown), "{problems:#?}");
         self.follow_remedies("agent_down", "tepui agents remove", "");
         self.follow_remedies("volume_missing", "tepui volume forget", "");
@@ -87,8 +88,12 @@ impl Run {
 
     /// Runs the command with this beginning that each problem of a kind names.
     fn follow_remedies(&self, kind: &str, beginning: &str, flags: &str) {
-        for problem in
-            self.system.problems().or_fail("the problems").iter().filter(|one| one.kind.as_str() == kind)
+        for problem in self
+            .system
+            .problems()
+            .or_fail("the problems")
+            .iter()
+            .filter(|problem| problem.kind.as_str() == kind)
         {
             let command = problem.remedy.split('`').find(|part| part.starts_with(beginning));
             self.system.admin().run(&format!("{} {flags}", command.or_fail(&problem.remedy)));

@@ -92,8 +92,10 @@ impl Identity {
     /// Sends a request, and returns the instance that served it successfully.
     pub fn fetch(request: &Request<'_>, to: SocketAddr) -> Result<Identity, String> {
         let reply = request.send(to).map_err(|error| format!("{to}: {error}"))?;
-        let identity = Identity::parse(&reply.body).filter(|_| reply.status == 200);
-        identity.ok_or_else(|| format!("{to}: {} {}", reply.status, reply.text()))
+        match Identity::parse(&reply.body) {
+            Some(identity) if reply.status == 200 => Ok(identity),
+            _ => Err(format!("{to}: {} {}", reply.status, reply.text())),
+        }
     }
 }
 

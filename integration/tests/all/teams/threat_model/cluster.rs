@@ -90,8 +90,8 @@ impl SharedCluster {
         )));
         let dns = Daemon::start("tepui dns", &mut dns, &master.path("dns.log"));
         let addresses = [8079, 80, 443].map(|port| servers.socket(port));
-        let of_gateway = flags("--credential=DIR/gateway --credentials=DIR/users");
-        let gateway = Gateway::start_at(addresses, TestEnv::new(), &master, &marathon, &of_gateway);
+        let gateway_flags = flags("--credential=DIR/gateway --credentials=DIR/users");
+        let gateway = Gateway::start_at(addresses, TestEnv::new(), &master, &marathon, &gateway_flags);
         let cluster = SharedCluster { gateway, _dns: dns, chronos, marathon, agents, master, network };
         cluster.create_teams();
         cluster
@@ -189,7 +189,7 @@ impl SharedCluster {
         eventually(format!("{app} is deployed"), || {
             let app = get("ops", self.marathon.address(), &format!("/v2/apps{app}")).json()["app"].take();
             let is_deployed = app["deployments"] == json!([]) && app["tasksRunning"] == app["instances"];
-            app["tasks"].as_array().cloned().filter(|_| is_deployed)
+            if is_deployed { app["tasks"].as_array().cloned() } else { None }
         })
     }
 

@@ -61,11 +61,11 @@ fn containers_reach_their_team_the_internet_and_exposed_ports() {
     cluster.submit("ben", &rates).expect(201);
     let vip = |name: &str| format!("{name}.marathon.l4lb.thisdcos.directory");
 
-    let (own, _) = addresses(&cluster, "/shop/web");
+    let (shop_web, _) = addresses(&cluster, "/shop/web");
     let (vault, vault_ports) = addresses(&cluster, "/bank/vault");
     let ingress = cluster.gateway.ingress_addresses()[0].to_string();
     let others = [vip("shop-web"), vip("bank-rates"), "web-shop.marathon.mesos".to_owned(), ingress.clone()];
-    wait_until_reached(&cluster, &[&own[..], &others, &[cluster.outside().ip.to_string()]].concat());
+    wait_until_reached(&cluster, &[&shop_web[..], &others, &[cluster.outside().ip.to_string()]].concat());
     let through_ingress = format!("wget -qO- --header 'Host: bank.example' http://{ingress}");
     eventually("shop reaches the exposed app", || {
         (cluster.exec("anna", &task_of_shop(&cluster), &through_ingress).stdout == "ok\n").then_some(())

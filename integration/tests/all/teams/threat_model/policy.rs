@@ -111,7 +111,9 @@ fn merged(base: &Value, patch: &Value) -> Value {
     let mut result = base.as_object().cloned().unwrap_or_default();
     for (key, value) in patch {
         let old = result.remove(key).unwrap_or_default();
-        result.extend((!value.is_null()).then(|| (key.clone(), merged(&old, value))));
+        if !value.is_null() {
+            result.insert(key.clone(), merged(&old, value));
+        }
     }
     result.into()
 }

@@ -56,9 +56,9 @@ pub(super) fn check_outage_is_shown(run: &Run, observed: &Observed) -> Check {
         return Ok(());
     }
     let problems = run.system.problems()?;
-    let is_listed = problems.iter().any(|one| one.subject.name == observed.app.id());
+    let is_listed = problems.iter().any(|problem| problem.subject.name == observed.app.id());
     let has_cause = run.expected.waiting != Some(observed.app)
-        || problems.iter().any(|one| one.kind.as_str() == "volume_missing");
+        || problems.iter().any(|problem| problem.kind.as_str() == "volume_missing");
     ensure(is_listed && has_cause, || format!("it is down, but status lists only {problems:#?}"))?;
     ensure(!is_green(run, observed.app), || "it is down, but `app explain` is green".to_owned())?;
     ensure(!is_console_green(&run.system)?, || "it is down, but the console is green".to_owned())
@@ -73,7 +73,10 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
     // The outage may just be ending.
     let start = Instant::now();
     while run.clients.failing_since(observed.app) == Some(since)
-        && run.system.problems().is_ok_and(|all| all.iter().all(|one| is_about_returned_volume(run, one)))
+        && run
+            .system
+            .problems()
+            .is_ok_and(|all| all.iter().all(|problem| is_about_returned_volume(run, problem)))
     {
         ensure(start.elapsed() < limit, || "its requests fail, but status lists no problem".to_owned())?;
         thread::park_timeout(POLL_INTERVAL);
@@ -94,7 +97,8 @@ pub(super) fn check_problems_are_over(run: &Run, observed: &Observed) -> Check {
     }
     let mut problems = run.system.problems()?;
     // Apps whose instances were killed on purpose count as crashing for some minutes.
-    problems.retain(|one| one.kind.as_str() != "app_failing" && !is_about_returned_volume(run, one));
+    problems
+        .retain(|problem| problem.kind.as_str() != "app_failing" && !is_about_returned_volume(run, problem));
     compare("problems", &problems, &Vec::new())
 }
 
