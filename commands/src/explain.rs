@@ -38,15 +38,18 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let own: ExplainFlags = flags.typed();
+    let explain_flags: ExplainFlags = flags.typed();
     let name = matches.get_one::<String>("subject").map_or("", String::as_str).trim();
-    let (as_role, as_json) = (own.as_role.get()?, flags.json()?);
+    let (as_role, as_json) = (explain_flags.as_role.get()?, flags.json()?);
     let mut explanation: OfferExplanation = with_master(&flags, async |master| {
         let roles = fetch_all(&master).await?.roles;
         let roles: Vec<&str> = roles.iter().map(|role| role.name.as_str()).collect();
         let page: FrameworkList = master.get("/overview/frameworks").await?;
-        let frameworks = page.frameworks.iter().filter(|_| !as_role);
-        let frameworks: Vec<(&str, &str)> = frameworks.map(|it| (it.id.as_str(), it.name.as_str())).collect();
+        let frameworks: Vec<(&str, &str)> = if as_role {
+            Vec::new()
+        } else {
+            page.frameworks.iter().map(|framework| (framework.id.as_str(), framework.name.as_str())).collect()
+        };
         let path = format!("/overview/offers?{}", query(name, &roles, &frameworks)?);
         Ok(serde_json::from_value(fetch(&master, &path).await?)?)
     })?;
@@ -56,7 +59,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 /// The query for a name, which is looked for among the ids and names of frameworks and then among roles.
 fn query(name: &str, roles: &[&str], frameworks: &[(&str, &str)]) -> anyhow::Result<String> {
-    let found = frameworks.iter().filter(|(id, own)| *id == name || *own == name);
+    let found = frameworks.iter().filter(|(id, framework_name)| *id == name || *framework_name == name);
     let shown = visible(name);
     match found.map(|(id, _)| *id).collect::<Vec<_>>().as_slice() {
         [id] => Ok(format!("framework_id={}", escape(id))),
@@ -87,7 +90,7 @@ fn show(explanation: &OfferExplanation) -> std::io::Result<()> {
     }
     // Agents on one host are told apart by their ids.
     let hosts: BTreeSet<_> = explanation.agents.iter().map(|row| (&row.hostname, &row.agent_id)).collect();
-    let has_twins = hosts.iter().zip(hosts.iter().skip(1)).any(|(one, next)| one.0 == next.0);
+    let has_twins = hosts.iter().zip(hosts.iter().skip(1)).any(|(host, next)| host.0 == next.0);
     let mut table = TextTable::new(&["AGENT", "ROLE", "OBSTACLE", "DETAILS"]).with_whole_last_column();
     for row in &explanation.agents {
         let number = row.agent_id.rsplit('-').next().unwrap_or_default();

@@ -136,7 +136,7 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let request = KeyRequest::Rotate { key, overlap_seconds: overlap.as_secs().max(MIN_OVERLAP) };
     let info = change(flags, request, |info| {
         info.waiting_for.is_empty()
-            && info.rotation.as_ref().is_some_and(|one| one.phase != Phase::Distributing)
+            && info.rotation.as_ref().is_some_and(|rotation| rotation.phase != Phase::Distributing)
     })?;
     print::note(match key {
         RotatedKey::Token => {

@@ -62,8 +62,8 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
-    let own: LoginFlags = flags.typed();
-    match (own.join.given(), own.server.parse(ServerAddress::parse_list)?) {
+    let login_flags: LoginFlags = flags.typed();
+    match (login_flags.join.given(), login_flags.server.parse(ServerAddress::parse_list)?) {
         (Some(token), servers) => return contexts::log_in(&flags, token, servers),
         (None, Some(servers)) => {
             let missing = || {
@@ -71,15 +71,15 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
                     "--server needs --join=TOKEN, or for SSO --ssl_ca_file with the cluster's CA certificate; ask an admin for it",
                 )
             };
-            let ca_file = own.tls.ssl_ca_file.path().ok_or_else(missing)?;
-            if let Some(file) = own.token_file.path() {
+            let ca_file = login_flags.tls.ssl_ca_file.path().ok_or_else(missing)?;
+            if let Some(file) = login_flags.token_file.path() {
                 let jwt = authority::files::read(&file).map_err(failed)?;
                 let jwt = jwt.trim_start_matches('\u{feff}').trim().to_owned();
                 let token = CiToken { servers, fingerprint: first_fingerprint(&ca_file)?, jwt };
                 return contexts::log_in_program(&flags, &token);
             }
             let gateways = ServerAddress::endpoints(&servers, GATEWAY_PORT);
-            return log_in_with_sso(&flags, &gateways, &ca_file, own.context.parse(str::parse)?);
+            return log_in_with_sso(&flags, &gateways, &ca_file, login_flags.context.parse(str::parse)?);
         }
         (None, None) => {}
     }
@@ -88,7 +88,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         return log_in_with_sso(&flags, &context.profile.gateways(), &context.ca_file(), None);
     }
     let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
-    let file = own.token_file.get()?.or_else(default);
+    let file = login_flags.token_file.get()?.or_else(default);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
     let file = std::path::absolute(file).map_err(failed)?;
     let masters = Connection::new(&flags).anonymous_masters()?;
@@ -98,9 +98,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     })?;
     let written = write_token(&file, &signed_in.token);
     written.with_context(|| format!("can't write the token to {}", file.display())).map_err(failed)?;
-    let teams = match signed_in.groups.is_empty() {
-        true => String::new(),
-        false => format!(" (teams: {})", signed_in.groups.join(", ")),
+    let teams = if signed_in.groups.is_empty() {
+        String::new()
+    } else {
+        format!(" (teams: {})", signed_in.groups.join(", "))
     };
     let minutes = signed_in.expires_in / 60;
     let time = if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", minutes / 60) };

@@ -86,7 +86,9 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         };
         // An older server keeps no images.
         let missing: Vec<String> = api.get(MISSING_PATH).await.unwrap_or_default();
-        if let Some(image) = missing.first().filter(|_| !matches.get_flag("force")) {
+        if let Some(image) = missing.first()
+            && !matches.get_flag("force")
+        {
             bail!(
                 "{address} may have the last copy of {image}; start it until `tepui status` lists no missing images, \
                  push them again, or give --force"

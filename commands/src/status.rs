@@ -88,9 +88,10 @@ fn test_receivers(cluster: &ClusterApi, as_json: bool) -> CommandResult {
 }
 
 pub fn screen(status: &Status) -> String {
-    let mut lines = match status.is_restricted {
-        true => vec!["Showing your own workloads. The servers' state needs the role view at /.".to_owned()],
-        false => summary(status),
+    let mut lines = if status.is_restricted {
+        vec!["Showing your own workloads. The servers' state needs the role view at /.".to_owned()]
+    } else {
+        summary(status)
     };
     let all = [status.problems.as_slice(), &status.advice].concat();
     if all.is_empty() {

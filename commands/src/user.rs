@@ -112,9 +112,9 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = matches.get_one::<String>("name").map_or("", |name| name.trim());
-    let own: RemoveFlags = flags.typed();
-    let force = own.force.get()?;
-    let adopts = own.adopt_tokens.get()?;
+    let remove_flags: RemoveFlags = flags.typed();
+    let force = remove_flags.force.get()?;
+    let adopts = remove_flags.adopt_tokens.get()?;
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(Box::pin(async {

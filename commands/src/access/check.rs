@@ -39,11 +39,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: CheckFlags = flags.typed();
+    let check_flags: CheckFlags = flags.typed();
     let (who, path, as_json): (Who, _, _) = (parsed(matches, "who")?, path_of(matches)?, flags.json()?);
     let action = matches.get_one::<String>("action").map_or("", |text| text.trim());
     let [name, action, path] = [&who.to_string(), action, path.as_str()].map(encode);
-    let object = own.object.non_empty().map(|object| format!("&object={}", encode(object)));
+    let object = check_flags.object.non_empty().map(|object| format!("&object={}", encode(object)));
     let query = format!("name={name}&action={action}&path={path}{}", object.unwrap_or_default());
     let answer = send(flags, &HttpRequest::get(format!("/access/may?{query}")))?;
     let Permissions { allowed: is_allowed, reason, .. } = view(&answer);

@@ -38,10 +38,10 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: GrantFlags = flags.typed();
+    let grant_flags: GrantFlags = flags.typed();
     let grant =
         Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
-    if let Some(members) = own.members.non_empty() {
+    if let Some(members) = grant_flags.members.non_empty() {
         let Who::Team(name) = grant.who.clone() else {
             return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
         };
@@ -54,7 +54,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let before: AccessRecord = client::view(&send(flags, &HttpRequest::get("/access"))?);
     let path = grant.path.clone();
-    let is_exempt = own.unrestricted.get()? && !path.is_root();
+    let is_exempt = grant_flags.unrestricted.get()? && !path.is_root();
     if is_exempt {
         if let Some(found) = before.restrictions_at(&path) {
             return Err(usage(format!(

@@ -97,8 +97,8 @@ async fn exchange(master: &Master, request: &HttpRequest) -> anyhow::Result<Valu
 }
 
 fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
-    let own: ForceFlag = flags.typed();
-    let (force, as_json) = (own.force.get()?, flags.json()?);
+    let force_flag: ForceFlag = flags.typed();
+    let (force, as_json) = (force_flag.force.get()?, flags.json()?);
     let request = json_request(&format!("/access?force={force}"), &json!(change));
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
     with_master(flags, async |master| {

@@ -32,15 +32,16 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: TeamFlags = flags.typed();
+    let team_flags: TeamFlags = flags.typed();
     let name = matches.get_one::<String>("team").map_or("", |text| text.trim());
     let name = name.strip_prefix("team:").unwrap_or(name).to_owned();
     let members = matches.get_many::<String>("members").into_iter().flatten();
     let members: BTreeSet<String> = members.map(|member| member.trim().to_owned()).collect();
     let listed = Vec::from_iter(members.iter().map(String::as_str)).join(" ");
-    let (verb, add, remove) = match own.remove.get()? {
-        true => ("removed", BTreeSet::new(), members),
-        false => ("added", members, BTreeSet::new()),
+    let (verb, add, remove) = if team_flags.remove.get()? {
+        ("removed", BTreeSet::new(), members)
+    } else {
+        ("added", members, BTreeSet::new())
     };
     let done = format!("team:{name}: {verb} {listed}");
     apply(flags, &Change::Team { name, add, remove }, &done)

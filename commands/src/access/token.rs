@@ -40,9 +40,9 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: TokenFlags = flags.typed();
+    let token_flags: TokenFlags = flags.typed();
     let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
-    let valid = own.valid.get()?;
+    let valid = token_flags.valid.get()?;
     let as_json = flags.json()?;
     let answer = send(flags, &ci_token_request(&name.to_string(), role, &path_of(matches)?, valid))?;
     note_if_shortened(&answer, valid);

@@ -45,15 +45,16 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: DrainFlags = flags.typed();
+    let drain_flags: DrainFlags = flags.typed();
     let name = agent_of(matches)?;
-    let (waits, is_forced, marks_gone) = (own.wait.get()?, own.force.get()?, own.mark_gone.get()?);
-    let (timeout, as_json) = (own.timeout.get()?, flags.json()?);
+    let (waits, is_forced, marks_gone) =
+        (drain_flags.wait.get()?, drain_flags.force.get()?, drain_flags.mark_gone.get()?);
+    let (timeout, as_json) = (drain_flags.timeout.get()?, flags.json()?);
     if timeout.is_some() && !waits {
         return Err(usage("--timeout needs --wait"));
     }
     let mut fields = json!({"mark_gone": marks_gone});
-    if let Some(grace) = own.max_grace_period.get()? {
+    if let Some(grace) = drain_flags.max_grace_period.get()? {
         fields["max_grace_period"] = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
     }
     let (masters, marathon) = (Connection::new(flags).masters()?, Connection::new(flags).marathon()?);
@@ -63,10 +64,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
         let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await.unwrap_or_default();
         // The persistent volumes of other frameworks can't move.
-        for one in
-            volumes.iter().filter(|one| one.volume.starts_with('/') || one.app.is_some() && !one.is_replaced)
+        for volume in volumes
+            .iter()
+            .filter(|volume| volume.volume.starts_with('/') || volume.app.is_some() && !volume.is_replaced)
         {
-            let path = visible(&one.volume);
+            let path = visible(&volume.volume);
             print::note(format_args!("the volume {path} stays; `tepui volume move {path} AGENT` moves it"));
         }
         let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);

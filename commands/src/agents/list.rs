@@ -24,9 +24,10 @@ fn table(answer: &AgentList) -> TextTable {
     let has_problem =
         [registered, recovered, lost].into_iter().flatten().any(|agent| !agent.problem.is_empty());
     let heading = ["ID", "HOST", "STATE", "USED", "TOTAL", "PROBLEM"];
-    let mut table = match has_problem {
-        true => TextTable::new(&heading).with_whole_last_column(),
-        false => TextTable::new(&heading[..5]),
+    let mut table = if has_problem {
+        TextTable::new(&heading).with_whole_last_column()
+    } else {
+        TextTable::new(&heading[..5])
     };
     for agent in registered {
         table.row([

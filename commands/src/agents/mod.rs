@@ -76,7 +76,8 @@ async fn search(master: &Master, text: &str) -> anyhow::Result<Vec<Agent>> {
     let mut all: Vec<Agent> = Vec::new();
     loop {
         let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(text), all.len())).await?;
-        let is_last = page.len() < PAGE || all.first().map(|one| &one.id) == page.first().map(|one| &one.id);
+        let is_last =
+            page.len() < PAGE || all.first().map(|agent| &agent.id) == page.first().map(|agent| &agent.id);
         all.extend(page);
         if is_last {
             return Ok(all);
@@ -92,7 +93,7 @@ fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
         let ip = agent.address.rsplit_once(':').map(|(ip, _)| ip.trim_matches(['[', ']']));
         let end = agent.id.rsplit('-').next();
         let names = [Some(&*agent.id), Some(&*agent.hostname), Some(&*agent.address), ip, end];
-        names.into_iter().flatten().any(|own| own.eq_ignore_ascii_case(name))
+        names.into_iter().flatten().any(|known_name| known_name.eq_ignore_ascii_case(name))
     });
     agents.sort_by(|a, b| a.id.cmp(&b.id));
     agents.dedup_by(|a, b| a.id == b.id);

@@ -58,7 +58,10 @@ impl Progress {
         let state = self.state_of(self.agent().await?.as_ref())?;
         if state == "moving" {
             let moves = self.moves().await.unwrap_or_default();
-            moves.iter().filter(|one| one.state == "stuck").for_each(|one| print::note(describe(one)));
+            moves
+                .iter()
+                .filter(|instance| instance.state == "stuck")
+                .for_each(|instance| print::note(describe(instance)));
         }
         Ok(state)
     }
@@ -71,9 +74,9 @@ impl Progress {
                 Ok(agent) => {
                     last_answer = Instant::now();
                     let state = self.state_of(agent.as_ref())?;
-                    match agent.filter(|_| state != "drained") {
-                        Some(agent) => self.report(&agent, &state).await?,
-                        None => return Ok(state),
+                    match agent {
+                        Some(agent) if state != "drained" => self.report(&agent, &state).await?,
+                        _ => return Ok(state),
                     }
                 }
                 Err(why) if last_answer.elapsed() > MAX_OUTAGE => bail!("{why:#}. The drain continues"),
@@ -139,7 +142,7 @@ impl Progress {
             lines.push(format!("{name}: killing the remaining tasks"));
         }
         self.print(lines);
-        if !moves.is_empty() && moves.iter().all(|one| one.state == "stuck") {
+        if !moves.is_empty() && moves.iter().all(|instance| instance.state == "stuck") {
             bail!(
                 "{name} is not drained: the instances above can't move, and no task was killed for the drain. It gets no \
                  new tasks. Repeat the command with --force to kill all its tasks, or cancel with `tepui agents \

@@ -81,14 +81,14 @@ struct Removal<'a> {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: RemoveFlags = flags.typed();
-    let name = match (own.all_down.get()?, matches.contains_id("agent")) {
+    let remove_flags: RemoveFlags = flags.typed();
+    let name = match (remove_flags.all_down.get()?, matches.contains_id("agent")) {
         (true, false) => None,
         (false, true) => Some(agent_of(matches)?),
         _ => return Err(usage("give either an AGENT or --all_down")),
     };
-    let is_forced = own.force.get()?;
-    let is_off = own.powered_off.get()?;
+    let is_forced = remove_flags.force.get()?;
+    let is_off = remove_flags.powered_off.get()?;
     let as_json = flags.json()?;
     let marathon = Connection::new(flags).marathon()?;
     let membership = (flags.context.is_some() || flags.local_server.is_some())
@@ -198,23 +198,23 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
         text += &format!("; the data of these volumes remains on its disk:{}", list(volumes));
     }
     let (saved, unsaved): (Vec<&Volume>, Vec<&Volume>) =
-        volumes.iter().filter(|one| !one.is_replaced).partition(|one| one.has_backup);
-    for one in saved {
-        let volume = visible(&one.volume);
+        volumes.iter().filter(|volume| !volume.is_replaced).partition(|volume| volume.has_backup);
+    for saved_volume in saved {
+        let volume = visible(&saved_volume.volume);
         text +=
             &format!("\n{volume} has backups; `tepui volume restore {volume} --to=AGENT` brings it back.");
     }
     if !unsaved.is_empty() {
-        let names = Vec::from_iter(unsaved.iter().map(|one| visible(&one.volume))).join(", ");
+        let names = Vec::from_iter(unsaved.iter().map(|volume| visible(&volume.volume))).join(", ");
         text += &format!(
             "\nNo backup is known of {names}; `tepui volume backups --scan` searches the backup target."
         );
     }
-    if unsaved.iter().any(|one| one.app.is_some()) {
+    if unsaved.iter().any(|volume| volume.app.is_some()) {
         text += "\nApps without a backup restart with empty persistent volumes; if the host joins again, \
                  `tepui volume restore` gets the old ones.";
     }
-    if unsaved.iter().any(|one| one.volume.starts_with('/')) {
+    if unsaved.iter().any(|volume| volume.volume.starts_with('/')) {
         text += "\nWorkloads wait for their named volumes; without a backup, `tepui volume forget` lets them start over.";
     }
     text
@@ -275,8 +275,8 @@ pub(super) async fn fetch_volumes(
     };
     let mut volumes = Vec::new();
     for app in known.apps {
-        let own = app.volumes.into_iter().filter(|row| row.agent_id == agent.id);
-        volumes.extend(own.map(|row| Volume {
+        let agent_rows = app.volumes.into_iter().filter(|row| row.agent_id == agent.id);
+        volumes.extend(agent_rows.map(|row| Volume {
             volume: row.persistence_id,
             app: Some(app.id.clone()),
             is_replaced: row.state == model::overview::VolumeState::Replaced,
@@ -303,10 +303,10 @@ pub(super) async fn fetch_volumes(
         has_backup: false,
     }));
     let statuses = records.list.backups.as_ref().map_or(&[][..], |backups| &backups.statuses);
-    for one in &mut volumes {
-        one.has_backup = statuses
+    for volume in &mut volumes {
+        volume.has_backup = statuses
             .iter()
-            .any(|status| status.volume.name == one.volume && status.history.succeeded.is_some());
+            .any(|status| status.volume.name == volume.volume && status.history.succeeded.is_some());
     }
     Ok(volumes)
 }
@@ -315,7 +315,7 @@ pub(super) async fn fetch_volumes(
 fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
-        volumes.iter().all(|one| one.is_replaced),
+        volumes.iter().all(|volume| volume.is_replaced),
         "{name} has volumes; move them with `tepui volume move`, or give --force to abandon them:{}",
         list(volumes)
     );

@@ -81,9 +81,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
-    let own: CreateFlags = flags.typed();
+    let create_flags: CreateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
-    let id = own.id.text();
+    let id = create_flags.id.text();
     let Some(given) = read_file(matches)? else {
         if !changes.has_program() {
             return Err(usage(

@@ -88,8 +88,9 @@ pub struct Changes {
 
 impl Changes {
     pub fn read(flags: &Flags, matches: &ArgMatches) -> Result<Changes, CommandError> {
-        let own: DefinitionFlags = flags.typed();
-        let (networks, ports) = (own.network.non_empty().map(ports::networks), own.ports.text());
+        let definition_flags: DefinitionFlags = flags.typed();
+        let (networks, ports) =
+            (definition_flags.network.non_empty().map(ports::networks), definition_flags.ports.text());
         let ports = ports.map(Ports::parse).transpose()?;
         if networks.as_deref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
@@ -110,21 +111,25 @@ impl Changes {
             )
         })?;
         Ok(Changes {
-            image: own.image.text().map(|image| image.trim().to_owned()),
-            program: program(own.command.text(), all_values(matches, "argv"), own.arguments.get()?)?,
+            image: definition_flags.image.text().map(|image| image.trim().to_owned()),
+            program: program(
+                definition_flags.command.text(),
+                all_values(matches, "argv"),
+                definition_flags.arguments.get()?,
+            )?,
             env: variables(matches)?,
             secrets: uses::read(matches)?,
-            instances: own.instances.text().map(|text| count("instances", text)).transpose()?,
-            cpus: amount(&own.cpus)?,
-            mem: amount(&own.mem)?,
+            instances: definition_flags.instances.text().map(|text| count("instances", text)).transpose()?,
+            cpus: amount(&definition_flags.cpus)?,
+            mem: amount(&definition_flags.mem)?,
             networks,
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
             constraints: constraints(&all_values(matches, "constraint"))?,
             volumes: sized.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
             mounts: Mount::parse_all(&mounts, &named)?,
-            health: HealthChange::read(&own.health)?,
-            auto_rollback: own.auto_rollback.get()?,
+            health: HealthChange::read(&definition_flags.health)?,
+            auto_rollback: definition_flags.auto_rollback.get()?,
         })
     }
 
@@ -173,8 +178,8 @@ impl Changes {
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
         self.mounts
             .iter()
-            .try_for_each(|one| one.apply(definition.container.edit_from(&current.container)))?;
-        self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
+            .try_for_each(|mount| mount.apply(definition.container.edit_from(&current.container)))?;
+        self.secrets.iter().for_each(|secret| super::secrets::apply(secret, definition, current));
         if let Some(networks) = &self.networks {
             definition.set_networks(networks.clone());
         }

@@ -33,17 +33,18 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: DeleteFlags = flags.typed();
+    let delete_flags: DeleteFlags = flags.typed();
     let (marathon, id) = (Connection::new(flags).marathon()?, app_of(matches)?);
     let options = ChangeOptions::read(flags)?;
-    let is_group = own.group.get()?;
-    let is_dry_run = own.dry_run.get()?;
+    let is_group = delete_flags.group.get()?;
+    let is_dry_run = delete_flags.dry_run.get()?;
     let to = if is_group { group_path(&id) } else { app_path(&id) };
     run_async(async {
         let volumes =
             if is_group { marathon.volumes_below(&id).await } else { marathon.details(&id).await.volumes };
-        let names =
-            volumes.iter().map(|one| visible(&format!("the volume {} on {}", one.persistence_id, one.host)));
+        let names = volumes
+            .iter()
+            .map(|volume| visible(&format!("the volume {} on {}", volume.persistence_id, volume.host)));
         if is_dry_run {
             // No DELETE is sent: a Marathon that ignores `dryRun` would carry it out.
             marathon.get::<Value>(&to).await?;

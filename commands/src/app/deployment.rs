@@ -53,12 +53,12 @@ pub struct ChangeOptions {
 
 impl ChangeOptions {
     pub fn read(flags: &Flags) -> Result<ChangeOptions, CommandError> {
-        let own: ChangeFlags = flags.typed();
+        let change_flags: ChangeFlags = flags.typed();
         Ok(ChangeOptions {
-            wait: own.wait.get()?,
-            timeout: own.timeout.get()?,
-            force: own.force.get()?,
-            json: own.json.get()?,
+            wait: change_flags.wait.get()?,
+            timeout: change_flags.timeout.get()?,
+            force: change_flags.force.get()?,
+            json: change_flags.json.get()?,
         })
     }
 
@@ -216,19 +216,22 @@ impl Change {
                 notes.print_new(NoteKind::Pull, &id, pull);
             }
             if let Some(failure) = app.failure_since(&self.version) {
-                let text = match failure.is_pull() {
-                    true => format!("the pull failed on {}: {}", failure.host, failure.message),
-                    false => format!("an instance failed: {failure}"),
+                let text = if failure.is_pull() {
+                    format!("the pull failed on {}: {}", failure.host, failure.message)
+                } else {
+                    format!("an instance failed: {failure}")
                 };
                 notes.print_new(NoteKind::Failure, &id, text);
             }
-            if let Some(cause) =
-                status::failed_check(&app).filter(|_| notes.began.elapsed() > CHECK_REPORT_DELAY)
+            if let Some(cause) = status::failed_check(&app)
+                && notes.began.elapsed() > CHECK_REPORT_DELAY
             {
                 notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
             }
             // New instances may fit only once the old ones are gone.
-            waits.extend((app.lacks_instances() && awaited.is_none()).then(|| id.clone()));
+            if app.lacks_instances() && awaited.is_none() {
+                waits.push(id.clone());
+            }
             apps.push((id, app.typed));
         }
         if !waits.is_empty() {
@@ -237,14 +240,18 @@ impl Change {
             for id in waits {
                 let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
                 // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
-                let details = match queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
-                    true => marathon.details(&id).await,
-                    false => Default::default(),
+                let details = if queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
+                    marathon.details(&id).await
+                } else {
+                    Default::default()
                 };
                 let by_offers = queued.and_then(offers::summary);
                 let is_hidden = details.waits_for_quota_or_volumes.unwrap_or(by_offers.is_none());
-                let why = details.explanation.filter(|_| is_hidden).map(|explained| explained.headline);
-                if let Some(why) = why.or(by_offers) {
+                let why = match details.explanation {
+                    Some(explanation) if is_hidden => Some(explanation.headline),
+                    _ => by_offers,
+                };
+                if let Some(why) = why {
                     let text = format!("{why}; `tepui app explain {id}` says more");
                     notes.print_new(NoteKind::Reason, &id, text);
                 }

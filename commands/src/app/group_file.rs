@@ -20,8 +20,10 @@ pub(super) fn defines_group(definition: &Value) -> bool {
 
 /// Updates the apps of an existing group, and creates those that are new in the file.
 pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &Value) -> CommandResult {
-    let own: UpdateFlags = flags.typed();
-    let has_flags = own.rollback.get()? || own.dry_run.get()? || own.to_version.text().is_some();
+    let update_flags: UpdateFlags = flags.typed();
+    let has_flags = update_flags.rollback.get()?
+        || update_flags.dry_run.get()?
+        || update_flags.to_version.text().is_some();
     if has_flags || !Changes::read(flags, matches)?.is_empty() {
         return Err(usage(
             "FILE defines a group of apps, to which flags such as --image don't apply; `tepui diff -f FILE --adopt` \
@@ -40,8 +42,8 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let force = options.query().replace('?', "&");
-    let pull = if own.pull.get()? { "&pull=true" } else { "" };
-    let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !own.replace.get()?);
+    let pull = if update_flags.pull.get()? { "&pull=true" } else { "" };
+    let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !update_flags.replace.get()?);
     let path = crate::git::with_commit(&path, &crate::scheduler::definition::file_commit(matches));
     run_async(async {
         marathon.get::<Value>(&group_path(id)).await?;

@@ -35,19 +35,19 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let row = marathon.details(&id).await.apps.pop().unwrap_or_default();
         let mut table = TextTable::new(&["VERSION", "AUTHOR", "COMMIT", "RESULT", "CHANGE"]);
         let mut versions = Vec::new();
-        for one in &history.changes {
-            let result = one.result(one.version == app.version, &row).as_str();
-            let author = one.author.name();
-            let changes = changes(one);
+        for revision in &history.changes {
+            let result = revision.result(revision.version == app.version, &row).as_str();
+            let author = revision.author.name();
+            let changes = changes(revision);
             versions.push(json!({
-                "version": one.version, "author": author, "commit": one.author.commit, "result": result,
-                "failure": one.failure, "changes": changes,
+                "version": revision.version, "author": author, "commit": revision.author.commit,
+                "result": result, "failure": revision.failure, "changes": changes,
             }));
-            let failure = one.failure.iter().map(|failure| format!("({failure})"));
+            let failure = revision.failure.iter().map(|failure| format!("({failure})"));
             let text =
                 changes.iter().map(|change| shorten(change)).chain(failure).collect::<Vec<_>>().join(", ");
-            let commit = short_commit(&one.author.commit);
-            table.row([one.version.clone(), author.to_owned(), commit, result.to_owned(), text]);
+            let commit = short_commit(&revision.author.commit);
+            table.row([revision.version.clone(), author.to_owned(), commit, result.to_owned(), text]);
         }
         Ok(if as_json { print::json(&json!({ "versions": versions })) } else { table.print() }?)
     })

@@ -54,7 +54,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut past = ended.as_ref().map(locations).unwrap_or_default();
         // An unhealthy instance has failed before it has stopped.
         past.retain(|task| !running.contains(task));
-        if let Some(ended) = ended.filter(|_| !past.is_empty()) {
+        if !past.is_empty()
+            && let Some(ended) = ended
+        {
             print::note(visible(&describe_end(&ended, !running.is_empty())));
         }
         if follows {
@@ -96,12 +98,12 @@ fn ended_to_show(mut ended: Vec<EndedInstance>, app: &App, has_running: bool) ->
 fn describe_end(ended: &EndedInstance, has_running: bool) -> String {
     let separator = if ended.message.is_empty() { "" } else { ": " };
     let why = format!("{} on {}{separator}{}", ended.state, ended.host, ended.message);
-    match ended.tasks.first().filter(|_| has_running) {
-        Some(task) => format!(
+    match ended.tasks.first() {
+        Some(task) if has_running => format!(
             "including the instance {}, which failed: {why}",
             label(task).trim_end_matches([' ', '|'])
         ),
-        None => format!("no instance runs; the last one ended: {why}"),
+        _ => format!("no instance runs; the last one ended: {why}"),
     }
 }
 
@@ -206,8 +208,8 @@ async fn instances(marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<Ve
     }
     // Tasks of a deleted app are still listed while they stop.
     let InstanceList { tasks } = marathon.get("/v2/tasks").await?;
-    let own = tasks.iter().filter(|task| PathId::new(&task.app_id) == *id);
-    let all: Vec<_> = own.flat_map(started).map(running).collect();
+    let app_tasks = tasks.iter().filter(|task| PathId::new(&task.app_id) == *id);
+    let all: Vec<_> = app_tasks.flat_map(started).map(running).collect();
     Ok(Some(all).filter(|all| !all.is_empty()))
 }
 
@@ -228,7 +230,7 @@ mod tests {
         };
         let app: App = view(&json!({"lastTaskFailure": {"taskId": "known to Marathon"}}));
         let shown = |all: &[EndedInstance], has_running| {
-            ended_to_show(all.to_vec(), &app, has_running).map(|one| one.tasks.concat())
+            ended_to_show(all.to_vec(), &app, has_running).map(|instance| instance.tasks.concat())
         };
         let all = [ended("stopped", false, true), ended("failed", true, true)];
         assert_eq!(shown(&all, true).unwrap(), "failed");

@@ -24,8 +24,8 @@ pub fn summary(queued: &Queued) -> Option<String> {
     if reasons.clone().any(|reason| reason.reason == NO_RESERVATION) {
         return None;
     }
-    let words = reasons.map(|one| {
-        let name = one.reason.as_str();
+    let words = reasons.map(|rejection| {
+        let name = rejection.reason.as_str();
         match Mismatch::from_name(name) {
             // Marathon's API has one name for both.
             Some(Mismatch::Constraint(_)) => "it doesn't meet the app's constraints, or lacks its volumes",

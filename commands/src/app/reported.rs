@@ -11,7 +11,7 @@ use model::problems::ProblemList;
 /// The status takes longer only while a server is down.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Those that hosts have reported; none without a cluster of `tepui server`.
+/// The problems of the app that hosts have reported; none without a cluster of `tepui server`.
 pub(super) async fn by_hosts(flags: &Flags, id: &PathId) -> Vec<String> {
     let Some(Ok(cluster)) = flags.context.is_some().then(|| ClusterApi::connect(flags)) else {
         return Vec::new();
@@ -19,6 +19,14 @@ pub(super) async fn by_hosts(flags: &Flags, id: &PathId) -> Vec<String> {
     let fetched =
         tokio::time::timeout(STATUS_TIMEOUT, Box::pin(cluster.get::<ProblemList>(STATUS_PATH))).await;
     let Ok(Ok(ProblemList { problems })) = fetched else { return Vec::new() };
-    let own = problems.iter().filter(|one| one.path.as_deref() == Some(id.as_str()) && !one.hosts.is_empty());
-    own.map(|one| if one.subject.name == id.as_str() { one.details() } else { one.to_string() }).collect()
+    let app_problems = problems
+        .iter()
+        .filter(|problem| problem.path.as_deref() == Some(id.as_str()) && !problem.hosts.is_empty());
+    app_problems
+        .map(
+            |problem| {
+                if problem.subject.name == id.as_str() { problem.details() } else { problem.to_string() }
+            },
+        )
+        .collect()
 }

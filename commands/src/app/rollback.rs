@@ -35,8 +35,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: RollbackFlags = flags.typed();
-    let update = match own.to_version.text().map(str::trim) {
+    let rollback_flags: RollbackFlags = flags.typed();
+    let update = match rollback_flags.to_version.text().map(str::trim) {
         Some(version) => Update::ToVersion { version: version.to_owned(), changes: Changes::default() },
         None => Update::Rollback,
     };

@@ -6,9 +6,9 @@ use api::definition::{AppDefinition, SecretName, SecretSource, Volume};
 use model::secrets::{SecretTarget, SecretUse};
 
 /// Adds a use of a secret. Fields that the definition lacks begin as in `current`, the app as it is.
-pub fn apply(one: &SecretUse, definition: &mut AppDefinition, current: &AppDefinition) {
-    let secret = declare(definition.secrets.edit_from(&current.secrets), &one.source);
-    match &one.target {
+pub fn apply(secret_use: &SecretUse, definition: &mut AppDefinition, current: &AppDefinition) {
+    let secret = declare(definition.secrets.edit_from(&current.secrets), &secret_use.source);
+    match &secret_use.target {
         SecretTarget::Variable(name) => {
             definition.env.edit_from(&current.env).insert(name.clone(), SecretName::new(&secret).to_json());
         }

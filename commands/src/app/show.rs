@@ -71,7 +71,7 @@ fn about(app: &App, row: &AppRow, problem: String, found: &AddressList, digests:
         ("resources", status::resources(app)),
         ("role", app.role.clone()),
         ("constraints", status::constraints(app).join(", ")),
-        ("deployment", app.deployments.first().map(|one| one.id.clone()).unwrap_or_default()),
+        ("deployment", app.deployments.first().map(|deployment| deployment.id.clone()).unwrap_or_default()),
         ("last failure", app.failure_since("").map(ToString::to_string).unwrap_or_default()),
         ("failed instance", app.last_task_failure.clone().unwrap_or_default().task_id),
     ];
@@ -105,7 +105,9 @@ fn digest_of(digests: &Digests, version: &str) -> String {
 
 fn instances(app: &App, digests: &Digests) -> TextTable {
     let mut columns = vec!["INSTANCE", "STATE", "HEALTH", "ADDRESS", "STARTED"];
-    columns.extend((!digests.is_empty()).then_some("DIGEST"));
+    if !digests.is_empty() {
+        columns.push("DIGEST");
+    }
     let mut table = TextTable::new(&columns);
     for task in &app.tasks {
         let old = if app.is_current(&task.version) { "" } else { " (old)" };
@@ -114,8 +116,9 @@ fn instances(app: &App, digests: &Digests) -> TextTable {
             Some(true) => "healthy",
             Some(false) => "unhealthy",
         };
-        let own = digests.get(&task.version).into_iter().flat_map(BTreeMap::values);
-        let short: Vec<&str> = own.filter_map(|digest| digest.split_once(':')?.1.get(..12)).collect();
+        let task_digests = digests.get(&task.version).into_iter().flat_map(BTreeMap::values);
+        let short: Vec<&str> =
+            task_digests.filter_map(|digest| digest.split_once(':')?.1.get(..12)).collect();
         let (id, state) = (task.id.clone(), format!("{}{old}", task.state));
         let (address, started) = (status::address(app, task), task.started_at.clone());
         if digests.is_empty() {

@@ -48,8 +48,8 @@ pub fn state(app: &App) -> &'static str {
 
 /// The image of an app, or those of a pod's containers; empty without one.
 pub fn image(app: &App) -> String {
-    let of_pod = app.pod_containers().filter_map(|container| Some(container.image.get()?.id.as_str()));
-    app.image().into_iter().chain(of_pod).collect::<Vec<_>>().join(", ")
+    let pod_images = app.pod_containers().filter_map(|container| Some(container.image.get()?.id.as_str()));
+    app.image().into_iter().chain(pod_images).collect::<Vec<_>>().join(", ")
 }
 
 /// The command of an app, or its arguments; empty if it runs the image's default. For a pod these are the names of its
@@ -90,8 +90,11 @@ pub fn address(app: &App, task: &Instance) -> String {
     };
     let ports: Vec<String> = task.ports.iter().enumerate().map(show).collect();
     let is_named = app.networks.iter().any(|network| !network.name.is_empty());
-    if let Some(own) = task.ip_addresses.first().filter(|_| ports.is_empty() && is_named) {
-        return own.ip_address.clone();
+    if ports.is_empty()
+        && is_named
+        && let Some(address) = task.ip_addresses.first()
+    {
+        return address.ip_address.clone();
     }
     let host = &task.host;
     let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
@@ -124,7 +127,9 @@ pub fn progress(app: &App) -> String {
 /// The cause of a new instance's failing health check.
 pub fn failed_check(app: &App) -> Option<&str> {
     let results = app.new_instances().flat_map(|task| &task.health_check_results);
-    results.filter(|one| one.alive == Some(false)).find_map(|one| one.last_failure_cause.as_deref())
+    results
+        .filter(|result| result.alive == Some(false))
+        .find_map(|result| result.last_failure_cause.as_deref())
 }
 
 /// A change of one field, such as `mem: 32 -> 64`.
@@ -250,8 +255,8 @@ mod tests {
         check("mem", json!(32), json!(64), "mem: 32 -> 64");
         check("env.WORD", json!(null), json!("one"), "env.WORD: (none) -> one");
         check("env.db_password", json!("a"), json!("b"), "env.db_password: (not shown) -> (not shown)");
-        let of_job = "environmentVariables[0].value";
-        check(of_job, json!(null), json!("b"), &format!("{of_job}: (none) -> (not shown)"));
+        let job_field = "environmentVariables[0].value";
+        check(job_field, json!(null), json!("b"), &format!("{job_field}: (none) -> (not shown)"));
         let (old, new) = (json!("http://db/me@home"), json!("http://me:secret@db/"));
         check("env.DB", old, new, "env.DB: http://db/me@home -> (not shown)");
     }

@@ -77,17 +77,21 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Prints the changes of an update, and applies them unless this is a dry run. `commit` is that of its file.
 pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, commit: &str) -> CommandResult {
-    let own: UpdateFlags = flags.typed();
+    let update_flags: UpdateFlags = flags.typed();
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
-    let is_dry_run = own.dry_run.get()?;
+    let is_dry_run = update_flags.dry_run.get()?;
     run_async(async {
         // PUT would create a missing app.
         let current = marathon.app(id).await?;
         let mut request = update.request(&marathon, id, &current, options).await?;
         if let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
-            query.extend(pull.then_some("&pull=true"));
-            query.extend((!commit.is_empty()).then(|| format!("&commit={commit}")));
+            if pull {
+                query.push_str("&pull=true");
+            }
+            if !commit.is_empty() {
+                query.push_str(&format!("&commit={commit}"));
+            }
         }
         let preview = request.preview(&marathon, id).await?;
         if is_dry_run {
@@ -143,11 +147,11 @@ fn read(
     flags: &Flags,
     matches: &ArgMatches,
 ) -> Result<Update, CommandError> {
-    let own: UpdateFlags = flags.typed();
+    let update_flags: UpdateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
-    let rollback = own.rollback.get()?;
-    let version = own.to_version.text().map(str::trim);
-    let is_empty = changes.is_empty() && !own.pull.get()?;
+    let rollback = update_flags.rollback.get()?;
+    let version = update_flags.to_version.text().map(str::trim);
+    let is_empty = changes.is_empty() && !update_flags.pull.get()?;
     match (given, version) {
         (None, None) if rollback && is_empty => Ok(Update::Rollback),
         _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
@@ -169,7 +173,7 @@ fn read(
                 return Err(usage(format!("FILE defines the app {other}, not {id}")));
             }
             if !is_pod {
-                return Ok(Update::Fields { given: app, changes, replace: own.replace.get()? });
+                return Ok(Update::Fields { given: app, changes, replace: update_flags.replace.get()? });
             }
             if !changes.is_empty() {
                 return Err(usage("FILE defines a pod, to which flags such as --image don't apply"));
@@ -274,11 +278,10 @@ impl ChangeRequest {
             ChangeRequest::PutPod(pod, query) => Ok(marathon.dry_run(&pod_path(id), pod, query).await?),
             ChangeRequest::Undo(_) => {
                 let volumes = marathon.details(id).await.volumes;
-                let warning = match volumes.iter().any(|one| one.state != VolumeState::BeingCreated) {
-                    true => {
-                        format!("{id} would be suspended, because it is new and has persistent volumes")
-                    }
-                    false => format!("{id} would be deleted, because it is new"),
+                let warning = if volumes.iter().any(|volume| volume.state != VolumeState::BeingCreated) {
+                    format!("{id} would be suspended, because it is new and has persistent volumes")
+                } else {
+                    format!("{id} would be deleted, because it is new")
                 };
                 Ok(Some(view(&json!({ "warnings": [warning] }))))
             }

@@ -50,7 +50,7 @@ impl Volume {
         container.default_to_mesos();
         let all = container.volumes.edit();
         let name = self.name.as_str();
-        match all.iter_mut().find(|one| one.persistent_name() == Some(name)) {
+        match all.iter_mut().find(|volume| volume.persistent_name() == Some(name)) {
             Some(volume) => volume.persistent.edit().size = self.size.into(),
             None => {
                 let persistent = Persistent { size: self.size.into(), unknown: None }.into();
@@ -59,7 +59,7 @@ impl Volume {
         }
         // A flag that only resizes the volume keeps its disk and its mounts.
         if let Some(path) = &self.path {
-            all.retain(|one| one.host_path.as_str() != name);
+            all.retain(|volume| volume.host_path.as_str() != name);
             all.push(definition::Volume { host_path: name.into(), ..definition::Volume::at(path, true) });
         }
     }

@@ -72,13 +72,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: ReadStopped) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let own: BackupFlags = flags.typed();
+    let backup_flags: BackupFlags = flags.typed();
     let as_json = flags.json()?;
     let path = file_of(matches);
-    check_target(path, own.force.get()?).map_err(failed)?;
+    check_target(path, backup_flags.force.get()?).map_err(failed)?;
     let api = ClusterApi::connect(&flags)?;
     command_line::process::forbid_core_files();
-    let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?;
+    let passphrase = Passphrase::obtain(&backup_flags.passphrase, Purpose::Encrypt)?;
     let stopped = read_stopped(&flags)?;
     run_async(async {
         let is_running = stopped.is_none();

@@ -166,7 +166,7 @@ fn select<'a>(entries: &'a [Value], name: Option<&str>) -> anyhow::Result<&'a Va
     let mut found = entries.iter().filter(|entry| {
         let keys = ["org.opencontainers.image.ref.name", "io.containerd.image.name"];
         let mut names = items(&entry["RepoTags"]).iter().chain(keys.map(|key| &entry["annotations"][key]));
-        name.is_none_or(|name| names.any(|own| Path::new(text(own)).ends_with(name)))
+        name.is_none_or(|name| names.any(|entry_name| Path::new(text(entry_name)).ends_with(name)))
     });
     let first = found.next().context("it has no such image")?;
     if found.any(|other| other["digest"] != first["digest"] || other["Config"] != first["Config"]) {
@@ -201,11 +201,12 @@ impl LocalImage {
     }
 
     fn open_plain(path: &Path, name: Option<&str>) -> anyhow::Result<LocalImage> {
-        let files = match path.is_dir() {
-            true => Files::Directory(path.to_owned()),
-            false => Files::of_archive(path, File::open(path)?)
+        let files = if path.is_dir() {
+            Files::Directory(path.to_owned())
+        } else {
+            Files::of_archive(path, File::open(path)?)
                 .ok()
-                .context("it is not a plain or gzipped tar archive; decompress other formats first")?,
+                .context("it is not a plain or gzipped tar archive; decompress other formats first")?
         };
         // Newer archives of Docker also have an index, which may list platforms that they lack.
         if let (Files::Archive(_), Ok(list)) = (&files, files.get("manifest.json")) {
@@ -247,10 +248,8 @@ impl LocalImage {
             };
             let stated = match text(name).strip_prefix("blobs/sha256/") {
                 Some(hex) => Some(format!("sha256:{hex}")),
-                None => json["rootfs"]["diff_ids"][index]
-                    .as_str()
-                    .filter(|_| suffix.is_empty())
-                    .map(str::to_owned),
+                None if suffix.is_empty() => json["rootfs"]["diff_ids"][index].as_str().map(str::to_owned),
+                None => None,
             };
             let digest = stated.map_or_else(|| blob.digest(), Ok)?;
             layers.push(Layer { digest, media_type: format!("{LAYER}{suffix}"), blob });

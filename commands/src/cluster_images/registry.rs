@@ -231,9 +231,10 @@ impl Registry {
             let chunk = blob.chunk(done).context("failed to read the image")?;
             let length = chunk.len() as u64;
             done += length;
-            let next = match done == blob.size {
-                true => request(Method::PUT, format!("{location}?digest={digest}")),
-                false => request(Method::PATCH, location.to_owned()),
+            let next = if done == blob.size {
+                request(Method::PUT, format!("{location}?digest={digest}"))
+            } else {
+                request(Method::PATCH, location.to_owned())
             };
             self.send(&HttpRequest { body: chunk.into(), timeout: CHUNK_TIMEOUT, ..next }).await?;
             progress.advance(length);

@@ -55,7 +55,7 @@ pub async fn attach(
     let (sender, empty) = mpsc::channel(1);
     let (mut typed, _sender) = match input {
         Input::Typed { detaches } => (read_stdin(detaches), None),
-        Input::Nothing | Input::Others => (empty, Some(sender).filter(|_| is_terminal)),
+        Input::Nothing | Input::Others => (empty, is_terminal.then_some(sender)),
     };
     let _raw = (is_terminal && matches!(input, Input::Typed { .. })).then(RawMode::enter);
     let printing = async {

@@ -19,8 +19,12 @@ impl DetachKeys {
             if is_begun && key == CTRL_Q {
                 return (passed, true);
             }
-            passed.extend(is_begun.then_some(CTRL_P));
-            passed.extend((key != CTRL_P).then_some(key));
+            if is_begun {
+                passed.push(CTRL_P);
+            }
+            if key != CTRL_P {
+                passed.push(key);
+            }
         }
         (passed, false)
     }

@@ -81,14 +81,14 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let mut chronos = Connection::new(flags).chronos()?;
-    let own: CreateFlags = flags.typed();
+    let create_flags: CreateFlags = flags.typed();
     let as_json = flags.json()?;
-    let is_dry = own.dry_run.get()?;
+    let is_dry = create_flags.dry_run.get()?;
     let (mut jobs, is_list) = match read(flags, matches)? {
         Value::Array(jobs) => (jobs, true),
         job => (vec![job], false),
     };
-    let adds_defaults = is_list && own.docker_defaults.docker_defaults.get()?;
+    let adds_defaults = is_list && create_flags.docker_defaults.docker_defaults.get()?;
     if is_list {
         chronos = Chronos(chronos.0.without_warnings());
     }
@@ -174,8 +174,8 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
     given.iter().try_for_each(|given| refuse_unknown(given, &JOB))?;
     let has_file = given.is_some();
     let changes = changes(flags, matches)?;
-    let own: CreateFlags = flags.typed();
-    let networks = own.network.text();
+    let create_flags: CreateFlags = flags.typed();
+    let networks = create_flags.network.text();
     let mounts = all_values(matches, "volume");
     let named = crate::volume::sources::named_paths(&mounts, async || {
         Some(
@@ -226,30 +226,30 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
 
 /// The fields of a job that flags set.
 fn changes(flags: &Flags, matches: &ArgMatches) -> Result<JobDefinition, CommandError> {
-    let own: CreateFlags = flags.typed();
-    let parents = own.parents.text().map(|all| all.split(',').map(|name| name.trim().to_owned()));
+    let create_flags: CreateFlags = flags.typed();
+    let parents = create_flags.parents.text().map(|all| all.split(',').map(|name| name.trim().to_owned()));
     let mut job = JobDefinition {
-        name: own.name.text().into(),
-        group: own.group.text().into(),
-        schedule: own.schedule.text().into(),
-        time_zone: own.time_zone.text().into(),
+        name: create_flags.name.text().into(),
+        group: create_flags.group.text().into(),
+        schedule: create_flags.schedule.text().into(),
+        time_zone: create_flags.time_zone.text().into(),
         parents: parents.map(Iterator::collect).unwrap_or_default(),
-        epsilon: own.epsilon.text().map(period).transpose()?.into(),
-        retries: own.retries.get()?.into(),
-        cpus: amount(&own.cpus)?.into(),
-        mem: amount(&own.mem)?.into(),
+        epsilon: create_flags.epsilon.text().map(period).transpose()?.into(),
+        retries: create_flags.retries.get()?.into(),
+        cpus: amount(&create_flags.cpus)?.into(),
+        mem: amount(&create_flags.mem)?.into(),
         ..JobDefinition::default()
     };
     let secrets = uses::read(matches)?;
-    secrets.iter().for_each(|one| job.secrets.edit().push(JobSecret::new(one)));
-    if let Some(image) = own.image.text() {
+    secrets.iter().for_each(|secret| job.secrets.edit().push(JobSecret::new(secret)));
+    if let Some(image) = create_flags.image.text() {
         job.container.edit().image = image.trim().into();
     }
     let env = variables(matches)?;
     if !env.is_empty() {
         job.set_env(env);
     }
-    match (own.command.text(), all_values(matches, "argv").split_first()) {
+    match (create_flags.command.text(), all_values(matches, "argv").split_first()) {
         (Some(_), Some(_)) => return Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), None) => {
             job.command = line.into();

@@ -64,7 +64,7 @@ pub(super) fn outcome(run: &JobRun) -> String {
     }
     let has_failed = !["succeeded", "running"].contains(&run.outcome.as_str());
     let why = [&run.reason, &run.message].into_iter().find(|why| !why.is_empty());
-    if let Some(why) = why.filter(|_| has_failed) {
+    if has_failed && let Some(why) = why {
         words.push_str(&format!(": {why}"));
     }
     words

@@ -33,11 +33,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: LogsFlags = flags.typed();
+    let logs_flags: LogsFlags = flags.typed();
     let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
     let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
-    let wanted = own.task.text().map(str::trim);
+    let wanted = logs_flags.task.text().map(str::trim);
     run_async(async {
         let history = match chronos.history(&job).await {
             Ok(history) => history,

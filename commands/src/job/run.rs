@@ -43,12 +43,13 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: RunFlags = flags.typed();
+    let run_flags: RunFlags = flags.typed();
     let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
     let arguments = all_values(matches, "argv");
-    let arguments: Vec<String> = arguments.iter().map(|one| format!("argument={}", escape(one))).collect();
-    let (waits, as_json) = (own.wait.get()?, flags.json()?);
-    let limit = own.timeout.get()?;
+    let arguments: Vec<String> =
+        arguments.iter().map(|argument| format!("argument={}", escape(argument))).collect();
+    let (waits, as_json) = (run_flags.wait.get()?, flags.json()?);
+    let limit = run_flags.timeout.get()?;
     run_async(async {
         let path = format!("/job/{}", escape(job.as_str()));
         let before = match chronos.history(&job).await {
@@ -64,9 +65,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         };
         chronos.send(Method::PUT, &format!("{path}?{}", arguments.join("&")), None).await?;
         if !waits {
-            let printed = match as_json {
-                true => print::json(&chronos.history(&job).await?.json),
-                false => print::line(&format!("{job}: will run as soon as it can")),
+            let printed = if as_json {
+                print::json(&chronos.history(&job).await?.json)
+            } else {
+                print::line(&format!("{job}: will run as soon as it can"))
             };
             return Ok(printed?);
         }

@@ -54,9 +54,9 @@ impl OneShotService {
         match &apps[..] {
             [] => Err(refusal.into()),
             [app] => Ok(OneShotService { marathon, id: PathId::new(&app.id) }),
-            [one, other, ..] => bail!(
+            [first, other, ..] => bail!(
                 "{job} may be {} or {}; use `tepui app logs` or `tepui app restart`",
-                visible(&one.id),
+                visible(&first.id),
                 visible(&other.id)
             ),
         }
@@ -72,17 +72,18 @@ impl OneShotService {
         let id = &self.id;
         let master = self.marathon.registration(masters).await?.master;
         let tasks = master.tasks().await?;
-        let mut own =
-            tasks.iter().filter(|task| InstanceId::of_task(&task.id).is_some_and(|one| one.app == *id));
+        let mut service_tasks = tasks
+            .iter()
+            .filter(|task| InstanceId::of_task(&task.id).is_some_and(|instance| instance.app == *id));
         let task =
-            own.rfind(|task| wanted.is_none_or(|wanted| task.id == wanted)).with_context(
-                || match wanted {
+            service_tasks.rfind(|task| wanted.is_none_or(|wanted| task.id == wanted)).with_context(|| {
+                match wanted {
                     Some(task) => {
                         format!("{id} had no task '{}'; `tepui ps -a` lists the last ones", visible(task))
                     }
                     None => format!("{id} has not started yet; `tepui app explain {id}` says why"),
-                },
-            )?;
+                }
+            })?;
         crate::task::logs::print(&master, options, &task.id).await
     }
 

@@ -68,29 +68,31 @@ pub struct LogOptions {
 
 impl LogOptions {
     pub fn read(flags: &Flags) -> Result<LogOptions, CommandError> {
-        let own: LogFlags = flags.typed();
-        let stdout = own.stdout.get()?;
-        let stderr = own.stderr.get()?;
+        let log_flags: LogFlags = flags.typed();
+        let stdout = log_flags.stdout.get()?;
+        let stderr = log_flags.stderr.get()?;
         // A single stream with its flag set excludes the other one.
         let shown = [stdout.unwrap_or(stderr != Some(true)), stderr.unwrap_or(stdout != Some(true))];
-        let tail = match own.tail.text().map(str::trim) {
+        let tail = match log_flags.tail.text().map(str::trim) {
             // kubectl: -1 means all lines.
             None | Some("all" | "-1") => None,
             Some(text) => {
                 let lines = text
                     .parse()
-                    .map_err(|_| own.tail.invalid_value(text, "expected a number of lines, or all"));
+                    .map_err(|_| log_flags.tail.invalid_value(text, "expected a number of lines, or all"));
                 Some(lines?)
             }
         };
-        let since = own.since.text().map(|text| {
+        let since = log_flags.since.text().map(|text| {
             let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
             let now = jiff::Timestamp::now().as_millisecond();
-            model::since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
+            model::since::parse(text, now).ok_or_else(|| log_flags.since.invalid_value(text, expected))
         });
-        let pattern =
-            own.grep.text().map(|text| Pattern::new(text).map_err(|why| own.grep.invalid_value(text, why)));
-        let (follows, has_times) = (own.follow.get()?, own.timestamps.get()?);
+        let pattern = log_flags
+            .grep
+            .text()
+            .map(|text| Pattern::new(text).map_err(|why| log_flags.grep.invalid_value(text, why)));
+        let (follows, has_times) = (log_flags.follow.get()?, log_flags.timestamps.get()?);
         Ok(LogOptions {
             shown,
             follows,

@@ -57,9 +57,10 @@ impl LogPrinter {
             );
         }
         let (has_output, needs_times) = (sizes != [None; 2], options.since.is_some() || options.has_times);
-        let times_size = match needs_times || options.shown == [true; 2] {
-            true => sandbox.size(model::sandbox::OUTPUT_TIMES).await?,
-            false => None,
+        let times_size = if needs_times || options.shown == [true; 2] {
+            sandbox.size(model::sandbox::OUTPUT_TIMES).await?
+        } else {
+            None
         };
         if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
             bail!(
@@ -377,7 +378,10 @@ impl Writer {
 
     /// The text before a line that was written at this time.
     fn prefix(&self, millis: Option<i64>) -> String {
-        let time = millis.filter(|_| self.has_times).map(time).unwrap_or_default();
+        let time = match millis {
+            Some(millis) if self.has_times => time(millis),
+            _ => String::new(),
+        };
         format!("{}{time}", self.label.as_deref().unwrap_or_default())
     }
 

@@ -32,11 +32,11 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     provide_tls();
-    let own: BackFlags = flags.typed();
-    let clusters = Clusters::new(flags, OldCluster::read(&own.clusters.old)?)?;
+    let back_flags: BackFlags = flags.typed();
+    let clusters = Clusters::new(flags, OldCluster::read(&back_flags.clusters.old)?)?;
     clusters.old.require_servers()?;
-    let pace = own.pace.read()?;
-    let leaves_data = own.yes.get()?;
+    let pace = back_flags.pace.read()?;
+    let leaves_data = back_flags.yes.get()?;
     let ids = all_values(matches, "ids");
     let work = async {
         let inventory = Inventory::fetch(&clusters.old, &ids).await?;

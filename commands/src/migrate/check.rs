@@ -38,10 +38,10 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     provide_tls();
-    let own: CheckFlags = flags.typed();
+    let check_flags: CheckFlags = flags.typed();
     let as_json = flags.json()?;
-    let clusters = Clusters::new(flags, OldCluster::read(&own.clusters.old)?)?;
-    let adds_docker_defaults = own.docker_defaults.docker_defaults.get()?;
+    let clusters = Clusters::new(flags, OldCluster::read(&check_flags.clusters.old)?)?;
+    let adds_docker_defaults = check_flags.docker_defaults.docker_defaults.get()?;
     let masters = Connection::new(flags).masters()?;
     let ids = all_values(matches, "ids");
     let work = async {

@@ -50,13 +50,14 @@ impl Clusters {
     /// With one scheduler on both sides, a move would stop the workload.
     pub async fn require_distinct(&self, selection: &Selection) -> anyhow::Result<()> {
         if !selection.apps.is_empty() {
-            let own = self.marathon.get("/v2/info").await?;
-            require_other("--old_marathon", self.old.marathon.as_ref(), "/v2/info", &own).await?;
+            let tepui_info = self.marathon.get("/v2/info").await?;
+            require_other("--old_marathon", self.old.marathon.as_ref(), "/v2/info", &tepui_info).await?;
         }
         if !selection.families.is_empty() {
             self.chronos.require_dry_runs().await?;
-            let own = self.chronos.get("/info").await?;
-            require_other("--old_chronos", self.old.chronos.as_ref(), "/v1/scheduler/info", &own).await?;
+            let tepui_info = self.chronos.get("/info").await?;
+            require_other("--old_chronos", self.old.chronos.as_ref(), "/v1/scheduler/info", &tepui_info)
+                .await?;
         }
         Ok(())
     }
@@ -75,7 +76,9 @@ impl Clusters {
             for app in apps {
                 // The list presents a pod as an app.
                 let listed = Exported::of(app.get("pod").cloned().unwrap_or(app)).workloads.into_values();
-                existing.extend(listed.map(|one| (one.definition.id().to_owned(), one.definition)));
+                existing.extend(
+                    listed.map(|workload| (workload.definition.id().to_owned(), workload.definition)),
+                );
             }
         }
         let jobs: Vec<Definition> =
@@ -87,10 +90,12 @@ impl Clusters {
         }
         let workloads = || selection.apps.iter().map(|id| &inventory.marathon.workloads[id]);
         let subject = |definition: Definition| {
-            let is_running = existing.get(definition.id()).is_some_and(|own| own.count().number() != Some(0));
+            let is_running =
+                existing.get(definition.id()).is_some_and(|deployed| deployed.count().number() != Some(0));
             Subject { definition, adds_docker_defaults, is_running }
         };
-        let subjects = workloads().map(|one| one.definition.clone()).chain(jobs).map(subject).collect();
+        let subjects =
+            workloads().map(|workload| workload.definition.clone()).chain(jobs).map(subject).collect();
         let schedulers = Schedulers { marathon: Some(&self.marathon), chronos: Some(&self.chronos) };
         let mut verdicts = Inspector::new(schedulers, master).await?.inspect(subjects).await?;
         for verdict in &mut verdicts {
@@ -113,17 +118,17 @@ async fn require_other(
     flag: &str,
     old: Option<&Source>,
     path: &str,
-    own: &SchedulerInfo,
+    tepui_info: &SchedulerInfo,
 ) -> anyhow::Result<()> {
     let server: &Server = old.and_then(Source::server).with_context(|| format!("{flag} is missing"))?;
     ensure!(!server.names_page(), "{flag}: give the URL without the path of a page");
     let other: SchedulerInfo = parse(&server.send(Method::GET, path, None).await?.body).unwrap_or_default();
     ensure!(
-        !own.framework_id.is_empty(),
+        !tepui_info.framework_id.is_empty(),
         "tepui's scheduler has not reached its master yet; see `tepui status`"
     );
     ensure!(
-        other.framework_id != own.framework_id,
+        other.framework_id != tepui_info.framework_id,
         "{flag} names tepui's own scheduler, not that of the old cluster"
     );
     Ok(())

@@ -10,8 +10,9 @@ const NO_NEW_PRIVILEGES: &str = "no-new-privileges";
 /// The definition with those defaults about which it says nothing itself; `None` if it needs none.
 pub(super) fn add(definition: &Definition) -> Option<Definition> {
     let given = |key: &'static str| {
-        let all = definition.parameters().iter().filter(move |one| one.key.as_str().trim() == key);
-        all.map(|one| one.value.text().trim().to_ascii_uppercase())
+        let all =
+            definition.parameters().iter().filter(move |parameter| parameter.key.as_str().trim() == key);
+        all.map(|parameter| parameter.value.text().trim().to_ascii_uppercase())
     };
     let docker = definition.app().and_then(|app| app.docker());
     let is_privileged = docker.is_some_and(|docker| docker.privileged.get() == Some(&true))
@@ -58,7 +59,7 @@ mod tests {
         let all = add(definition)?;
         assert_eq!(add(&all), None);
         let new = &all.parameters()[definition.parameters().len()..];
-        Some(new.iter().map(|one| one.value.as_str()).collect::<Vec<_>>().join(" "))
+        Some(new.iter().map(|parameter| parameter.value.as_str()).collect::<Vec<_>>().join(" "))
     }
 
     #[test]

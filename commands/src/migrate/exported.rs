@@ -222,7 +222,8 @@ mod tests {
             "id": "/prod/web", "cmd": "run", "instances": 2, "fetch": [{"uri": "http://a/b.tgz"}],
             "portDefinitions": [{"port": 10_000}], "dependencies": ["/prod/db"]
         });
-        let definitions: Vec<Value> = found.workloads.values().map(|one| one.definition.to_json()).collect();
+        let definitions: Vec<Value> =
+            found.workloads.values().map(|workload| workload.definition.to_json()).collect();
         assert_eq!(definitions, [json!({"id": "/pod", "containers": []}), expected]);
         assert!(found.refused.is_empty());
     }

@@ -60,14 +60,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     // The files in /etc/marathon are for the scheduler, not for this command.
     let invocation = invocation.by_own_name();
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
-    let own: ImportFlags = flags.typed();
+    let import_flags: ImportFlags = flags.typed();
     provide_tls();
     let marathon = Marathon(Connection::new(&flags).marathon()?.0.without_warnings());
     let as_json = flags.json()?;
     let options = Options {
-        is_dry: own.dry_run.get()?,
-        is_stopped: own.stopped.get()?,
-        adds_docker_defaults: own.docker_defaults.docker_defaults.get()?,
+        is_dry: import_flags.dry_run.get()?,
+        is_stopped: import_flags.stopped.get()?,
+        adds_docker_defaults: import_flags.docker_defaults.docker_defaults.get()?,
     };
     let source = matches.get_one::<String>("source").map_or("-", String::as_str);
     let tls_flags =
@@ -108,29 +108,33 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
     let mut known = BTreeSet::new();
     add_ids(&there, &mut known);
     let mut workloads: Vec<&Workload> = exported.workloads.values().collect();
-    workloads.sort_by_key(|one| matches!(one.definition, Definition::Pod(_)));
-    let is_new = |one: &&&Workload| !known.contains(one.definition.id());
-    let subject = |one: &&Workload| Subject {
-        definition: one.definition.clone(),
+    workloads.sort_by_key(|workload| matches!(workload.definition, Definition::Pod(_)));
+    let is_new = |workload: &&&Workload| !known.contains(workload.definition.id());
+    let subject = |workload: &&Workload| Subject {
+        definition: workload.definition.clone(),
         adds_docker_defaults: options.adds_docker_defaults,
         is_running: false,
     };
     let mut rows = Vec::new();
     // Groups come first, because apps may depend on them and get their roles from them.
     for group in exported.groups.values() {
-        rows.push(match known.contains(group.id.as_str()) {
-            true => Row::new(group.id.as_str(), "exists", &[]),
-            false => create_group(marathon, group, options.is_dry).await,
+        rows.push(if known.contains(group.id.as_str()) {
+            Row::new(group.id.as_str(), "exists", &[])
+        } else {
+            create_group(marathon, group, options.is_dry).await
         });
     }
     let inspector = Inspector::of_scheduler(Schedulers { marathon: Some(marathon), chronos: None }).await;
     let subjects = workloads.iter().filter(is_new).map(subject).collect();
     let mut verdicts = Box::pin(inspector.inspect(subjects)).await?.into_iter();
     for workload in &workloads {
-        rows.push(match is_new(&workload).then(|| verdicts.next()).flatten() {
-            Some(verdict) => create(marathon, workload, verdict, options).await,
-            None => Row::new(workload.definition.id(), "exists", &[]),
-        });
+        if is_new(&workload)
+            && let Some(verdict) = verdicts.next()
+        {
+            rows.push(create(marathon, workload, verdict, options).await);
+        } else {
+            rows.push(Row::new(workload.definition.id(), "exists", &[]));
+        }
     }
     rows.extend(
         exported.refused.iter().map(|(what, why)| Row::new(what, REFUSED, std::slice::from_ref(why))),
@@ -188,6 +192,6 @@ fn refused(id: &str, error: client::Error) -> Row {
 
 fn add_ids<'a>(group: &'a Group, ids: &mut BTreeSet<&'a str>) {
     let members = group.apps.iter().chain(&group.pods);
-    ids.extend(members.map(|one| one.id.as_str()).chain([group.id.as_str()]));
+    ids.extend(members.map(|member| member.id.as_str()).chain([group.id.as_str()]));
     group.groups.iter().for_each(|group| add_ids(group, ids));
 }

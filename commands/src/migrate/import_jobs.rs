@@ -35,7 +35,7 @@ async fn inspect(
     let subject = |job: JobDefinition| {
         // Sending tepui's own list back must not widen privileges.
         let lacks_defaults =
-            existing.get(job.name.as_str()).is_some_and(|own| docker_defaults::add(own).is_some());
+            existing.get(job.name.as_str()).is_some_and(|current| docker_defaults::add(current).is_some());
         let definition = Definition::Job(job.into());
         Subject { definition, adds_docker_defaults: adds_defaults && !lacks_defaults, is_running: false }
     };

@@ -181,7 +181,7 @@ impl<'a> Inspector<'a> {
                 // The user should learn everything at once.
                 self.agents.iter().collect()
             });
-            let widened = docker_defaults::add(&verdict.definition).filter(|_| adds_docker_defaults);
+            let widened = if adds_docker_defaults { docker_defaults::add(&verdict.definition) } else { None };
             let agents = candidates.into_iter().map(|agent| agent.id.as_str()).collect();
             plans.push(Questions { needs: placement::needs(&verdict.definition), widened, agents, count });
             verdicts.push(verdict);
@@ -241,7 +241,7 @@ impl<'a> Inspector<'a> {
             let answers = join_all(agents.iter().map(|agent| ask_agent(master, agent, plans))).await;
             for (agent, answer) in agents.iter().zip(answers) {
                 match answer {
-                    Ok(all) => all.into_iter().for_each(|one| admissions[one.index].add(agent, one)),
+                    Ok(all) => all.into_iter().for_each(|answer| admissions[answer.index].add(agent, answer)),
                     Err(error) => drop(silent.insert(&agent.hostname, error)),
                 }
             }
@@ -320,7 +320,9 @@ impl<'a> Inspector<'a> {
                 }
             }
             // Marathon 1.9 adds its own role to each definition.
-            Err(errors) if errors.iter().any(|one| one.path.ends_with("/role")) && remove_role(verdict) => {
+            Err(errors)
+                if errors.iter().any(|error| error.path.ends_with("/role")) && remove_role(verdict) =>
+            {
                 return Box::pin(self.dry_run(verdict, count, lookup_errors)).await;
             }
             Err(errors) => {
@@ -387,18 +389,18 @@ struct Answer {
 }
 
 async fn ask_agent(master: &Master, agent: &Agent, plans: &[Questions<'_>]) -> client::Result<Vec<Answer>> {
-    let own = || plans.iter().enumerate().filter(|(_, plan)| plan.agents.contains(agent.id.as_str()));
+    let agent_plans = || plans.iter().enumerate().filter(|(_, plan)| plan.agents.contains(agent.id.as_str()));
     let pair = |(_, plan): (usize, &Questions<'_>)| {
         [Some(plan.needs.clone()), plan.widened.as_ref().map(Needs::of_privileges)].into_iter().flatten()
     };
-    let needs: Vec<Needs> = own().flat_map(pair).collect();
+    let needs: Vec<Needs> = agent_plans().flat_map(pair).collect();
     let mut all = master.client_for(agent)?.admission(&needs).await?.into_iter();
     let answer = |(index, plan): (usize, &Questions<'_>)| {
         let refusals = all.next().unwrap_or_default();
         let with_defaults = plan.widened.as_ref().and_then(|_| all.next()).unwrap_or_default();
         Answer { index, refusals, with_defaults }
     };
-    Ok(own().map(answer).collect())
+    Ok(agent_plans().map(answer).collect())
 }
 
 impl Admission {
@@ -414,10 +416,10 @@ impl Admission {
 
 fn apply_admission(verdict: &mut Verdict, widened: Option<Definition>, admission: Admission) {
     if let Some((host, refusals)) = admission.closest {
-        let texts = refusals.iter().map(|one| format!("on {host}: {}", one.text));
+        let texts = refusals.iter().map(|refusal| format!("on {host}: {}", refusal.text));
         if !admission.is_accepted {
-            if verdict.blockers.is_empty() && refusals.iter().all(|one| !one.flag.is_empty()) {
-                verdict.flags = refusals.iter().map(|one| one.flag.clone()).collect();
+            if verdict.blockers.is_empty() && refusals.iter().all(|refusal| !refusal.flag.is_empty()) {
+                verdict.flags = refusals.iter().map(|refusal| refusal.flag.clone()).collect();
             }
             verdict.blockers.extend(texts);
             return;

@@ -47,21 +47,21 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     provide_tls();
-    let own: MoveFlags = flags.typed();
-    let clusters = Clusters::new(flags, OldCluster::read(&own.clusters.old)?)?;
+    let move_flags: MoveFlags = flags.typed();
+    let clusters = Clusters::new(flags, OldCluster::read(&move_flags.clusters.old)?)?;
     clusters.old.require_servers()?;
     let masters = Connection::new(flags).masters()?;
     let options = Options {
         flags,
         masters: &masters,
-        pace: own.pace.read()?,
-        starts_empty: own.empty.get()?,
-        is_copied: own.copied.get()?,
+        pace: move_flags.pace.read()?,
+        starts_empty: move_flags.empty.get()?,
+        is_copied: move_flags.copied.get()?,
     };
     let consent = Consent {
-        adds_docker_defaults: own.docker_defaults.docker_defaults.get()?,
+        adds_docker_defaults: move_flags.docker_defaults.docker_defaults.get()?,
         starts_empty: options.starts_empty,
-        is_edited: own.edited.get()?,
+        is_edited: move_flags.edited.get()?,
         is_forced: options.pace.is_forced,
     };
     let ids = all_values(matches, "ids");
@@ -117,11 +117,11 @@ async fn approve(
         definitions.push(verdict.definition.clone());
         match (verdict.standing(), verdict.existing.clone()) {
             (Standing::NotOnTepui, _) => {}
-            (Standing::Prepared, Some(mut own)) if consent.is_edited => {
-                set_count(&mut own, verdict.definition.count().number().unwrap_or(1));
+            (Standing::Prepared, Some(mut edited)) if consent.is_edited => {
+                set_count(&mut edited, verdict.definition.count().number().unwrap_or(1));
                 let schedulers =
                     Schedulers { marathon: Some(&clusters.marathon), chronos: Some(&clusters.chronos) };
-                let subject = Subject { definition: own, adds_docker_defaults: false, is_running: false };
+                let subject = Subject { definition: edited, adds_docker_defaults: false, is_running: false };
                 verdict =
                     Inspector::new(schedulers, master.clone()).await?.inspect(vec![subject]).await?.remove(0);
             }

@@ -89,7 +89,7 @@ impl OldCluster {
 
     /// Refuses saved responses, for commands that change the old cluster.
     pub fn require_servers(&self) -> Result<(), CommandError> {
-        match [&self.marathon, &self.chronos].into_iter().flatten().find(|one| one.server().is_none()) {
+        match [&self.marathon, &self.chronos].into_iter().flatten().find(|source| source.server().is_none()) {
             Some(file) => Err(usage(format!("{}: expected a URL; only `check` takes a file", file.name()))),
             None => Ok(()),
         }
@@ -183,7 +183,9 @@ impl Server {
         }
         let response = self.http.send_request(&self.address, &request).await?;
         // Chronos 2 redirects to its leader. The credentials are only for the server that the user has named.
-        if let Some(leader) = response.headers.get(LOCATION).filter(|_| response.status.is_redirection()) {
+        if response.status.is_redirection()
+            && let Some(leader) = response.headers.get(LOCATION)
+        {
             let leader = visible(&String::from_utf8_lossy(leader.as_bytes()));
             bail!("{} redirects to {leader}; give the URL of the leader", self.address);
         }

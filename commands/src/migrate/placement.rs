@@ -22,8 +22,8 @@ api::responses! {
 
 pub(super) fn needs(definition: &Definition) -> Needs {
     let Extras { uris, fetch, user, run_as_user, containers } = view(&definition.to_json());
-    let artifacts = fetch.into_iter().chain(containers.into_iter().flat_map(|one| one.artifacts));
-    let mut uris: Vec<String> = artifacts.map(|one| one.uri).chain(uris).collect();
+    let artifacts = fetch.into_iter().chain(containers.into_iter().flat_map(|container| container.artifacts));
+    let mut uris: Vec<String> = artifacts.map(|artifact| artifact.uri).chain(uris).collect();
     uris.sort();
     uris.dedup();
     let mut needs = Needs {
@@ -43,11 +43,16 @@ pub(super) fn needs(definition: &Definition) -> Needs {
 pub(super) fn images(definition: &Definition) -> Vec<(String, Option<String>)> {
     match definition {
         Definition::Pod(pod) => {
-            let images =
-                pod.containers.items().iter().map(|one| one.image.get().cloned().unwrap_or_default());
+            let images = pod
+                .containers
+                .items()
+                .iter()
+                .map(|container| container.image.get().cloned().unwrap_or_default());
             let source = |name: &str| pod.secrets.get()?.get(name)?.source.get().cloned();
             images
-                .map(|one| (one.id.text(), one.pull_config.get().and_then(|it| source(it.secret.as_str()))))
+                .map(|image| {
+                    (image.id.text(), image.pull_config.get().and_then(|it| source(it.secret.as_str())))
+                })
                 .collect()
         }
         Definition::App(app) => {
@@ -62,8 +67,8 @@ pub(super) fn images(definition: &Definition) -> Vec<(String, Option<String>)> {
             )]
         }
         Definition::Job(job) => {
-            let secret = job.secrets.items().iter().find(|one| one.pull_config.get() == Some(&true));
-            vec![(job.image().to_owned(), secret.map(|one| one.source.text()))]
+            let secret = job.secrets.items().iter().find(|secret| secret.pull_config.get() == Some(&true));
+            vec![(job.image().to_owned(), secret.map(|secret| secret.source.text()))]
         }
         Definition::Network(_) => Vec::new(),
     }
@@ -131,8 +136,10 @@ pub(super) fn candidates<'a>(
         let lack = format!("has {resource}:{} free", plain(definition.amount(resource).unwrap_or_default()));
         narrow(&|agent| count == 0 || places(definition, agent, resource) >= 1.0, &lack, "add an agent")?;
     }
-    let is_unique =
-        |one: &Vec<String>| matches!(&one[..], [field, rule, ..] if is_hostname(field) && rule == "UNIQUE");
+    let is_unique = |constraint: &Vec<String>| match constraint.as_slice() {
+        [field, rule, ..] => is_hostname(field) && rule == "UNIQUE",
+        _ => false,
+    };
     let most =
         if !ports.is_empty() || definition.constraints().iter().any(is_unique) { 1.0 } else { f64::INFINITY };
     let on_agent = |agent: &&Agent| {

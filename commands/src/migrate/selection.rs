@@ -98,19 +98,19 @@ impl Inventory {
 
     fn members(&self, group: &PathId) -> impl Iterator<Item = &PathId> + use<'_> {
         let all = &self.marathon.workloads;
-        let own = all.get_key_value(group).into_iter().chain(all.range(group.below()));
-        own.map(|(id, _)| id)
+        let members = all.get_key_value(group).into_iter().chain(all.range(group.below()));
+        members.map(|(id, _)| id)
     }
 
     /// Marathon: an app also has the dependencies of its groups, and one on a group is one on all members.
     fn dependencies(&self, id: &PathId) -> Vec<&PathId> {
-        let own =
+        let app_dependencies =
             self.marathon.workloads[id].definition.app().map_or(&[][..], |app| app.dependencies.items());
-        let of_groups = id.ancestors().filter_map(|group| self.marathon.groups.get(&group));
-        let all = own
+        let groups = id.ancestors().filter_map(|group| self.marathon.groups.get(&group));
+        let all = app_dependencies
             .iter()
             .map(|text| PathId::new(text))
-            .chain(of_groups.flat_map(|group| group.dependencies.clone()));
+            .chain(groups.flat_map(|group| group.dependencies.clone()));
         all.flat_map(|other| self.members(&other)).collect()
     }
 
@@ -134,7 +134,9 @@ impl Inventory {
         let mut stack: Vec<(&PathId, bool)> = selected.iter().rev().map(|id| (*id, false)).collect();
         while let Some((id, is_done)) = stack.pop() {
             if is_done {
-                ordered.extend(selected.contains(id).then(|| id.clone()));
+                if selected.contains(id) {
+                    ordered.push(id.clone());
+                }
             } else if seen.insert(id) {
                 stack.push((id, true));
                 stack.extend(self.dependencies(id).into_iter().map(|other| (other, false)));
@@ -161,7 +163,7 @@ impl Inventory {
             }
             selected.insert(name);
             let joined: BTreeSet<&str> =
-                parents.iter().filter_map(|one| family_of.get(one.as_str()).copied()).collect();
+                parents.iter().filter_map(|parent| family_of.get(parent.as_str()).copied()).collect();
             let key = joined.first().copied().unwrap_or(name);
             for other in joined.into_iter().skip(1) {
                 let members = families.remove(other).unwrap_or_default();

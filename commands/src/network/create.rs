@@ -50,22 +50,22 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The body of the request. The master checks how its parts fit together.
-fn definition(own: &CreateFlags, name: &str) -> Result<Value, CommandError> {
+fn definition(create_flags: &CreateFlags, name: &str) -> Result<Value, CommandError> {
     let subnet = "expected a subnet in CIDR notation, such as 10.0.0.0/24";
-    let subnet = parsed::<Subnet>(&own.subnet, subnet)?;
+    let subnet = parsed::<Subnet>(&create_flags.subnet, subnet)?;
     let subnet = subnet.ok_or_else(|| {
         usage("--subnet is missing: the network needs addresses, such as --subnet=10.0.0.0/24")
     })?;
-    let gateway = parsed::<Ipv4Addr>(&own.gateway, "expected an address such as 10.0.0.1")?;
+    let gateway = parsed::<Ipv4Addr>(&create_flags.gateway, "expected an address such as 10.0.0.1")?;
     let range = "expected the first and the last address, such as 10.0.0.100-10.0.0.200";
-    let range = parsed::<AddressRange>(&own.range, range)?;
+    let range = parsed::<AddressRange>(&create_flags.range, range)?;
     let mut network = json!({"name": name, "subnet": subnet});
     for (field, text) in [("gateway", gateway), ("range", range)] {
         if let Some(text) = text {
             network[field] = text.into();
         }
     }
-    if let Some(vni) = own.vni.get()? {
+    if let Some(vni) = create_flags.vni.get()? {
         network["vni"] = vni.into();
     }
     Ok(network)

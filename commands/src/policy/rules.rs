@@ -60,8 +60,9 @@ impl RuleChanges {
 }
 
 pub fn summary(policy: &WorkloadPolicy) -> String {
-    match policy.allow.is_empty() {
-        true => "restricted".to_owned(),
-        false => format!("restricted except {}", cell(&policy.allow)),
+    if policy.allow.is_empty() {
+        "restricted".to_owned()
+    } else {
+        format!("restricted except {}", cell(&policy.allow))
     }
 }

@@ -53,14 +53,15 @@ impl Workloads {
 
     /// Warns about tasks that started before the policy at `path` changed, and that it would refuse.
     pub fn warn_about_violations(&self, grants: &AccessRecord, path: &Path) {
-        let own = grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
+        let policy_networks =
+            grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
         let mut refused = Vec::new();
         for placed in self.tasks() {
             let executor = self.executor_of(placed.task);
             let container = executor.map_or(placed.task.container.as_deref(), |it| it.container.as_ref());
             let mut networks = wanted(container).into_iter().map(|interface| interface.network);
-            let foreign =
-                networks.find(|it| own.contains(it) && grants.check_network(&placed.path, it).is_err());
+            let foreign = networks
+                .find(|it| policy_networks.contains(it) && grants.check_network(&placed.path, it).is_err());
             let why = foreign.map(|name| format!("network {name}"));
             let why =
                 why.or_else(|| path.covers(&placed.path).then(|| violation(grants, &placed, executor))?);

@@ -87,11 +87,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: SetFlags = flags.typed();
-    let (role, force, as_json) = (role_of(matches)?, own.force.get()?, flags.json()?);
+    let set_flags: SetFlags = flags.typed();
+    let (role, force, as_json) = (role_of(matches)?, set_flags.force.get()?, flags.json()?);
     let guarantee = changes("guarantee", &all_values(matches, "guarantee"))?;
     let limit = changes("limit", &all_values(matches, "limit"))?;
-    let weight = own.weight.text().map(weight).transpose()?;
+    let weight = set_flags.weight.text().map(weight).transpose()?;
     let has_quota = !(guarantee.is_empty() && limit.is_empty());
     if !has_quota && weight.is_none() {
         return Err(usage(

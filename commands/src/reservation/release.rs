@@ -34,8 +34,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: ReleaseFlags = flags.typed();
-    let (as_json, deletes_files) = (flags.json()?, own.delete_files.get()?);
+    let release_flags: ReleaseFlags = flags.typed();
+    let (as_json, deletes_files) = (flags.json()?, release_flags.delete_files.get()?);
     let id = matches.get_one::<String>("id").map_or("", String::as_str).trim().to_lowercase();
     let row = with_master(flags, async |master| release(&master, &id, deletes_files).await)?;
     let text = match &row.volume {
@@ -54,7 +54,7 @@ pub async fn release(master: &Master, id: &str, deletes_files: bool) -> anyhow::
     };
     let refusal = |why: &str| anyhow!("{id} can't be released: {}", visible(why));
     let request = sdk::operations::release(&row).map_err(|why| refusal(&why))?;
-    if let Some(volume) = row.volume.as_ref().filter(|_| !deletes_files) {
+    if !deletes_files && let Some(volume) = &row.volume {
         return Err(refusal(&format!(
             "it is the volume {volume}; add --delete_files to delete all its files"
         )));

@@ -75,8 +75,8 @@ pub fn read(
     }
     if let Some(text) = flags.volumes.text() {
         let list: Result<Vec<serde_json::Value>, _> = serde_json::from_str(text);
-        for one in list.map_err(|_| flags.volumes.invalid("expected a JSON list"))? {
-            let volume = message("volumes", &one.to_string())?;
+        for entry in list.map_err(|_| flags.volumes.invalid("expected a JSON list"))? {
+            let volume = message("volumes", &entry.to_string())?;
             task.container_mut().volumes.push(volume);
         }
     }
@@ -238,7 +238,7 @@ mod tests {
             (linux.effective_capabilities.unwrap().capabilities.len(), linux.bounding_capabilities),
             (1, None)
         );
-        let names: Vec<_> = container.network_infos.iter().map(|one| one.name().to_owned()).collect();
+        let names: Vec<_> = container.network_infos.iter().map(|network| network.name().to_owned()).collect();
         assert_eq!((names.join(" "), container.volumes.len()), ("one two".to_owned(), 1));
     }
 

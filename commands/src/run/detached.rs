@@ -34,10 +34,10 @@ mod tests {
 
     #[test]
     fn detached_tasks_are_identified_by_their_label() {
-        let (key, own) = LABEL;
+        let (key, label_value) = LABEL;
         let is_detached = |task| has_label(&view::<Task>(&task).labels, LABEL);
         let labels = |value: &str| json!({"labels": [{"key": "x"}, {"key": key, "value": value}]});
-        assert!(is_detached(labels(own)));
+        assert!(is_detached(labels(label_value)));
         assert!(!is_detached(labels("no")) && !is_detached(json!({})));
     }
 }

@@ -132,7 +132,9 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
     if flags.init.is_given() {
         given.push(("init", if flags.init.get()? { "true" } else { "false" }));
     }
-    given.extend(flags.read_only.get()?.then_some(("read_only", "true")));
+    if flags.read_only.get()? {
+        given.push(("read_only", "true"));
+    }
     for (name, text) in given {
         let parameter = Parameter { key: name.replace('_', "-"), value: text.to_owned() };
         Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{name}: {why}")))?;

@@ -97,11 +97,11 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
-    let own: options::RunFlags = flags.typed();
+    let run_flags: options::RunFlags = flags.typed();
     container::refuse_unsupported(matches)?;
     let words = all_values(matches, "argv");
     let is_escaped = invocation.escapes_last(words.len());
-    let is_named = own.image.is_given() || own.command.is_given();
+    let is_named = run_flags.image.is_given() || run_flags.command.is_given();
     let positionals = Positionals::read(words, is_escaped, is_named);
     let mut options = RunOptions::read(&flags, matches, positionals)?;
     let masters = client::Masters { http: options.http.clone(), locator: options.master.clone() };

@@ -172,46 +172,47 @@ fn may_be_program(image: &str) -> bool {
 
 impl RunOptions {
     pub fn read(flags: &Flags, matches: &ArgMatches, positionals: Positionals) -> Result<Self, CommandError> {
-        let own: RunFlags = flags.typed();
-        let (environment, mut task) = (variables(matches)?, docker::read(&own.docker, matches)?);
+        let run_flags: RunFlags = flags.typed();
+        let (environment, mut task) = (variables(matches)?, docker::read(&run_flags.docker, matches)?);
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
-        let image = own.image.text().or(positionals.image.as_deref());
+        let image = run_flags.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
         let hint = positionals.image.as_ref().filter(|image| may_be_program(image)).map(|image| {
             let program = format!("{image} {}", positionals.argv.join(" "));
             format!("to run a program without an image: tepui run -- {}", program.trim_end())
         });
-        let has_size = own.mem.is_given() || own.resources.text() != own.resources.default_text();
+        let has_size =
+            run_flags.mem.is_given() || run_flags.resources.text() != run_flags.resources.default_text();
         let usual_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
         let as_docker = positionals.are_arguments;
-        let positionals = positionals.with_entrypoint(own.docker.entrypoint.text(), image.is_some())?;
-        let command = command(&own, positionals, image.is_some())?;
+        let positionals = positionals.with_entrypoint(run_flags.docker.entrypoint.text(), image.is_some())?;
+        let command = command(&run_flags, positionals, image.is_some())?;
         // As in Docker, the task is named after the image even if --entrypoint names a program.
         let named = if as_docker { &Command::Image } else { &command };
-        let name = own.name.text().map_or_else(|| name(named, image.as_deref()), str::to_owned);
-        if own.pull.given() == Some("never") {
+        let name = run_flags.name.text().map_or_else(|| name(named, image.as_deref()), str::to_owned);
+        if run_flags.pull.given() == Some("never") {
             return Err(usage("--pull=never: agents always pull an image that they lack; leave --pull out"));
         }
-        let detach = own.detach.get()?;
-        if detach && own.kill_after.is_given() {
+        let detach = run_flags.detach.get()?;
+        if detach && run_flags.kill_after.is_given() {
             return Err(usage("with --detach give --max_completion_time instead of --kill_after"));
         }
         let usual_timeout = if detach { DETACHED_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
-        let failover_timeout = own.failover_timeout.get()?.unwrap_or(usual_timeout);
+        let failover_timeout = run_flags.failover_timeout.get()?.unwrap_or(usual_timeout);
         let reconnect_timeout = if detach { FAILOVER_TIMEOUT } else { failover_timeout };
         let (ports, volumes) = (all_values(matches, "publish"), all_values(matches, "volume"));
         let ports = ports.iter().map(|text| PublishedPort::read(text)).collect::<Result<Vec<_>, _>>()?;
-        let mut resources = requested_resources(&own)?;
+        let mut resources = requested_resources(&run_flags)?;
         resources.add(&publish::fixed(&ports));
         let (ulimits, addresses) = (all_values(matches, "ulimit"), all_values(matches, "ip"));
-        container::read(&mut task, &own, &ulimits, &addresses)?;
+        container::read(&mut task, &run_flags, &ulimits, &addresses)?;
         if container::has_no_ports(&task) && !ports.is_empty() {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
         let secrets = read_secrets(matches, &mut task, image.as_deref())?;
         let volumes = super::volumes::read(&mut task, &volumes)?;
-        super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), own.pull.get()?)?;
+        super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), run_flags.pull.get()?)?;
         if as_docker {
             container::use_docker_type(&mut task);
         }
@@ -222,42 +223,42 @@ impl RunOptions {
         let mut options = RunOptions {
             master: Connection::new(flags).master_locator()?,
             http: Connection::new(flags).http()?,
-            media: media(own.content_type.text())?,
+            media: media(run_flags.content_type.text())?,
             task: TaskDescription {
                 base: CommandTask {
                     id: String::new(),
                     name,
                     command,
                     image,
-                    pull: own.pull.get()?,
+                    pull: run_flags.pull.get()?,
                     environment,
-                    user: own.user.get()?,
+                    user: run_flags.user.get()?,
                     resources,
-                    limits: limits(own.limits.text().unwrap_or(usual_limits))?,
+                    limits: limits(run_flags.limits.text().unwrap_or(usual_limits))?,
                     volumes,
-                    kill_grace: own.kill_grace.get()?,
-                    max_completion: own.max_completion_time.get()?,
+                    kill_grace: run_flags.kill_grace.get()?,
+                    max_completion: run_flags.max_completion_time.get()?,
                 },
                 ..task
             },
             secrets,
-            is_interactive: own.interactive.get()?,
-            has_terminal: own.tty.get()?,
-            role: role(own.role.text().unwrap_or("*"))?,
-            is_role_given: own.role.is_given(),
-            has_image_limits: !usual_limits.is_empty() && !own.limits.is_given(),
-            principal: principal(&own, flags)?,
-            kill_after: own.kill_after.get()?,
-            wait: own.wait.get()?,
+            is_interactive: run_flags.interactive.get()?,
+            has_terminal: run_flags.tty.get()?,
+            role: role(run_flags.role.text().unwrap_or("*"))?,
+            is_role_given: run_flags.role.is_given(),
+            has_image_limits: !usual_limits.is_empty() && !run_flags.limits.is_given(),
+            principal: principal(&run_flags, flags)?,
+            kill_after: run_flags.kill_after.get()?,
+            wait: run_flags.wait.get()?,
             failover_timeout,
-            reconnect_timeout: own.reconnect_timeout.get()?.unwrap_or(reconnect_timeout),
+            reconnect_timeout: run_flags.reconnect_timeout.get()?.unwrap_or(reconnect_timeout),
             ports,
             detach,
-            json: own.json.get()?,
+            json: run_flags.json.get()?,
             hint,
             is_service: false,
             hostname: None,
-            quiet: own.quiet.get()?,
+            quiet: run_flags.quiet.get()?,
             seed: u64::from_le_bytes(seed),
         };
         options.set_attempt(0);
@@ -290,8 +291,8 @@ fn read_secrets(
 }
 
 /// Mesos: the principal of a framework is that of its scheduler's credentials.
-fn principal(own: &RunFlags, flags: &Flags) -> Result<Option<String>, CommandError> {
-    let given = own.principal.get()?;
+fn principal(run_flags: &RunFlags, flags: &Flags) -> Result<Option<String>, CommandError> {
+    let given = run_flags.principal.get()?;
     Ok(given.or(Connection::new(flags).credential()?.map(|credential| credential.principal().to_owned())))
 }
 
@@ -299,12 +300,12 @@ fn sanitize(c: char) -> char {
     if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }
 }
 
-fn command(own: &RunFlags, positionals: Positionals, image: bool) -> Result<Command, CommandError> {
+fn command(run_flags: &RunFlags, positionals: Positionals, image: bool) -> Result<Command, CommandError> {
     let Positionals { argv, are_arguments, .. } = positionals;
-    match (own.command.text(), argv.is_empty()) {
+    match (run_flags.command.text(), argv.is_empty()) {
         (Some(_), false) => Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), true) => Ok(Command::Shell(line.to_owned())),
-        (None, false) if are_arguments || own.arguments.get()? => Ok(Command::Arguments(argv)),
+        (None, false) if are_arguments || run_flags.arguments.get()? => Ok(Command::Arguments(argv)),
         (None, false) => Ok(Command::Program(argv)),
         (None, true) if image => Ok(Command::Image),
         (None, true) => Err(usage(
@@ -336,11 +337,11 @@ fn role(text: &str) -> Result<Role, CommandError> {
     Role::new(text).map_err(|error| invalid_flag("role", text, &error.to_string()).into())
 }
 
-fn requested_resources(own: &RunFlags) -> Result<Resources, CommandError> {
-    let text = own.resources.text();
+fn requested_resources(run_flags: &RunFlags) -> Result<Resources, CommandError> {
+    let text = run_flags.resources.text();
     let read = resources::parse(text, &Role::star());
     let mut wanted = read.map_err(|error| invalid_flag("resources", text, &error.to_string()))?;
-    for flag in [&own.cpus, &own.mem] {
+    for flag in [&run_flags.cpus, &run_flags.mem] {
         let Some(text) = flag.text() else { continue };
         let name = flag.name();
         let amount = Milli::from_f64(parse_amount(name, text)?).filter(|amount| *amount > Milli::ZERO);
@@ -348,9 +349,9 @@ fn requested_resources(own: &RunFlags) -> Result<Resources, CommandError> {
         wanted = wanted.filter(|r| &*r.name != name);
         wanted.add_one(&Resource::scalar(name, amount));
     }
-    if let Some(text) = own.gpus.text() {
+    if let Some(text) = run_flags.gpus.text() {
         let why = "expected a number such as 1; the agent chooses the devices";
-        let count: u16 = text.trim().parse().map_err(|_| own.gpus.invalid(why))?;
+        let count: u16 = text.trim().parse().map_err(|_| run_flags.gpus.invalid(why))?;
         wanted = wanted.filter(|r| &*r.name != "gpus");
         wanted.add_one(&Resource::scalar("gpus", Milli::from_millis(i64::from(count) * 1000)));
     }
@@ -385,10 +386,10 @@ fn limits(text: &str) -> Result<Vec<(String, f64)>, CommandError> {
 pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
     let mut all = Vec::new();
     for text in texts {
-        let of_file = text.strip_prefix("file://").map(std::fs::read_to_string).transpose();
-        let of_file =
-            of_file.map_err(|error| invalid_flag("env", text, &format!("can't be read: {error}")))?;
-        let text = of_file.as_deref().map_or(text.as_str(), clean);
+        let file_content = text.strip_prefix("file://").map(std::fs::read_to_string).transpose();
+        let file_content =
+            file_content.map_err(|error| invalid_flag("env", text, &format!("can't be read: {error}")))?;
+        let text = file_content.as_deref().map_or(text.as_str(), clean);
         if let Ok(serde_json::Value::Object(object)) = serde_json::from_str(text) {
             // Mesos: --env='{"NAME":"value"}'.
             for (name, value) in object {
@@ -443,8 +444,8 @@ mod tests {
     #[test]
     fn variable_without_a_value_is_inherited_from_the_caller() {
         let read = |text: &str| environment(&[text.to_owned()]).unwrap();
-        let own = std::env::var("PATH").unwrap();
-        assert_eq!(read("PATH"), [("PATH".to_owned(), own)]);
+        let inherited = std::env::var("PATH").unwrap();
+        assert_eq!(read("PATH"), [("PATH".to_owned(), inherited)]);
         assert_eq!(read("PATH=/a=b"), [("PATH".to_owned(), "/a=b".to_owned())]);
         assert!(read("TEPUI_NOBODY_SETS_THIS").is_empty());
     }

@@ -24,9 +24,9 @@ pub fn from_status(status: &TaskStatus) -> RunOutcome {
     if state == TaskState::Finished {
         return RunOutcome { code: 0, message: None };
     }
-    let plain = code.filter(|_| state == TaskState::Failed && status.reason.is_none());
-    match plain {
-        Some(code) if code < SIGNAL_BASE && !has_label(status, SHORTAGE_LABEL) => {
+    let is_plain_failure = state == TaskState::Failed && status.reason.is_none();
+    match code {
+        Some(code) if is_plain_failure && code < SIGNAL_BASE && !has_label(status, SHORTAGE_LABEL) => {
             RunOutcome { code: exit_code(code), message: None }
         }
         _ => RunOutcome { code: exit_code(code.unwrap_or(1)), message: Some(describe(state, status)) },

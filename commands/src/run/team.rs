@@ -41,19 +41,25 @@ pub(super) async fn apply_policy(
     }
     let teams = tokio::time::timeout(POLICY_TIMEOUT, find_teams(options, detector)).await;
     let mut teams = teams.ok().flatten().unwrap_or_default();
-    if let Some(labeled) = labeled_path(&options.task).filter(|_| !teams.is_empty()) {
-        let own = teams[0].path.clone();
+    if !teams.is_empty()
+        && let Some(labeled) = labeled_path(&options.task)
+    {
+        let default_path = teams[0].path.clone();
         // A secret's directory is only a default: tasks below it may use the secret too.
-        let secret = options.secrets.iter().find(|one| {
-            uses::deepest_dir(std::slice::from_ref(one))
+        let secret = options.secrets.iter().find(|secret| {
+            uses::deepest_dir(std::slice::from_ref(secret))
                 .is_some_and(|directory| Path::of(&directory) == labeled)
         });
         teams.retain(|team| team.path == labeled || secret.is_some() && labeled.covers(&team.path));
         match secret {
             _ if !teams.is_empty() => {}
-            Some(secret) => bail!("tasks at {own} are not allowed to use the secret {}", secret.source),
+            Some(secret) => {
+                bail!("tasks at {default_path} are not allowed to use the secret {}", secret.source)
+            }
             None => {
-                bail!("you are not allowed to run tasks at {labeled}; without the label they run at {own}")
+                bail!(
+                    "you are not allowed to run tasks at {labeled}; without the label they run at {default_path}"
+                )
             }
         }
     }
@@ -71,12 +77,15 @@ pub(super) async fn apply_policy(
 
 /// A user who may edit only a part of the role's path gets the role of that part. The quota above covers it.
 async fn narrow_role(options: &mut RunOptions, detector: &dyn LeaderDetector) -> Option<()> {
-    let path = labeled_path(&options.task).filter(|_| !options.is_role_given)?;
-    let of_role = Path::of_role(options.role.as_str(), options.principal.as_deref());
+    if options.is_role_given {
+        return None;
+    }
+    let path = labeled_path(&options.task)?;
+    let role_path = Path::of_role(options.role.as_str(), options.principal.as_deref());
     let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
     let roles = ask(&Master::new(&options.http, leader.address), &path).await?.roles?;
     let editable = || roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, at)| at);
-    if editable().any(|at| at.covers(&of_role)) {
+    if editable().any(|at| at.covers(&role_path)) {
         return None;
     }
     let widest = editable().filter(|at| at.covers(&path)).min()?;
@@ -92,8 +101,8 @@ async fn path_of_volumes(options: &RunOptions, detector: &dyn LeaderDetector) ->
     let image = options.task.base.image.as_deref().and_then(model::cluster_images::split);
     let directories = directories.chain(image.and_then(|(name, _)| Some(name.rsplit_once('/')?.0)));
     let path = Path::of(directories.max_by_key(|directory| directory.len())?);
-    let own = Path::of_role(options.role.as_str(), options.principal.as_deref());
-    if labeled_path(&options.task).is_some() || options.is_role_given || path.covers(&own) {
+    let role_path = Path::of_role(options.role.as_str(), options.principal.as_deref());
+    if labeled_path(&options.task).is_some() || options.is_role_given || path.covers(&role_path) {
         return None;
     }
     let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
@@ -124,12 +133,13 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     let Permissions { roles, default_paths, policy, .. } = ask(&master, &path).await?;
     let editable: Vec<Path> =
         roles?.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
-    if is_named || editable.iter().any(|own| own.covers(&path)) {
+    if is_named || editable.iter().any(|editable_path| editable_path.covers(&path)) {
         return Some(policy.map(|policy| Team { path, policy }).into_iter().collect());
     }
+    let candidates = if is_labeled { editable } else { default_paths.unwrap_or(editable) };
     let mut teams: Vec<Team> = Vec::new();
     // The roles are in the order of their paths, so a path comes before those below it.
-    for path in default_paths.filter(|_| !is_labeled).unwrap_or(editable).into_iter().take(MAX_PATHS) {
+    for path in candidates.into_iter().take(MAX_PATHS) {
         if teams.iter().all(|team| !team.path.covers(&path))
             && let Some(policy) = ask(&master, &path).await?.policy
         {
@@ -145,7 +155,9 @@ async fn ask(master: &Master, path: &Path) -> Option<Permissions> {
 
 fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
     let restrictions = team.policy.restrictions();
-    if let Some(role) = restrictions.policy.role.as_ref().filter(|_| !options.is_role_given) {
+    if !options.is_role_given
+        && let Some(role) = &restrictions.policy.role
+    {
         options.role = model::Role::new(role)?;
     }
     options.task.labels.retain(|(key, _)| key != PATH_LABEL);

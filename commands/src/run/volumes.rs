@@ -13,7 +13,7 @@ use super::team::labeled_path;
 
 /// Adds the named volumes among `texts` to the task's container, and returns the others.
 pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolume>, CommandError> {
-    let mut of_host = Vec::new();
+    let mut host_volumes = Vec::new();
     for text in texts {
         let refuse = |why: &str| CommandError::from(invalid_flag("volume", text, why));
         let parts: Vec<&str> = text.split(':').collect();
@@ -39,9 +39,9 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
             task.container_mut().volumes.push(named.to_wire(container, mode));
             continue;
         };
-        of_host.push(HostVolume { host, container: container.to_owned(), writable: mode == Mode::Rw });
+        host_volumes.push(HostVolume { host, container: container.to_owned(), writable: mode == Mode::Rw });
     }
-    Ok(of_host)
+    Ok(host_volumes)
 }
 
 /// Turns the bind mounts whose sources are among the paths of these named volumes into mounts of those.

@@ -74,7 +74,11 @@ pub fn amount(flag: &Setting<Option<String>>) -> Result<Option<f64>, BadFlag> {
 /// Parses such a number. `name` is the flag for errors.
 pub fn parse_amount(name: &str, text: &str) -> Result<f64, BadFlag> {
     let is_memory = name == "mem";
-    let amount = text.trim().parse().ok().or_else(|| megabytes(text).filter(|_| is_memory));
+    let amount = match text.trim().parse::<f64>() {
+        Ok(number) => Some(number),
+        Err(_) if is_memory => megabytes(text),
+        Err(_) => None,
+    };
     let amount = amount.filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
     let expected = if is_memory {
         "expected MB, or a size such as 512M or 2G"

@@ -69,7 +69,7 @@ fn schema(name: &str) -> Option<Value> {
         }
         definitions.insert(object.title.to_owned(), schema);
     }
-    let one = match roots.as_slice() {
+    let definition_schema = match roots.as_slice() {
         [] => return None,
         [root] => reference(root),
         all => json!({"anyOf": all.iter().map(|root| reference(root)).collect::<Vec<_>>()}),
@@ -79,8 +79,8 @@ fn schema(name: &str) -> Option<Value> {
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": format!("tepui {name}"),
         "if": {"type": "array"},
-        "then": {"items": one},
-        "else": one,
+        "then": {"items": definition_schema},
+        "else": definition_schema,
         "definitions": definitions,
     }))
 }

@@ -25,12 +25,15 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let answer = send(flags, &HttpRequest::get(PATH))?;
     let all: WithJson<SecretList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
     if as_json { print::json(&all.json) } else { table(&all).print() }.map_err(failed)?;
-    for one in all.secrets.iter().filter(|one| one.locked) {
-        let why = one.problem.as_deref().unwrap_or_default();
-        print::note(visible(&format!("warning: {} is locked: {why}", one.path)));
+    for secret in all.secrets.iter().filter(|secret| secret.locked) {
+        let why = secret.problem.as_deref().unwrap_or_default();
+        print::note(visible(&format!("warning: {} is locked: {why}", secret.path)));
     }
-    let unreadable =
-        all.secrets.iter().filter(|one| !one.locked).find_map(|one| Some((&one.path, one.problem.as_ref()?)));
+    let unreadable = all
+        .secrets
+        .iter()
+        .filter(|secret| !secret.locked)
+        .find_map(|secret| Some((&secret.path, secret.problem.as_ref()?)));
     let Some((path, problem)) = unreadable else { return Ok(ExitCode::SUCCESS) };
     print::note(format_args!("tepui: the secret {} can't be read: {}", visible(path), visible(problem)));
     Ok(ExitCode::FAILURE)

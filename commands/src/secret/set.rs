@@ -64,13 +64,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError> {
-    let own: SetFlags = flags.typed();
+    let set_flags: SetFlags = flags.typed();
     let read = |name: &str| {
         let shown = if name == "-" { "standard input" } else { name };
         read_up_to(name, MAX_SECRET_BYTES as u64 + 2)
             .map_err(|error| usage(format!("{shown}: can't be read: {error}")))
     };
-    match own.from_file.text() {
+    match set_flags.from_file.text() {
         Some(name) => read(name),
         None if io::stdin().is_terminal() => {
             read_hidden(&format!("Value of {path} (one line, not shown):"), "--from_file")

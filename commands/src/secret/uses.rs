@@ -50,11 +50,11 @@ pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
 }
 
 pub fn has_pull_secret(all: &[SecretUse]) -> bool {
-    all.iter().any(|one| one.target == SecretTarget::PullConfig)
+    all.iter().any(|secret| secret.target == SecretTarget::PullConfig)
 }
 
 /// The deepest directory of the secrets, as the path of a task that uses them.
 pub fn deepest_dir(all: &[SecretUse]) -> Option<String> {
-    let paths = all.iter().filter_map(|one| one.source.parse::<SecretPath>().ok());
+    let paths = all.iter().filter_map(|secret| secret.source.parse::<SecretPath>().ok());
     paths.map(|path| path.folder().to_owned()).filter(|directory| directory != "/").max_by_key(String::len)
 }

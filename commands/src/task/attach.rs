@@ -37,8 +37,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: AttachFlags = flags.typed();
-    let (is_typed, wanted) = (own.stdin.get()?, task_of(matches));
+    let attach_flags: AttachFlags = flags.typed();
+    let (is_typed, wanted) = (attach_flags.stdin.get()?, task_of(matches));
     with_master(flags, async |master| attach_task(&master, wanted, is_typed).await)
 }
 
@@ -48,9 +48,10 @@ async fn attach_task(master: &Master, wanted: &str, is_typed: bool) -> anyhow::R
     let end = background::spawn(client.clone().wait(task.container.clone()));
     let output = client.attach_output(&task.container, None).await?;
     let (is_terminal, is_open) = accepted_input(&task.description);
-    let input = match is_typed && (is_terminal || is_open) {
-        true => Input::Typed { detaches: std::io::stdin().is_terminal() },
-        false => Input::Others,
+    let input = if is_typed && (is_terminal || is_open) {
+        Input::Typed { detaches: std::io::stdin().is_terminal() }
+    } else {
+        Input::Others
     };
     if input == (Input::Typed { detaches: true }) {
         print::note(format_args!("tepui: attached to {}; Ctrl-P Ctrl-Q leaves it running", task.id));

@@ -64,12 +64,12 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: ExecFlags = flags.typed();
-    let (is_typed, is_terminal) = (own.interactive.get()?, own.tty.get()?);
-    let command = command_of(all_values(matches, "argv"), matches, own.user.get()?)?;
+    let exec_flags: ExecFlags = flags.typed();
+    let (is_typed, is_terminal) = (exec_flags.interactive.get()?, exec_flags.tty.get()?);
+    let command = command_of(all_values(matches, "argv"), matches, exec_flags.user.get()?)?;
     let input = if is_typed { Input::Typed { detaches: false } } else { Input::Nothing };
     let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
-    let workdir = own.workdir.text();
+    let workdir = exec_flags.workdir.text();
     with_master(flags, async |master| exec(&master, wanted, command, workdir, streams).await)
 }
 

@@ -35,10 +35,10 @@ pub fn pick<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool
         let health = task.statuses.iter().rev().find_map(|status| status.healthy);
         (task.state != "TASK_RUNNING", health == Some(false), health.is_none())
     };
-    match found.iter().min_by_key(rank).filter(|_| is_one_app) {
-        Some(task) => Ok((task, found.len() > 1)),
-        None => Ok((find(all, wanted)?, false)),
+    if is_one_app && let Some(task) = found.iter().min_by_key(rank) {
+        return Ok((task, found.len() > 1));
     }
+    Ok((find(all, wanted)?, false))
 }
 
 fn app_of(task: &Task) -> Option<PathId> {
@@ -82,7 +82,7 @@ fn named<'a>(all: &'a [Task], wanted: &str) -> Vec<&'a Task> {
         // The path of the root is empty, like the names that some frameworks give their tasks.
         let is_app = name == path && !path.is_empty();
         // The tasks of a pod have the names of its containers.
-        let is_app = is_app || app_of(task).is_some_and(|own| own == app);
+        let is_app = is_app || app_of(task).is_some_and(|task_app| task_app == app);
         name == wanted
             || is_app
             || name.strip_prefix(JOB_PREFIX) == Some(wanted)

@@ -61,8 +61,8 @@ pub(crate) fn signal(text: &str) -> Result<u32, BadFlag> {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: KillFlags = flags.typed();
-    let text = if matches.get_flag("nine") { "KILL" } else { own.signal.text() };
+    let kill_flags: KillFlags = flags.typed();
+    let text = if matches.get_flag("nine") { "KILL" } else { kill_flags.signal.text() };
     let (signal, as_json) = (signal(text)?, flags.json()?);
     let wanted = all_values(matches, "task");
     let marathon = Connection::new(flags).marathon().ok();
@@ -108,7 +108,10 @@ async fn follow_moved_tag(marathon: &Marathon, task: &str) -> Option<()> {
     let id = InstanceId::of_task(task)?.app;
     let app = tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await.ok()?.ok()??;
     let is_forced = app.json["container"]["docker"]["forcePullImage"] == true;
-    if is_forced && !app.labels.contains_key(STACK_LABEL) && app.tasks.iter().any(|one| one.id == task) {
+    if is_forced
+        && !app.labels.contains_key(STACK_LABEL)
+        && app.tasks.iter().any(|instance| instance.id == task)
+    {
         marathon
             .send(Method::PATCH, &format!("{}?force=true", app_path(&id)), Some(&json!({})))
             .await

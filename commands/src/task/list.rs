@@ -43,15 +43,15 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let own: ListFlags = flags.typed();
-    let (all, is_quiet) = (own.all.get()?, own.quiet.get()?);
-    let (as_json, is_wide) = match own.output.text() {
+    let list_flags: ListFlags = flags.typed();
+    let (all, is_quiet) = (list_flags.all.get()?, list_flags.quiet.get()?);
+    let (as_json, is_wide) = match list_flags.output.text() {
         None => (flags.json()?, false),
         Some("json") => (true, false),
         Some("wide") => (flags.json()?, true),
-        Some(other) => return Err(own.output.invalid_value(other, "expected wide or json").into()),
+        Some(other) => return Err(list_flags.output.invalid_value(other, "expected wide or json").into()),
     };
-    let framework = own.framework.text();
+    let framework = list_flags.framework.text();
     let is_shown = |task: &&WithJson<Task>| {
         (all || !task.is_terminal()) && framework.is_none_or(|id| task.framework_id == id)
     };

@@ -114,7 +114,7 @@ async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -
         tick.tick().await;
         let Some(answer) = outage.tolerate(master.tasks().await)? else { continue };
         for (task, end) in tasks {
-            let is_same = |one: &&Task| one.id == task.id && one.framework_id == task.framework_id;
+            let is_same = |listed: &&Task| listed.id == task.id && listed.framework_id == task.framework_id;
             // A task that the master no longer knows terminated long ago.
             let is_over = answer.iter().rev().find(is_same).is_none_or(Task::is_terminal);
             end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);

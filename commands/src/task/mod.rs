@@ -51,7 +51,10 @@ pub fn task_of(matches: &ArgMatches) -> &str {
 
 /// In a project's directory, the name of a service stands for its app or job, unless a task has that name.
 async fn expand_service(master: &Master, tasks: &[Task], wanted: &str) -> anyhow::Result<String> {
-    let Some(service) = (!is_known(tasks, wanted)).then(|| local_service(wanted)).flatten() else {
+    if is_known(tasks, wanted) {
+        return Ok(wanted.to_owned());
+    }
+    let Some(service) = local_service(wanted) else {
         return Ok(wanted.to_owned());
     };
     service.scope.check_origin(master).await?;
@@ -155,8 +158,8 @@ async fn exit_code(
 
 /// The id of a task's container in the agent's `/state`. A task with a command has an executor of the same id.
 fn container_at<'a>(agent: &'a FrameworkList, task: &Task) -> Option<&'a str> {
-    let framework = agent.frameworks.iter().find(|one| one.id == task.framework_id)?;
-    let executor = framework.executors.iter().find(|one| one.id == task.id)?;
+    let framework = agent.frameworks.iter().find(|framework| framework.id == task.framework_id)?;
+    let executor = framework.executors.iter().find(|executor| executor.id == task.id)?;
     Some(executor.container.as_str()).filter(|id| !id.is_empty())
 }
 

@@ -26,9 +26,12 @@ pub(super) fn names(tasks: &[&Task]) -> Vec<String> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     wanted.iter().for_each(|name| *counts.entry(name).or_default() += 1);
     let ids: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
-    let unique = |(task, name): (&&Task, &String)| match name.is_empty() || counts[name.as_str()] > 1 {
-        true => short(&task.id, &ids).to_owned(),
-        false => name.clone(),
+    let unique = |(task, name): (&&Task, &String)| {
+        if name.is_empty() || counts[name.as_str()] > 1 {
+            short(&task.id, &ids).to_owned()
+        } else {
+            name.clone()
+        }
     };
     tasks.iter().zip(&wanted).map(unique).collect()
 }

@@ -109,7 +109,10 @@ fn app_of(tasks: &[&Task]) -> Option<PathId> {
 async fn is_framework_detached(master: &Master, id: &str) -> anyhow::Result<bool> {
     let found: FrameworkList =
         master.get(&format!("/frameworks?framework_id={}", client::escape(id))).await?;
-    Ok(found.frameworks.iter().any(|one| one.id == id && has_label(&one.labels, detached::LABEL)))
+    Ok(found
+        .frameworks
+        .iter()
+        .any(|framework| framework.id == id && has_label(&framework.labels, detached::LABEL)))
 }
 
 /// Tears down a framework that has no scheduler to do it. Returns false if there was none.
@@ -138,8 +141,8 @@ mod tests {
             task(format!("shop_web.{}", uuid(2))),
             task("web-1".into()),
         ];
-        let [one, two, other] = &tasks;
-        assert_eq!(app_of(&[one, two]), Some(PathId::new("/shop/web")));
-        assert_eq!((app_of(&[one]), app_of(&[one, other]), app_of(&[other, other])), (None, None, None));
+        let [first, second, other] = &tasks;
+        assert_eq!(app_of(&[first, second]), Some(PathId::new("/shop/web")));
+        assert_eq!((app_of(&[first]), app_of(&[first, other]), app_of(&[other, other])), (None, None, None));
     }
 }

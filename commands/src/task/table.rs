@@ -59,8 +59,10 @@ fn ports(task: &Task) -> String {
         .flat_map(|network| &network.port_mappings)
         .map(|mapping| {
             let protocol = if mapping.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };
-            let own = task.discovery.ports.ports.iter().filter(|port| port.number == mapping.host_port);
-            let published = own.flat_map(|port| &port.labels.labels).find(|label| label.key == PUBLISH_LABEL);
+            let discovery_ports =
+                task.discovery.ports.ports.iter().filter(|port| port.number == mapping.host_port);
+            let published =
+                discovery_ports.flat_map(|port| &port.labels.labels).find(|label| label.key == PUBLISH_LABEL);
             let outer = published.map_or_else(|| mapping.host_port.to_string(), |label| label.value.clone());
             format!("{outer}->{}{protocol}", mapping.container_port)
         })

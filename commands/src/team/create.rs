@@ -53,9 +53,9 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: CreateFlags = flags.typed();
-    let mut settings = Settings::parse(&own.force, matches)?;
-    settings.team.adopt_secrets = own.adopt_secrets.get()?;
+    let create_flags: CreateFlags = flags.typed();
+    let mut settings = Settings::parse(&create_flags.force, matches)?;
+    settings.team.adopt_secrets = create_flags.adopt_secrets.get()?;
     settings.team.add = settings::members(matches, "members")?.unwrap_or_default();
     let parse = |text: &String| {
         text.trim().parse().map_err(|why: wire::InvalidInput| invalid_flag("subnet", text, &why.to_string()))
@@ -64,7 +64,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     settings.team.subnet = subnet.map(|subnet| subnet.to_string());
     let images = image_quota::parse(matches, &settings.team.name)?;
     let as_json = flags.json()?;
-    let force = own.force.get()?;
+    let force = create_flags.force.get()?;
     let schedulers = Schedulers::from_flags(flags)?;
     let team = with_master(flags, async |master| {
         let name = settings.team.name.as_str();

@@ -46,10 +46,10 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: DeleteFlags = flags.typed();
+    let delete_flags: DeleteFlags = flags.typed();
     let name = name_of(matches)?;
     let schedulers = Schedulers::from_flags(flags)?;
-    let force = own.force.get()?;
+    let force = delete_flags.force.get()?;
     let as_json = flags.json()?;
     let path = Path::of(name);
     with_master(flags, async |master| {
@@ -84,12 +84,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// Names what a deleted team leaves behind.
 async fn report_remains(master: &Master, workloads: &Workloads, path: &Path) {
     let SecretList { secrets } = master.get("/secrets").await.unwrap_or_default();
-    let own: Vec<String> =
+    let team_secrets: Vec<String> =
         secrets.into_iter().map(|row| row.path).filter(|at| at.starts_with(&format!("{path}/"))).collect();
-    if !own.is_empty() {
+    if !team_secrets.is_empty() {
         print::note(format_args!(
             "these secrets stay, but no task can use them: {}. Remove them with `tepui secret delete`",
-            named(&own)
+            named(&team_secrets)
         ));
     }
     if workloads.has_finished_tasks(path) {

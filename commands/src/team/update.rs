@@ -45,8 +45,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: UpdateFlags = flags.typed();
-    let mut settings = Settings::parse(&own.force, matches)?;
+    let update_flags: UpdateFlags = flags.typed();
+    let mut settings = Settings::parse(&update_flags.force, matches)?;
     settings.team.members = settings::members(matches, "members")?;
     settings.team.add = settings::members(matches, "add")?.unwrap_or_default();
     settings.team.remove = settings::members(matches, "remove")?.unwrap_or_default();
@@ -62,7 +62,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         return Err(usage(format!("both --add and --remove name {}", visible(user))));
     }
     let as_json = flags.json()?;
-    let force = own.force.get()?;
+    let force = update_flags.force.get()?;
     let path = Path::of(name);
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
     let team = with_master(flags, async |master| {
@@ -76,7 +76,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let administered = Box::pin(api.administered_paths()).await;
         if !force {
             let caller: Value = Box::pin(api.send(&HttpRequest::get("/access/may"))).await?;
-            let author = caller["name"].as_str().filter(|_| !administered.contains(&Path::root()));
+            let author = if administered.contains(&Path::root()) { None } else { caller["name"].as_str() };
             super::typos::check(&before, &settings.team, author)?;
         }
         let tokens = Box::pin(api.issued()).await.unwrap_or_default();

@@ -162,8 +162,11 @@ impl TokenApi {
     }
 
     pub fn connect(flags: &Flags) -> Result<TokenApi, CommandError> {
-        let own: TokenApiFlags = flags.typed();
-        if own.client.master.master.is_given() && !own.work_dir.is_given() && flags.context.is_none() {
+        let token_api_flags: TokenApiFlags = flags.typed();
+        if token_api_flags.client.master.master.is_given()
+            && !token_api_flags.work_dir.is_given()
+            && flags.context.is_none()
+        {
             return Ok(TokenApi::of_masters(Connection::new(flags).masters()?));
         }
         let cluster = ClusterApi::connect(flags)?;
@@ -294,11 +297,11 @@ impl TokenApi {
     }
 
     pub async fn adopt(&self, token: &Token) -> anyhow::Result<()> {
-        match self.cluster.as_ref().filter(|_| token.is_join_token()) {
-            Some(cluster) => {
+        match &self.cluster {
+            Some(cluster) if token.is_join_token() => {
                 cluster.post::<Value>(&format!("{JOIN_TOKENS}/{}", token.id), &json!({})).await.map(drop)
             }
-            None => self.update(json!({ "adopt": { "id": token.id } })).await,
+            _ => self.update(json!({ "adopt": { "id": token.id } })).await,
         }
     }
 }

@@ -57,30 +57,31 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let kind = matches.get_one::<String>("kind").map_or("", |kind| kind.trim());
-    let own: CreateFlags = flags.typed();
-    let servers = own.server.parse(ServerAddress::parse_list)?;
+    let create_flags: CreateFlags = flags.typed();
+    let servers = create_flags.server.parse(ServerAddress::parse_list)?;
     // An unset variable of a script must not stand for the whole cluster.
-    if own.path.text().is_some_and(|path| path.trim().is_empty()) {
+    if create_flags.path.text().is_some_and(|path| path.trim().is_empty()) {
         return Err(usage("--path is empty; the whole cluster is /"));
     }
-    let as_link = own.link.get()?;
+    let as_link = create_flags.link.get()?;
     if as_link && !kind.eq_ignore_ascii_case("user") {
         return Err(usage("--link is only for user tokens"));
     }
     if kind.eq_ignore_ascii_case("ci") {
-        return create_for_ci(flags, &own, servers);
+        return create_for_ci(flags, &create_flags, servers);
     }
     let kind: TokenKind =
         kind.parse().map_err(|_| usage("invalid kind of token: expected agent, server, user or ci"))?;
-    let mut new = new_token(&own, kind)?;
+    let mut new = new_token(&create_flags, kind)?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
     block_on(async {
         if let Some(user) = &mut new.user {
             let has_roles =
-                Box::pin(review(&TokenApi::of_masters(api.masters()), user, own.path.is_given())).await;
+                Box::pin(review(&TokenApi::of_masters(api.masters()), user, create_flags.path.is_given()))
+                    .await;
             if user.role.is_none() && !has_roles {
-                own.path.refuse("needs --role, too, unless the user has a role already")?;
+                create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
             }
         }
         create_join_token(&api, &new, servers, as_json, as_link).await.map_err(failed)?;
@@ -144,17 +145,28 @@ async fn offer_binary(api: &ClusterApi, servers: &[HostPort], purpose: &str, res
 }
 
 /// Separate daemons have no common address, so their token is the plain JWT.
-fn create_for_ci(flags: &Flags, own: &CreateFlags, servers: Option<Vec<ServerAddress>>) -> CommandResult {
-    own.uses.refuse("is only for agent and server tokens")?;
-    let role = own.role.parse(str::parse::<Role>)?.ok_or_else(|| usage("give --role=view, edit or admin"))?;
-    let path = own.path.parse(Path::parse)?.unwrap_or_else(Path::root);
-    let mut user =
-        User { name: own.name.required()?.to_owned(), role: Some(role), is_default_role: false, path };
-    let valid = own.valid.get()?;
+fn create_for_ci(
+    flags: &Flags,
+    create_flags: &CreateFlags,
+    servers: Option<Vec<ServerAddress>>,
+) -> CommandResult {
+    create_flags.uses.refuse("is only for agent and server tokens")?;
+    let role = create_flags
+        .role
+        .parse(str::parse::<Role>)?
+        .ok_or_else(|| usage("give --role=view, edit or admin"))?;
+    let path = create_flags.path.parse(Path::parse)?.unwrap_or_else(Path::root);
+    let mut user = User {
+        name: create_flags.name.required()?.to_owned(),
+        role: Some(role),
+        is_default_role: false,
+        path,
+    };
+    let valid = create_flags.valid.get()?;
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(async {
-        Box::pin(review(&api, &mut user, own.path.is_given())).await;
+        Box::pin(review(&api, &mut user, create_flags.path.is_given())).await;
         let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, valid)).await?;
         note_if_shortened(&created, valid);
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();

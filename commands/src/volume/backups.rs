@@ -51,7 +51,7 @@ pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<usize> {
     let target = VolumeRef { role: "*".to_owned(), name: "target".to_owned() };
     let job = transfer(&session.reader(None).await?, &target, "scan", Step::Scan)?;
     let found = session.complete(&job).await?.found;
-    Ok(found.iter().map(|one| &one.volume).collect::<BTreeSet<_>>().len())
+    Ok(found.iter().map(|status| &status.volume).collect::<BTreeSet<_>>().len())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -77,7 +77,8 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
         return Ok(overview(&rows));
     }
     let paths = paths_for(&session.master(), wanted).await;
-    let mut names = all.iter().map(|one| &one.volume).chain(rows.iter().map(|row| &row.status.volume.name));
+    let mut names =
+        all.iter().map(|volume| &volume.volume).chain(rows.iter().map(|row| &row.status.volume.name));
     if !names.any(|name| paths.contains(name)) {
         rows.retain(|row| is_below(&paths, &place(&row.status.volume)));
         if !rows.is_empty() {
@@ -93,28 +94,28 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
         ));
     }
     let mut table = TextTable::new(&["ID", "TIME", "AGE", "SIZE", "COPY", "KEPT"]);
-    for one in &backups {
-        let time = one.time_ms / 1000;
-        let name = &names[&one.id];
-        let copy = match find_copy(&all, &volume, &one.copy) {
+    for backup in &backups {
+        let time = backup.time_ms / 1000;
+        let name = &names[&backup.id];
+        let copy = match find_copy(&all, &volume, &backup.copy) {
             _ if *name != volume => format!("earlier ({name})"),
             Some(copy) => format!("on {}", copy.host),
-            None if volume.path().is_some() => format!("earlier ({})", one.copy),
+            None if volume.path().is_some() => format!("earlier ({})", backup.copy),
             None => GONE.to_owned(),
         };
         let is_purged = |purge: &&DuePurge| {
             purge.volume == *name
-                && purge.id.as_ref().map_or(one.time_ms <= purge.before_ms, |id| *id == one.id)
+                && purge.id.as_ref().map_or(backup.time_ms <= purge.before_ms, |id| *id == backup.id)
         };
         let kept = match session.backups.purges.iter().find(is_purged) {
             Some(purge) => format!("until {}", print::utc(purge.due)),
-            None => if one.is_scheduled() { "by schedule" } else { "until purged" }.to_owned(),
+            None => if backup.is_scheduled() { "by schedule" } else { "until purged" }.to_owned(),
         };
         table.row([
-            format!("{:.8}", one.id),
+            format!("{:.8}", backup.id),
             print::utc(time),
             age(time),
-            print::bytes(one.bytes),
+            print::bytes(backup.bytes),
             copy,
             kept,
         ]);
@@ -123,7 +124,9 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
 }
 
 fn find_copy<'a>(all: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
-    all.iter().find(|one| one.volume == volume.name && one.copy() == copy && !one.agent_id.is_empty())
+    all.iter().find(|candidate| {
+        candidate.volume == volume.name && candidate.copy() == copy && !candidate.agent_id.is_empty()
+    })
 }
 
 /// The path of a named volume, or the app of a persistent one.
@@ -143,7 +146,9 @@ struct Row<'a> {
 /// Sorts by path or app, newest first. A copy that is gone has a row only if it has its volume's last backup.
 fn summarize<'a>(statuses: &'a [BackupStatus], all: &'a [Volume]) -> Vec<Row<'a>> {
     let mut rows = Vec::new();
-    for status in statuses.iter().filter(|one| one.history.succeeded.is_some() || one.history.failures > 0) {
+    for status in
+        statuses.iter().filter(|status| status.history.succeeded.is_some() || status.history.failures > 0)
+    {
         let copy = find_copy(all, &status.volume, &status.copy);
         let state = match copy {
             Some(copy) => copy.state.to_string(),
@@ -173,21 +178,26 @@ fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
     (table, json!({"volumes": rows}))
 }
 
-/// Deletes all backups of a volume, or the one whose id begins with `one`.
-pub(super) fn purge(flags: &Flags, wanted: &str, one: Option<&str>, is_confirmed: bool) -> CommandResult {
+/// Deletes all backups of a volume, or the one whose id begins with `id_prefix`.
+pub(super) fn purge(
+    flags: &Flags,
+    wanted: &str,
+    id_prefix: Option<&str>,
+    is_confirmed: bool,
+) -> CommandResult {
     let as_json = flags.json()?;
     let (volume, count, due) = with_session(flags, async |session| {
         let (volume, current) = session.resolve(&session.volumes().await?, wanted).await?;
         let agent = session.reader(current.as_ref()).await?;
         let all = session.list(&agent, &volume).await;
         let all = all.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
-        let (count, what, step) = match one {
+        let (count, what, step) = match id_prefix {
             None => {
                 (all.len(), format!("all backups of {volume} ({}), from every host", all.len()), Step::Purge)
             }
-            Some(one) => {
+            Some(prefix) => {
                 session.require_current_master()?;
-                let id = choose(all, &volume, one)?.id;
+                let id = choose(all, &volume, prefix)?.id;
                 (1, format!("the backup {id:.8} of {volume}"), Step::Forget { id: Some(id), before_ms: 0 })
             }
         };
@@ -195,7 +205,7 @@ pub(super) fn purge(flags: &Flags, wanted: &str, one: Option<&str>, is_confirmed
         let due = session.complete(&transfer(&agent, &volume, "purge", step)?).await?.due;
         Ok((volume, count, due))
     })?;
-    let what = if one.is_some() { "backup" } else { "backups" };
+    let what = if id_prefix.is_some() { "backup" } else { "backups" };
     let delay = due.map(|due| {
         format!(" as of {}; until then `tepui volume purge {volume} --cancel` undoes that", print::utc(due))
     });

@@ -15,17 +15,17 @@ pub(super) fn note_pin(workload: &str, host: &str) {
 /// Requires that an app or a job can run on an agent once it is repinned.
 pub(super) fn check(definition: &Definition, agent: &Agent) -> anyhow::Result<()> {
     let name = visible(definition.id());
-    for one in definition.constraints() {
-        match pinned_host(std::slice::from_ref(one)) {
+    for constraint in definition.constraints() {
+        match pinned_host(std::slice::from_ref(constraint)) {
             Some(host) => ensure!(
                 host == agent.hostname || !definition.writes_to_host(),
                 "{name} is pinned to {host} and writes to a host path, which doesn't move; remove that mount or the \
                  constraint first"
             ),
             None => ensure!(
-                agent.meets(one),
+                agent.meets(constraint),
                 "{name} has the constraint {}, which excludes {}; change it first, or choose another agent",
-                visible(&one.join(":")),
+                visible(&constraint.join(":")),
                 visible(&agent.hostname)
             ),
         }
@@ -47,7 +47,15 @@ mod tests {
             let app = json!({"constraints": [Vec::from_iter(constraint.split(' '))], "container": container});
             check(&Definition::of_app(&app), &agent).is_ok()
         };
-        assert!(["hostname IS a1", "rack LIKE r[12]", "ssd UNLIKE no"].iter().all(|one| follows(one, "RO")));
-        assert!(!["hostname IS a1", "rack IS r1", "hostname UNLIKE a."].iter().any(|one| follows(one, "RW")));
+        assert!(
+            ["hostname IS a1", "rack LIKE r[12]", "ssd UNLIKE no"]
+                .iter()
+                .all(|constraint| follows(constraint, "RO"))
+        );
+        assert!(
+            !["hostname IS a1", "rack IS r1", "hostname UNLIKE a."]
+                .iter()
+                .any(|constraint| follows(constraint, "RW"))
+        );
     }
 }

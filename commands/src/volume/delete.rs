@@ -47,7 +47,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (volume, is_erased) = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
         let volume =
-            find(flags, &master, &all, volume_of(matches), |one| one.state != VolumeState::Trashed).await?;
+            find(flags, &master, &all, volume_of(matches), |volume| volume.state != VolumeState::Trashed)
+                .await?;
         let name = visible(&volume.volume);
         ensure!(
             volume.state != VolumeState::Trashed,
@@ -101,7 +102,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 .any(|entry| entry.volume == volume.volume && all.iter().all(|old| old.id != entry.id))
         };
         let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
-        if let Some(problem) = agent.ok().and_then(|agent| agent.problem).filter(|_| !is_erased) {
+        if !is_erased
+            && let Ok(agent) = agent
+            && let Some(problem) = agent.problem
+        {
             print::note(visible(&format!(
                 "warning: {} reports: {problem}. While space is short, the trash keeps the volume for only 15 minutes; \
                  `tepui volume purge {name}` frees the space now",

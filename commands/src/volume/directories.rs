@@ -54,15 +54,15 @@ pub(crate) async fn measure(flags: &Flags, ids: &[&String]) -> anyhow::Result<Ve
     let master = session.master();
     let all = Box::pin(fetch_all(&master, &session.marathon)).await?;
     let mut found = Vec::new();
-    for one in all.iter().filter(|one| one.is_directory() && ids.contains(&&one.volume)) {
-        let request = HttpRequest::get(format!("/trash?measure={}", encode(&one.volume)));
-        let agent = master.agent(&one.agent_id).await?;
+    for volume in all.iter().filter(|volume| volume.is_directory() && ids.contains(&&volume.volume)) {
+        let request = HttpRequest::get(format!("/trash?measure={}", encode(&volume.volume)));
+        let agent = master.agent(&volume.agent_id).await?;
         let reply = agent.send(&HttpRequest { timeout: MEASURE_TIMEOUT, ..request }).await?;
         let Measured { orphans } = client::parse(&reply.body).context("unexpected response")?;
-        let own = orphans.into_iter().filter(|it| one.directory.as_ref() == Some(&it.path));
-        found.extend(own.map(|it| Directory {
-            id: one.volume.clone(),
-            host: one.host.clone(),
+        let measured = orphans.into_iter().filter(|it| volume.directory.as_ref() == Some(&it.path));
+        found.extend(measured.map(|it| Directory {
+            id: volume.volume.clone(),
+            host: volume.host.clone(),
             content: it.content,
         }));
     }
@@ -94,11 +94,15 @@ pub(super) async fn find_all<'a>(
     list: &str,
 ) -> anyhow::Result<Vec<&'a Volume>> {
     let mut found = Vec::new();
-    if list.contains(',') && all.iter().all(|one| one.volume != list) {
+    if list.contains(',') && all.iter().all(|volume| volume.volume != list) {
         for wanted in list.split(',') {
-            let one = find(flags, master, all, wanted.trim(), Volume::is_directory).await?;
-            ensure!(one.is_directory(), "{} is not a directory of Mesos; restore it alone", one.reference());
-            found.push(one);
+            let volume = find(flags, master, all, wanted.trim(), Volume::is_directory).await?;
+            ensure!(
+                volume.is_directory(),
+                "{} is not a directory of Mesos; restore it alone",
+                volume.reference()
+            );
+            found.push(volume);
         }
     }
     Ok(found)
@@ -106,8 +110,10 @@ pub(super) async fn find_all<'a>(
 
 async fn is_attached(session: &Session<'_>, app: &PathId, ids: &[String]) -> anyhow::Result<bool> {
     let known: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
-    let own = known.apps.iter().find(|one| one.id == app.as_str());
-    Ok(own.is_some_and(|own| instance_with_copy(own, &hash(ids.iter().map(String::as_str))).is_some()))
+    let app_volumes = known.apps.iter().find(|entry| entry.id == app.as_str());
+    Ok(app_volumes.is_some_and(|app_volumes| {
+        instance_with_copy(app_volumes, &hash(ids.iter().map(String::as_str))).is_some()
+    }))
 }
 
 fn hash<'a>(ids: impl Iterator<Item = &'a str>) -> [u8; 16] {
@@ -133,8 +139,8 @@ fn instance_with_copy<'a>(app: &'a AppVolumes, hash: &[u8; 16]) -> Option<&'a st
 /// The directories with these ids, if one agent has all of them.
 fn with_ids<'a>(all: &'a [Volume], ids: &[String]) -> anyhow::Result<Vec<&'a Volume>> {
     let mut by_place: BTreeMap<(&str, &str), Vec<&Volume>> = BTreeMap::new();
-    for one in all.iter().filter(|one| one.is_directory() && ids.contains(&one.volume)) {
-        by_place.entry((&one.agent_id, &one.role)).or_default().push(one);
+    for volume in all.iter().filter(|volume| volume.is_directory() && ids.contains(&volume.volume)) {
+        by_place.entry((&volume.agent_id, &volume.role)).or_default().push(volume);
     }
     let mut complete = by_place.into_values().filter(|found| found.len() >= ids.len());
     let first = complete.next().unwrap_or_default();
@@ -157,19 +163,22 @@ fn match_names<'a>(
     given: &[&'a Volume],
 ) -> anyhow::Result<BTreeMap<&'a str, &'a Volume>> {
     let first = *given.first().context("no directory is given")?;
-    ensure!(given.iter().all(|one| one.agent_id == first.agent_id), "the directories are on several agents");
+    ensure!(
+        given.iter().all(|directory| directory.agent_id == first.agent_id),
+        "the directories are on several agents"
+    );
     if let ([name], [_]) = (&app.names[..], given) {
         return Ok([(name.as_str(), first)].into());
     }
-    let is_beside = |one: &&Volume| {
-        one.is_directory()
-            && one.agent_id == first.agent_id
-            && one.role == first.role
-            && one.volume.split('#').next() == first.volume.split('#').next()
+    let is_beside = |volume: &&Volume| {
+        volume.is_directory()
+            && volume.agent_id == first.agent_id
+            && volume.role == first.role
+            && volume.volume.split('#').next() == first.volume.split('#').next()
     };
     let mut chosen = BTreeMap::new();
     for name in &app.names {
-        let has_name = |one: &&Volume| parts(one).is_some_and(|(own, _)| own == name);
+        let has_name = |volume: &&Volume| parts(volume).is_some_and(|(volume_name, _)| volume_name == name);
         let mut found: Vec<&Volume> = given.iter().copied().filter(has_name).collect();
         if found.is_empty() {
             found.extend(all.iter().filter(is_beside).filter(has_name));
@@ -186,7 +195,7 @@ fn match_names<'a>(
             ),
         };
     }
-    if let Some(extra) = given.iter().find(|one| chosen.values().all(|it| it.id != one.id)) {
+    if let Some(extra) = given.iter().find(|directory| chosen.values().all(|it| it.id != directory.id)) {
         let names = visible(&app.names.join(", "));
         bail!("{} has the volumes {names}; none matches {}", visible(&app.id), extra.reference());
     }
@@ -205,17 +214,17 @@ impl Attachment<'_> {
     /// Returns false if the app keeps an earlier copy.
     pub(super) async fn run(&self, all: &[Volume], given: &[&Volume]) -> anyhow::Result<bool> {
         let Attachment { session, app, .. } = *self;
-        let own = handover::fetch_app(session, app).await?;
-        let directories = match_names(&own, all, given)?;
-        let mut uuid = hash(directories.values().map(|one| one.volume.as_str()));
-        let earlier = instance_with_copy(&own, &uuid);
+        let app_volumes = handover::fetch_app(session, app).await?;
+        let directories = match_names(&app_volumes, all, given)?;
+        let mut uuid = hash(directories.values().map(|directory| directory.volume.as_str()));
+        let earlier = instance_with_copy(&app_volumes, &uuid);
         if earlier.is_some() && self.earlier == Earlier::Keep {
             return Ok(false);
         }
         let instance = self.instance.or(earlier);
         // Marathon would refuse only after the copy. A pod has no such count.
         if let Ok(found) = session.marathon.app(app).await {
-            handover::choose_displaced(&own, found.instances, "", instance)?;
+            handover::choose_displaced(&app_volumes, found.instances, "", instance)?;
         }
         uuid[HASH_BYTES..].copy_from_slice(&random()?.to_be_bytes()[..16 - HASH_BYTES]);
         let id = ReservationId { app: app.clone(), uuid: Uuid::from_bytes(uuid) };
@@ -223,11 +232,11 @@ impl Attachment<'_> {
         let mut copies = BTreeMap::new();
         let created = async {
             for (name, directory) in &directories {
-                copies.insert(*name, self.copy(directory, &own.role).await?);
+                copies.insert(*name, self.copy(directory, &app_volumes.role).await?);
             }
             let restore = Restore { master: &session.master(), marathon: &session.marathon, app, instance };
             let entries = copies.iter().map(|(name, copy)| (*name, copy));
-            restore.create(&own.role, &id, &entries.collect()).await?;
+            restore.create(&app_volumes.role, &id, &entries.collect()).await?;
             restore.adopt(&id.name(), given[0]).await
         };
         let created = Box::pin(created).await;
@@ -287,7 +296,7 @@ mod tests {
             let app: AppVolumes = client::view(&json!({"id": "/db", "names": names}));
             let given = Vec::from_iter(given.iter().map(|index| &all[*index]));
             let chosen = match_names(&app, &all, &given).ok()?;
-            Some(Vec::from_iter(chosen.values().map(|one| one.volume.as_str())).join(" "))
+            Some(Vec::from_iter(chosen.values().map(|directory| directory.volume.as_str())).join(" "))
         };
         assert_eq!(matched(&["renamed"], &[0]).unwrap(), "db#data#1");
         assert_eq!(matched(&["data", "log"], &[1]).unwrap(), "db#data#1 db#log#2");
@@ -303,7 +312,7 @@ mod tests {
         let all = [directory("a", "x"), directory("b", "x"), directory("b", "y"), directory("a", "z")];
         let host = |ids: &[&str]| {
             let ids = Vec::from_iter(ids.iter().map(|id| (*id).to_owned()));
-            with_ids(&all, &ids).map(|found| found.first().map(|one| one.host.as_str())).ok()
+            with_ids(&all, &ids).map(|found| found.first().map(|directory| directory.host.as_str())).ok()
         };
         assert_eq!(host(&["x", "y"]), Some(Some("b")));
         assert_eq!(host(&["y", "z"]), Some(None));

@@ -31,8 +31,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(flags, &master, &all, volume_of(matches), |one| {
-            [VolumeState::Missing, VolumeState::Unreachable].contains(&one.state)
+        let volume = find(flags, &master, &all, volume_of(matches), |volume| {
+            [VolumeState::Missing, VolumeState::Unreachable].contains(&volume.state)
         })
         .await?;
         let record = volume.record.as_ref().with_context(|| {
@@ -56,7 +56,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 fn forget_persistent(flags: &Flags, id: &str) -> CommandResult {
     let as_json = flags.json()?;
     with_session(flags, async |session| {
-        let exists = session.volumes().await?.iter().any(|one| one.volume == id);
+        let exists = session.volumes().await?.iter().any(|volume| volume.volume == id);
         let status = session.backups.statuses.iter().find(|status| status.volume.name == id && !exists);
         let status = status.with_context(|| {
             format!(

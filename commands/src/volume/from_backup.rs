@@ -50,7 +50,7 @@ fn describe(volume: &VolumeRef, to: &Host, id: &str) -> (Value, String) {
 
 /// Leaves out the backups of other hosts' copies.
 fn keep_own(backups: &mut Vec<Backup>, all: &[Volume], current: &Volume) -> anyhow::Result<()> {
-    let others = all.iter().filter(|one| one.volume == current.volume && one.id != current.id);
+    let others = all.iter().filter(|volume| volume.volume == current.volume && volume.id != current.id);
     let copies: Vec<&String> = others.map(Volume::copy).collect();
     backups.retain(|backup| !copies.contains(&&backup.copy));
     let Some(record) = &current.record else { return Ok(()) };
@@ -68,14 +68,14 @@ fn keep_own(backups: &mut Vec<Backup>, all: &[Volume], current: &Volume) -> anyh
     };
     // A restore has chosen among the earlier ones. Later ones are of a copy that a restored cluster doesn't know.
     let is_settled = record.is_restored && backups.last().is_some_and(is_own);
-    let other = backups.iter().rfind(|backup| !is_own(backup)).filter(|_| !is_settled).map(describe);
+    let other = if is_settled { None } else { backups.iter().rfind(|backup| !is_own(backup)).map(describe) };
     backups.retain(is_own);
-    if let Some((other, own)) = other.zip(backups.last()) {
+    if let Some((other, latest)) = other.zip(backups.last()) {
         bail!(
             "the backups of {} have two histories, since it was created again; give {} for this copy's data, or \
              {other} for that of the other one",
             current.reference(),
-            describe(own)
+            describe(latest)
         );
     }
     Ok(())
@@ -85,19 +85,21 @@ fn source(names: &BTreeMap<String, VolumeRef>, backup: &Backup) -> Source {
     Source::Backup { from: names[&backup.id].clone(), id: backup.id.clone() }
 }
 
-/// The names of the volumes at or below a path that are gone. Of a persistent instance with backups it has one.
+/// The names of the volumes at or below a path that are gone. For a persistent instance with backups,
+/// the list has only one of its volumes.
 async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec<String>> {
     let paths = paths_for(&session.master(), wanted).await;
     let all = session.volumes().await?;
-    let named = all.iter().filter(|one| one.state == VolumeState::Missing && is_below(&paths, &one.volume));
-    let mut names: Vec<String> = named.map(|one| one.id.clone()).collect();
+    let named =
+        all.iter().filter(|volume| volume.state == VolumeState::Missing && is_below(&paths, &volume.volume));
+    let mut names: Vec<String> = named.map(|volume| volume.id.clone()).collect();
     let mut statuses: Vec<_> =
-        session.backups.statuses.iter().filter(|one| one.history.succeeded.is_some()).collect();
-    statuses.retain(|one| one.volume.instance().is_some_and(|(app, _)| is_below(&paths, &app)));
+        session.backups.statuses.iter().filter(|status| status.history.succeeded.is_some()).collect();
+    statuses.retain(|status| status.volume.instance().is_some_and(|(app, _)| is_below(&paths, &app)));
     if statuses.is_empty() {
         return Ok(names);
     }
-    statuses.sort_unstable_by_key(|one| std::cmp::Reverse(one.history.succeeded));
+    statuses.sort_unstable_by_key(|status| std::cmp::Reverse(status.history.succeeded));
     for app in session.marathon.get::<Volumes>("/v2/volumes").await?.apps {
         let state_of =
             |id: &str| app.volumes.iter().find(|row| row.persistence_id == id).map(|row| row.state);
@@ -138,8 +140,9 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
         let mut restored = Vec::new();
         let mut has_failed = false;
         for name in &names {
-            let one = Request { volume: name, backup: "latest", app: None, is_confirmed: true, ..*request };
-            match Box::pin(restore(session, &one)).await {
+            let volume_request =
+                Request { volume: name, backup: "latest", app: None, is_confirmed: true, ..*request };
+            match Box::pin(restore(session, &volume_request)).await {
                 Ok(done) => restored.push(done),
                 Err(error) if error.is::<Interrupted>() => return Err(error),
                 Err(error) if error.is::<NoBackups>() => {
@@ -171,7 +174,9 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
     let to = session.destination(request.to, current.as_ref()).await?;
     let (mut backups, names) = session.list_with_earlier(&to.id, &volume).await?;
-    if let Some(current) = current.as_ref().filter(|_| request.backup.eq_ignore_ascii_case("latest")) {
+    if request.backup.eq_ignore_ascii_case("latest")
+        && let Some(current) = &current
+    {
         keep_own(&mut backups, &all, current)?;
     }
     ensure!(!backups.is_empty(), NoBackups(volume));
@@ -180,11 +185,16 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     let size = print::bytes(backup.bytes);
     print::note(visible(&format!("{volume}: the backup {:.8} is {old} old, and has {size}", backup.id)));
     if let Some(name) = request.copy {
-        let copy = match volume.path().filter(|_| !name.contains('/')) {
-            Some(path) => session.named(&format!("{}/{name}", path.directory())).await?,
-            None => session.named(name).await?,
+        let copy = match volume.path() {
+            Some(path) if !name.contains('/') => {
+                session.named(&format!("{}/{name}", path.directory())).await?
+            }
+            _ => session.named(name).await?,
         };
-        ensure!(all.iter().all(|one| one.volume != copy.name), "{copy} exists; choose another name");
+        ensure!(
+            all.iter().all(|existing| existing.volume != copy.name),
+            "{copy} exists; choose another name"
+        );
         let switch = Switch::plan(session, &all, Vec::new(), to.clone()).await?;
         Box::pin(switch.run(vec![(copy.clone(), source(&names, &backup))])).await?;
         return Ok((copy, to, backup.id));
@@ -196,10 +206,10 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
         .iter()
         .map(|status| status.volume.clone())
         .chain(all.iter().map(Volume::reference));
-    let is_sibling = |one: &VolumeRef| {
-        one.role == volume.role && one.instance().is_some() && one.instance() == volume.instance()
+    let is_sibling = |other: &VolumeRef| {
+        other.role == volume.role && other.instance().is_some() && other.instance() == volume.instance()
     };
-    let siblings: BTreeSet<VolumeRef> = known.filter(|one| *one != volume && is_sibling(one)).collect();
+    let siblings: BTreeSet<VolumeRef> = known.filter(|other| *other != volume && is_sibling(other)).collect();
     let mut parts = vec![(volume.clone(), source(&names, &backup))];
     for sibling in &siblings {
         let (backups, names) = session.list_with_earlier(&to.id, sibling).await?;
@@ -214,7 +224,7 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     }
     let tied = current.iter().flat_map(|current| group_of(&all, current)).skip(1);
     let (along, apart): (Vec<Volume>, Vec<Volume>) =
-        tied.partition(|one| siblings.contains(&one.reference()));
+        tied.partition(|other| siblings.contains(&other.reference()));
     for other in apart {
         print::note(format_args!(
             "{}: has the same users, and is not restored by this command",

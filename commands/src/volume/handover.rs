@@ -27,7 +27,7 @@ pub(super) fn new_reservation(app: &PathId) -> anyhow::Result<ReservationId> {
 
 pub(super) async fn fetch_app(session: &Session<'_>, app: &PathId) -> anyhow::Result<AppVolumes> {
     let known: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
-    let found = known.apps.into_iter().find(|one| one.id == app.as_str());
+    let found = known.apps.into_iter().find(|entry| entry.id == app.as_str());
     found.with_context(|| format!("there is no app {app} with persistent volumes; create it first"))
 }
 
@@ -40,35 +40,40 @@ pub(super) async fn plan(
 ) -> anyhow::Result<Handover> {
     let features: Features = retry(|| session.marathon.get("/v2/volumes")).await?;
     ensure!(features.takes_handovers, "the leading Marathon is older than this command; upgrade it");
-    let own = fetch_app(session, app).await?;
+    let app_volumes = fetch_app(session, app).await?;
     let reservation = new_reservation(app)?;
     let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.volume.path().is_none()).collect();
-    ensure!(own.names.len() <= parts.len(), "{app} has further volumes, which would start empty");
+    ensure!(app_volumes.names.len() <= parts.len(), "{app} has further volumes, which would start empty");
     let is_only = parts.len() == 1;
     for part in &mut parts {
         let old = part.volume.name.split('#').nth(1);
-        let name = own.names.iter().find(|name| is_only || old == Some(name.as_str()));
+        let name = app_volumes.names.iter().find(|name| is_only || old == Some(name.as_str()));
         let name = name.with_context(|| {
-            format!("{app} has the volumes {}; none matches {}", visible(&own.names.join(", ")), part.volume)
+            format!(
+                "{app} has the volumes {}; none matches {}",
+                visible(&app_volumes.names.join(", ")),
+                part.volume
+            )
         })?;
-        part.successor = Some(VolumeRef { role: own.role.clone(), name: reservation.volume_id(name) });
+        part.successor =
+            Some(VolumeRef { role: app_volumes.role.clone(), name: reservation.volume_id(name) });
     }
     let first = &parts[0].volume.name;
     let count = session.marathon.app(app).await?.instances;
-    let displaced = choose_displaced(&own, count, first, instance)?;
+    let displaced = choose_displaced(&app_volumes, count, first, instance)?;
     let down = Records::fetch(&session.master()).await?.list.down;
     let is_lost_source = |id: &str, state: VolumeState| {
         state == VolumeState::Lost && parts.iter().any(|part| part.volume.name == id)
     };
     let mut replaces = Vec::new();
-    for row in &own.volumes {
+    for row in &app_volumes.volumes {
         if displaced == Some(row.instance.as_str()) || is_lost_source(&row.persistence_id, row.state) {
             ensure!(
                 !down.contains(&row.agent_id),
                 "{} doesn't respond, and may still run {app}; wait for it, or remove it",
                 visible(&row.host)
             );
-            replaces.push(VolumeRef { role: own.role.clone(), name: row.persistence_id.clone() });
+            replaces.push(VolumeRef { role: app_volumes.role.clone(), name: row.persistence_id.clone() });
         }
     }
     Ok(Handover { app: app.to_string(), reservation: reservation.name(), replaces })
@@ -77,19 +82,19 @@ pub(super) async fn plan(
 /// The instance whose volumes are replaced: the named one, that of the volume itself, or else the only one. `None` if the
 /// app lacks an instance anyway.
 pub(super) fn choose_displaced<'a>(
-    own: &'a AppVolumes,
+    app: &'a AppVolumes,
     count: u64,
     volume: &str,
     named: Option<&str>,
 ) -> anyhow::Result<Option<&'a str>> {
     if let Some(named) = named {
-        let found = own.volumes.iter().find(|row| row.instance == named);
+        let found = app.volumes.iter().find(|row| row.instance == named);
         let row =
-            found.with_context(|| format!("{} has no instance {} with volumes", own.id, visible(named)))?;
+            found.with_context(|| format!("{} has no instance {} with volumes", app.id, visible(named)))?;
         return Ok(Some(&row.instance));
     }
     let rows =
-        || own.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
+        || app.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
     if let Some(row) = rows().find(|row| row.persistence_id == volume) {
         return Ok(Some(&row.instance));
     }
@@ -97,14 +102,17 @@ pub(super) fn choose_displaced<'a>(
         .filter(|row| row.state != VolumeState::Kept)
         .map(|row| (row.instance.as_str(), row.host.as_str()))
         .collect();
-    if active.len() < 2 || (active.len() as u64) < count {
-        return Ok(active.first().filter(|_| active.len() as u64 >= count).map(|(instance, _)| *instance));
+    if (active.len() as u64) < count {
+        return Ok(None);
+    }
+    if active.len() < 2 {
+        return Ok(active.first().map(|(instance, _)| *instance));
     }
     let choices =
         active.iter().map(|(instance, host)| visible(&format!("--instance={instance} (on {host})")));
     bail!(
         "{} has several instances; choose the one whose data is replaced, usually the newest in `tepui app show`: {}",
-        visible(&own.id),
+        visible(&app.id),
         Vec::from_iter(choices).join(", ")
     )
 }

@@ -82,9 +82,10 @@ async fn upload(
 ) -> anyhow::Result<String> {
     let about = file.metadata()?;
     // Only the same, unchanged file resumes.
-    let name = match about.is_file() {
-        true => format!("import-{}-{}-{}.{}", about.ino(), about.len(), about.ctime(), about.ctime_nsec()),
-        false => random()?.to_string(),
+    let name = if about.is_file() {
+        format!("import-{}-{}-{}.{}", about.ino(), about.len(), about.ctime(), about.ctime_nsec())
+    } else {
+        random()?.to_string()
     };
     let job = transfer(agent, volume, &name, Step::Import)?;
     let progress = session.poll(&job).await?;

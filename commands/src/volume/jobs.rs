@@ -19,9 +19,9 @@ pub(super) struct Jobs {
 fn is_user(job: &Definition, volume: &Volume, all: &[Volume]) -> bool {
     let path = job.path();
     let pin = job.pinned_host();
-    let mut others = all.iter().filter(|one| one.volume == volume.volume && one.id != volume.id);
+    let mut others = all.iter().filter(|other| other.volume == volume.volume && other.id != volume.id);
     let has_other =
-        others.any(|one| pin == Some(one.host.as_str()) || workloads(one).contains(path.as_str()));
+        others.any(|other| pin == Some(other.host.as_str()) || workloads(other).contains(path.as_str()));
     workloads(volume).contains(path.as_str()) || !has_other && job.named_volumes().contains(&volume.volume)
 }
 

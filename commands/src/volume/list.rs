@@ -64,7 +64,7 @@ pub(super) async fn fetch_unreachable(
     });
     for app in known.apps {
         let rows = app.volumes.into_iter().filter(|row| {
-            away.contains(&row.agent_id) && listed.iter().all(|one| one.volume != row.persistence_id)
+            away.contains(&row.agent_id) && listed.iter().all(|volume| volume.volume != row.persistence_id)
         });
         volumes.extend(rows.map(|row| Volume {
             id: "-".to_owned(),
@@ -84,10 +84,12 @@ pub(super) async fn fetch_unreachable(
     }
     if !volumes.is_empty() {
         let backups = super::named::Records::fetch(master).await?.list.backups.unwrap_or_default();
-        for one in &mut volumes {
-            let status =
-                backups.statuses.iter().find(|it| it.volume.name == one.volume && it.copy == one.agent_id);
-            one.last_backup = status.and_then(|status| status.history.succeeded);
+        for volume in &mut volumes {
+            let status = backups
+                .statuses
+                .iter()
+                .find(|it| it.volume.name == volume.volume && it.copy == volume.agent_id);
+            volume.last_backup = status.and_then(|status| status.history.succeeded);
         }
     }
     Ok(volumes)
@@ -95,36 +97,41 @@ pub(super) async fn fetch_unreachable(
 
 fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
     let mut heading = vec!["ID", "STATE", "APP", "HOST", "SIZE", "DESTROYED"];
-    heading.extend(["USED", "USERS", "BACKUP"].into_iter().filter(|_| is_wide).chain(["VOLUME"]));
+    if is_wide {
+        heading.extend(["USED", "USERS", "BACKUP"]);
+    }
+    heading.push("VOLUME");
     let mut table = TextTable::new(&heading).with_whole_last_column();
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    for one in volumes {
-        let destroyed = one.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    for volume in volumes {
+        let destroyed = volume.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
         let size = or_dash(
-            (one.kind == Kind::Persistent && !one.is_directory()).then(|| print::mebibytes(one.size)),
+            (volume.kind == Kind::Persistent && !volume.is_directory())
+                .then(|| print::mebibytes(volume.size)),
         );
-        let state = if one.is_kept { VolumeState::Replaced } else { one.state }.to_string();
-        let app = or_dash(one.app);
+        let state = if volume.is_kept { VolumeState::Replaced } else { volume.state }.to_string();
+        let app = or_dash(volume.app);
         if is_wide {
-            let users = one.users.into_iter().chain(one.past_users.iter().map(|path| format!("({path})")));
+            let users =
+                volume.users.into_iter().chain(volume.past_users.iter().map(|path| format!("({path})")));
             let users = or_dash(users.reduce(|all, user| format!("{all},{user}")));
-            let backup = or_dash(one.last_backup.map(super::backups::age));
-            let used = or_dash(one.used_bytes.map(print::bytes));
+            let backup = or_dash(volume.last_backup.map(super::backups::age));
+            let used = or_dash(volume.used_bytes.map(print::bytes));
             table.row([
-                one.id,
+                volume.id,
                 state,
                 app,
-                one.host,
+                volume.host,
                 size,
                 or_dash(destroyed),
                 used,
                 users,
                 backup,
-                one.volume,
+                volume.volume,
             ]);
         } else {
-            table.row([one.id, state, app, one.host, size, or_dash(destroyed), one.volume]);
+            table.row([volume.id, state, app, volume.host, size, or_dash(destroyed), volume.volume]);
         }
     }
     table

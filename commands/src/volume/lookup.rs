@@ -71,7 +71,7 @@ impl Session<'_> {
     /// All volumes outside of the trash, without Mesos' directories.
     pub async fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
         let mut all = Box::pin(fetch_all(&self.master(), &self.marathon)).await?;
-        all.retain(|one| one.state != VolumeState::Trashed && !one.is_directory());
+        all.retain(|volume| volume.state != VolumeState::Trashed && !volume.is_directory());
         Ok(all)
     }
 
@@ -80,10 +80,10 @@ impl Session<'_> {
         let found = Box::pin(find(self.flags, &master, all, wanted, Volume::is_bound)).await;
         if found.is_err() && wanted.contains('#') {
             let away = Box::pin(fetch_unreachable(&master, &self.marathon, all)).await?;
-            away.iter().filter(|one| one.volume == wanted).try_for_each(Volume::require_present)?;
+            away.iter().filter(|volume| volume.volume == wanted).try_for_each(Volume::require_present)?;
             let listed = Box::pin(fetch_all(&master, &self.marathon)).await?;
             ensure!(
-                !listed.iter().any(|one| one.is_directory() && one.volume == wanted),
+                !listed.iter().any(|volume| volume.is_directory() && volume.volume == wanted),
                 "{} is a directory of Mesos; first give it to an app with `tepui volume restore`",
                 visible(wanted)
             );
@@ -109,7 +109,7 @@ impl Session<'_> {
             None => self.named(wanted).await.ok(),
         };
         // With copies, the name was ambiguous.
-        Ok((gone.filter(|gone| all.iter().all(|one| one.volume != gone.name)).ok_or(error)?, None))
+        Ok((gone.filter(|gone| all.iter().all(|volume| volume.volume != gone.name)).ok_or(error)?, None))
     }
 
     async fn hosts_up(&self) -> anyhow::Result<Vec<Host>> {
@@ -122,7 +122,8 @@ impl Session<'_> {
     /// An agent that can read the target for a volume.
     pub async fn reader(&self, current: Option<&Volume>) -> anyhow::Result<String> {
         let up = self.hosts_up().await?.into_iter().map(|host| host.id);
-        up.max_by_key(|id| current.is_some_and(|one| one.agent_id == *id)).context("no agent is connected")
+        up.max_by_key(|id| current.is_some_and(|volume| volume.agent_id == *id))
+            .context("no agent is connected")
     }
 
     /// The named agent, else that of the volume, else the only one.
@@ -134,7 +135,7 @@ impl Session<'_> {
             return found.with_context(|| format!("{} doesn't respond", visible(name)));
         }
         let found =
-            up.iter().find(|host| up.len() == 1 || current.is_some_and(|one| one.agent_id == host.id));
+            up.iter().find(|host| up.len() == 1 || current.is_some_and(|volume| volume.agent_id == host.id));
         found.cloned().context("choose an agent for the data with --to=AGENT")
     }
 
@@ -150,8 +151,8 @@ impl Session<'_> {
         volume: &VolumeRef,
     ) -> anyhow::Result<(Vec<Backup>, BTreeMap<String, VolumeRef>)> {
         let predecessor = |volume: &&VolumeRef| {
-            let own = self.backups.statuses.iter().filter(|status| status.volume == **volume);
-            own.filter_map(|status| status.history.predecessor.as_ref()).next_back()
+            let statuses = self.backups.statuses.iter().filter(|status| status.volume == **volume);
+            statuses.filter_map(|status| status.history.predecessor.as_ref()).next_back()
         };
         let mut backups = Vec::new();
         let mut names = BTreeMap::new();

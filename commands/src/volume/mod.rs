@@ -155,17 +155,18 @@ fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
 /// Describes a volume that exists. `known` is Marathon's `/v2/volumes`, and `frameworks` the master's `/frameworks`.
 fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework]) -> Option<Volume> {
     let volume = row.volume.clone()?;
-    let of_app = known.apps.iter().find_map(|app| {
-        Some((app.id.as_str(), app.volumes.iter().find(|one| one.persistence_id == volume)?))
+    let owner = known.apps.iter().find_map(|app| {
+        Some((app.id.as_str(), app.volumes.iter().find(|app_volume| app_volume.persistence_id == volume)?))
     });
     let reservation = label(row, RESERVATION_LABEL);
     let framework = label(row, FRAMEWORK_LABEL).unwrap_or_default();
     let is_of_other = known.framework_id.as_deref() != Some(framework)
-        && frameworks.iter().any(|one| one.id == framework && one.active);
+        && frameworks.iter().any(|listed| listed.id == framework && listed.active);
     // Only a client that may see all apps gets the list of reservations.
-    let is_unknown =
-        reservation.zip(known.reservations.as_ref()).is_some_and(|(id, all)| all.iter().all(|one| one != id));
-    let state = match of_app {
+    let is_unknown = reservation
+        .zip(known.reservations.as_ref())
+        .is_some_and(|(id, all)| all.iter().all(|known_id| known_id != id));
+    let state = match owner {
         // Its agent is back, which Marathon learns only from an offer.
         Some((_, row)) if row.state == VolumeState::Lost => VolumeState::Replaced,
         Some((_, row)) => row.state,
@@ -176,13 +177,12 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
     Some(Volume {
         id: row.id.clone(),
         state,
-        app: of_app.map(|(app, _)| app.to_owned()),
-        instance: of_app.map(|(_, row)| row.instance.clone()),
-        users: of_app
-            .filter(|_| !row.used_by.is_empty())
-            .map(|(app, _)| app.to_owned())
-            .into_iter()
-            .collect(),
+        app: owner.map(|(app, _)| app.to_owned()),
+        instance: owner.map(|(_, row)| row.instance.clone()),
+        users: match owner {
+            Some((app, _)) if !row.used_by.is_empty() => BTreeSet::from([app.to_owned()]),
+            _ => BTreeSet::new(),
+        },
         agent_id: row.agent.clone(),
         host: row.hostname.clone(),
         role: row.role.clone(),
@@ -221,16 +221,17 @@ async fn post(agent: &AgentClient, path: String) -> anyhow::Result<()> {
 
 /// Fetches the volumes of all agents, with those in their trash.
 async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<Volume>> {
-    // Before Marathon's records, which a volume has before it exists. Otherwise a new one would look orphaned.
+    // Marathon records a volume before it exists, so fetch the reservations first. Otherwise a new volume
+    // would look orphaned.
     let rows = reservation::fetch(master, "q", "").await?;
-    let of_marathon: Vec<&str> = rows.iter().filter_map(|row| label(row, FRAMEWORK_LABEL)).collect();
+    let marathon_ids: Vec<&str> = rows.iter().filter_map(|row| label(row, FRAMEWORK_LABEL)).collect();
     let mut known = Volumes::default();
     let mut frameworks = Vec::new();
-    if !of_marathon.is_empty() {
+    if !marathon_ids.is_empty() {
         match marathon.get::<Volumes>("/v2/volumes").await {
             Ok(answer) => {
                 known = answer;
-                if of_marathon.iter().any(|id| known.framework_id.as_deref() != Some(*id)) {
+                if marathon_ids.iter().any(|id| known.framework_id.as_deref() != Some(*id)) {
                     frameworks = master.frameworks().await?;
                 }
             }
@@ -242,21 +243,22 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
-    for volume in
-        volumes.iter_mut().filter(|one| one.state == VolumeState::InUse && list.down.contains(&one.agent_id))
+    for volume in volumes
+        .iter_mut()
+        .filter(|volume| volume.state == VolumeState::InUse && list.down.contains(&volume.agent_id))
     {
         volume.state = VolumeState::Unreachable;
     }
     for host in list.unlisted.values() {
         print::note(visible(&format!("the named volumes of {host} are not known yet")));
     }
-    let mut of_agents = fetch_trashed(master, &list).await?;
+    let mut trashed = fetch_trashed(master, &list).await?;
     // A volume that is being created or destroyed has no record on its agent for a moment.
-    of_agents.retain(|one| {
-        let is_same = |it: &Volume| it.agent_id == one.agent_id && it.reference() == one.reference();
-        !one.is_directory() || !volumes.iter().any(is_same)
+    trashed.retain(|entry| {
+        let is_same = |it: &Volume| it.agent_id == entry.agent_id && it.reference() == entry.reference();
+        !entry.is_directory() || !volumes.iter().any(is_same)
     });
-    volumes.extend(of_agents);
+    volumes.extend(trashed);
     volumes.extend(list.volumes.into_iter().map(|row| describe_named(row, &list.down)));
     let backups = list.backups.unwrap_or_default();
     let times = backups.last_backups();
@@ -270,8 +272,8 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
             let mut old = operation.plan.parts.iter().filter_map(|part| Some((part, part.old.as_ref()?)));
             old.any(|(part, old)| part.volume.name == volume.volume && old.agent_id == volume.agent_id)
         };
-        for volume in volumes.iter_mut().filter(|one| {
-            [VolumeState::InUse, VolumeState::Unused, VolumeState::Waiting].contains(&one.state)
+        for volume in volumes.iter_mut().filter(|volume| {
+            [VolumeState::InUse, VolumeState::Unused, VolumeState::Waiting].contains(&volume.state)
         }) {
             if is_old(volume) {
                 volume.state = state;
@@ -334,7 +336,7 @@ async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec
         }
         for fetched in requests.join_all().await {
             match fetched {
-                Ok(own) => volumes.extend(own),
+                Ok(trashed) => volumes.extend(trashed),
                 Err(error) => print::note(visible(&format!("{error:#}"))),
             }
         }
@@ -395,13 +397,15 @@ fn is_below(paths: &[String], place: &str) -> bool {
 
 /// A line for each current volume of the apps, jobs and stacks at these paths.
 fn list_below(volumes: &[Volume], paths: &[String]) -> String {
-    let is_own = |one: &&Volume| {
-        ![VolumeState::Trashed, VolumeState::Replaced].contains(&one.state)
-            && (is_below(paths, &one.volume)
-                || users::workloads(one).iter().any(|path| is_below(paths, path)))
+    let is_own = |volume: &&Volume| {
+        ![VolumeState::Trashed, VolumeState::Replaced].contains(&volume.state)
+            && (is_below(paths, &volume.volume)
+                || users::workloads(volume).iter().any(|path| is_below(paths, path)))
     };
-    let lines =
-        volumes.iter().filter(is_own).map(|one| visible(&format!("  {} on {}", one.volume, one.host)));
+    let lines = volumes
+        .iter()
+        .filter(is_own)
+        .map(|volume| visible(&format!("  {} on {}", volume.volume, volume.host)));
     Vec::from_iter(lines).join("\n")
 }
 
@@ -414,7 +418,8 @@ async fn find<'a>(
     wanted: &str,
     is_usable: fn(&Volume) -> bool,
 ) -> anyhow::Result<&'a Volume> {
-    let parts = wanted.rsplit_once('@').filter(|_| volumes.iter().all(|one| one.volume != wanted));
+    let is_exact_name = volumes.iter().any(|volume| volume.volume == wanted);
+    let parts = if is_exact_name { None } else { wanted.rsplit_once('@') };
     let name = parts.map_or(wanted, |(name, _)| name);
     let paths = paths_for(master, name).await;
     let agent = match parts {
@@ -423,15 +428,16 @@ async fn find<'a>(
         }
         None => String::new(),
     };
-    let matches = |one: &&Volume| {
-        let has_id =
-            one.id.eq_ignore_ascii_case(name) || one.record.as_ref().is_some_and(|record| record.id == name);
-        (has_id || one.volume == name || paths.contains(&one.volume))
-            && parts.is_none_or(|(_, host)| one.host.eq_ignore_ascii_case(host) || one.agent_id == agent)
+    let matches = |volume: &&Volume| {
+        let has_id = volume.id.eq_ignore_ascii_case(name)
+            || volume.record.as_ref().is_some_and(|record| record.id == name);
+        (has_id || volume.volume == name || paths.contains(&volume.volume))
+            && parts
+                .is_none_or(|(_, host)| volume.host.eq_ignore_ascii_case(host) || volume.agent_id == agent)
     };
     let mut found: Vec<&Volume> = volumes.iter().filter(matches).collect();
     if found.iter().copied().any(is_usable) {
-        found.retain(|one| is_usable(one));
+        found.retain(|volume| is_usable(volume));
     }
     let below = list_below(volumes, &paths);
     match found[..] {
@@ -439,13 +445,13 @@ async fn find<'a>(
         [] if !below.is_empty() => {
             bail!("there is no volume '{}'; name one of these:\n{below}", visible(wanted))
         }
-        [] => match volumes.iter().find(|one| one.volume.ends_with(&format!("/{wanted}"))) {
-            Some(one) => {
-                bail!("there is no volume '{}'; did you mean {}?", visible(wanted), visible(&one.volume))
+        [] => match volumes.iter().find(|volume| volume.volume.ends_with(&format!("/{wanted}"))) {
+            Some(similar) => {
+                bail!("there is no volume '{}'; did you mean {}?", visible(wanted), visible(&similar.volume))
             }
             None => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),
         },
-        [first, ..] if found.iter().all(|one| one.agent_id == first.agent_id) => {
+        [first, ..] if found.iter().all(|volume| volume.agent_id == first.agent_id) => {
             bail!("several volumes are named '{}'; give an ID from `tepui volume list`", visible(wanted))
         }
         _ => bail!(

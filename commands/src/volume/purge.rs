@@ -42,22 +42,23 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: PurgeFlags = flags.typed();
-    let one = own.backup.text().map(str::trim);
-    if own.cancel.get()? {
+    let purge_flags: PurgeFlags = flags.typed();
+    let backup_id = purge_flags.backup.text().map(str::trim);
+    if purge_flags.cancel.get()? {
         return super::backups::cancel_purge(flags, volume_of(matches));
-    } else if own.backups.get()? || own.backup.is_given() {
-        let one = own.backup.is_given().then(|| one.unwrap_or_default());
-        return super::backups::purge(flags, volume_of(matches), one, own.yes.get()?);
+    } else if purge_flags.backups.get()? || purge_flags.backup.is_given() {
+        let id_prefix = purge_flags.backup.is_given().then(|| backup_id.unwrap_or_default());
+        return super::backups::purge(flags, volume_of(matches), id_prefix, purge_flags.yes.get()?);
     }
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
-        let volume = find(flags, &master, &fetch_all(&master, &marathon).await?, volume_of(matches), |one| {
-            !is_live_named(one)
-        })
-        .await?
-        .clone();
+        let volume =
+            find(flags, &master, &fetch_all(&master, &marathon).await?, volume_of(matches), |volume| {
+                !is_live_named(volume)
+            })
+            .await?
+            .clone();
         purge(&master, &volume).await.map(|()| volume)
     })?;
     let text = format!("{} on {}: purged", volume.volume, volume.host);

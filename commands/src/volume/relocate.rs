@@ -58,15 +58,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Result<Vec<String>> {
     let listed = session.volumes().await?;
     // A failed move may have left a copy there.
-    let is_leftover = |one: &Volume| {
-        one.agent_id == to.id
-            && !one.is_bound()
-            && listed.iter().any(|it| it.volume == one.volume && it.agent_id != to.id)
+    let is_leftover = |volume: &Volume| {
+        volume.agent_id == to.id
+            && !volume.is_bound()
+            && listed.iter().any(|it| it.volume == volume.volume && it.agent_id != to.id)
     };
-    let all: Vec<Volume> = listed.iter().filter(|one| !is_leftover(one)).cloned().collect();
+    let all: Vec<Volume> = listed.iter().filter(|volume| !is_leftover(volume)).cloned().collect();
     let first = session.find(&all, wanted).await?;
     let group = group_of(&all, &first);
-    let names = group.iter().map(|one| one.volume.clone()).collect();
+    let names = group.iter().map(|copy| copy.volume.clone()).collect();
     let mut running = Records::fetch(&session.master()).await?.list.operations.into_iter().flatten();
     match running.find(|operation| operation.plan.is_move() && operation.concerns(&first.volume)) {
         Some(running) if running.plan.agent_id == to.id && running.failure.is_none() => {
@@ -97,7 +97,7 @@ async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Res
         "{} belongs to no app; use `tepui volume export`",
         first.reference()
     );
-    let sources = group.iter().map(|one| (one.reference(), Source::OldCopy)).collect();
+    let sources = group.iter().map(|copy| (copy.reference(), Source::OldCopy)).collect();
     let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
     let switch = Switch::plan(session, &all, group, to.clone()).await?;
     let checked = session.step(&to.id, &first.reference(), Step::CheckRoom { bytes }).await;

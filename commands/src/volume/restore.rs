@@ -56,7 +56,9 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Keeps a Marathon from an older backup off the volumes that an app has left. An older Marathon names none.
 pub(super) async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
     let known: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
-    for volume in known.apps.into_iter().filter(|one| one.id == app.as_str()).flat_map(|one| one.replaced) {
+    for volume in
+        known.apps.into_iter().filter(|entry| entry.id == app.as_str()).flat_map(|entry| entry.replaced)
+    {
         master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
     }
     Ok(())
@@ -77,30 +79,30 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let own: RestoreFlags = flags.typed();
+    let restore_flags: RestoreFlags = flags.typed();
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
-    let instance = own.instance.text().map(str::trim);
+    let instance = restore_flags.instance.text().map(str::trim);
     let [backup, to, copy] = ["backup", "to", "as"].map(|name| text_of(matches, name));
-    let is_for_missing = own.missing.get()?;
+    let is_for_missing = restore_flags.missing.get()?;
     if is_for_missing && (backup.or(copy).or(instance).is_some() || app.is_some()) {
         return Err(usage("--missing can be combined only with --to"));
     }
     if is_for_missing || backup.or(to).or(copy).is_some() {
         let volume = volume_of(matches);
         let backup = backup.unwrap_or("latest");
-        let is_confirmed = own.yes.get()?;
+        let is_confirmed = restore_flags.yes.get()?;
         let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
         return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed });
     }
-    let earlier = if own.yes.get()? { Earlier::Replace } else { Earlier::Keep };
+    let earlier = if restore_flags.yes.get()? { Earlier::Replace } else { Earlier::Keep };
     let mut is_changed = true;
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
         let mut given = Box::pin(directories::find_all(flags, &master, &all, volume_of(matches))).await?;
         if given.is_empty() {
-            let found = find(flags, &master, &all, volume_of(matches), |one| !is_live_named(one)).await;
+            let found = find(flags, &master, &all, volume_of(matches), |volume| !is_live_named(volume)).await;
             let hint = |why| anyhow::anyhow!("{why:#}\nTo restore a backup, give --backup=latest.");
             given.push(found.map_err(hint)?);
         }
@@ -129,11 +131,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 note_other_copies(&all, volume);
             }
             Some(app) => {
-                for one in all
+                for sibling in all
                     .iter()
-                    .filter(|one| one.reservation.is_some() && one.reservation == volume.reservation)
+                    .filter(|other| other.reservation.is_some() && other.reservation == volume.reservation)
                 {
-                    Box::pin(unseal(&master, one)).await;
+                    Box::pin(unseal(&master, sibling)).await;
                 }
                 Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
             }
@@ -161,8 +163,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// A deployment after the deletion may have created an empty volume on another agent, where its workloads stay.
 fn note_other_copies(all: &[Volume], restored: &Volume) {
-    let is_other = |one: &&Volume| {
-        is_live_named(one) && one.volume == restored.volume && one.agent_id != restored.agent_id
+    let is_other = |volume: &&Volume| {
+        is_live_named(volume) && volume.volume == restored.volume && volume.agent_id != restored.agent_id
     };
     for Volume { volume, host, .. } in all.iter().filter(is_other) {
         print::note(visible(&format!(
@@ -241,8 +243,10 @@ impl Restore<'_> {
         let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
         let sibling = |name: &str| {
             let wanted = Some((name, parts(volume)?.1));
-            all.iter().find(|one| {
-                one.state == VolumeState::Trashed && one.agent_id == volume.agent_id && parts(one) == wanted
+            all.iter().find(|other| {
+                other.state == VolumeState::Trashed
+                    && other.agent_id == volume.agent_id
+                    && parts(other) == wanted
             })
         };
         let entries: BTreeMap<&str, &Volume> = match names[..] {
@@ -297,12 +301,13 @@ impl Restore<'_> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let app = self.fetch_app().await?;
-            let new = app.volumes.iter().find(|one| one.persistence_id.ends_with(&suffix));
+            let new = app.volumes.iter().find(|row| row.persistence_id.ends_with(&suffix));
             let new = new.context(
                 "the agent has no free disk of the right type and size, or the leader has changed; the data is unchanged",
             )?;
             let trash = fetch_trash(agent).await?.volumes;
-            let is_restored = |entry: &&Volume| trash.iter().any(|one| one.id == entry.id && one.is_restored);
+            let is_restored =
+                |entry: &&Volume| trash.iter().any(|trashed| trashed.id == entry.id && trashed.is_restored);
             if new.state != VolumeState::BeingCreated && entries.values().all(is_restored) {
                 return Ok(());
             }

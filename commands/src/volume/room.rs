@@ -14,8 +14,11 @@ const TOLERANCE: f64 = 0.0005;
 fn fixed_ports(app: &WithJson<App>) -> Vec<u16> {
     let app = AppDefinition::from_json(&app.json);
     let required = if app.require_ports.get() == Some(&true) { app.port_definitions.items() } else { &[] };
-    let fields =
-        app.port_mappings().iter().map(|one| &one.host_port).chain(required.iter().map(|one| &one.port));
+    let fields = app
+        .port_mappings()
+        .iter()
+        .map(|mapping| &mapping.host_port)
+        .chain(required.iter().map(|definition| &definition.port));
     fields.filter_map(|port| port.get().copied()).filter(|port| *port != 0).collect()
 }
 
@@ -27,24 +30,30 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         agent.active && !agent.deactivated && !agent.moving_tasks,
         "{host} is drained or deactivated, and starts no tasks; choose another agent, or run `tepui agents reactivate {host}`"
     );
-    let mut needs =
-        [("cpus", 0.0), ("mem", 0.0), ("gpus", 0.0), ("disk", moved.iter().map(|one| one.size).sum::<f64>())];
+    let mut needs = [
+        ("cpus", 0.0),
+        ("mem", 0.0),
+        ("gpus", 0.0),
+        ("disk", moved.iter().map(|volume| volume.size).sum::<f64>()),
+    ];
     for app in apps {
         let count_on = |id: &str| app.tasks.iter().filter(|task| task.slave_id == id).count();
         // The other instances of a resident app have their own volumes.
-        let most = if moved.iter().all(|one| one.record.is_none()) { 1 } else { usize::MAX };
+        let most = if moved.iter().all(|volume| volume.record.is_none()) { 1 } else { usize::MAX };
         let count = count_on(&first.agent_id).min(most);
         for ((_, sum), each) in needs.iter_mut().zip([app.cpus, app.mem, app.gpus, app.disk]) {
             *sum += each * count as f64;
         }
         let id = visible(&app.id);
-        let is_unique = app.constraints.iter().any(|one| *one == ["hostname", "UNIQUE"]);
+        let is_unique = app.constraints.iter().any(|constraint| *constraint == ["hostname", "UNIQUE"]);
         ensure!(
             !is_unique || count_on(&agent.id) == 0,
             "{id} allows one instance per host, and has one on {host}"
         );
         let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.used_resources.has_port(*port);
-        if let Some(port) = fixed_ports(app).into_iter().find(is_taken).filter(|_| count > 0) {
+        if count > 0
+            && let Some(port) = fixed_ports(app).into_iter().find(is_taken)
+        {
             bail!("{id} needs the port {port}, which is not free on {host}; choose another agent");
         }
     }
@@ -65,7 +74,8 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
 pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result<()> {
     for role in &quotas.roles {
         let Some(limit) = role.quota.limit.scalar("disk") else { continue };
-        let needed: f64 = old.iter().filter(|one| one.role == role.name).map(|one| one.size).sum();
+        let needed: f64 =
+            old.iter().filter(|volume| volume.role == role.name).map(|volume| volume.size).sum();
         let left = (limit - role.quota.consumed.amount("disk")).max(0.0);
         ensure!(
             needed <= left + TOLERANCE,

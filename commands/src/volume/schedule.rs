@@ -54,15 +54,15 @@ pub(crate) fn change(path: &str, schedule: Option<Schedule>) -> Value {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let own: ScheduleFlags = flags.typed();
-    let every = own.every.get()?;
-    let max_pause = own.max_pause.get()?;
-    let keep = own.keep.get()?;
-    let keep_daily = own.keep_daily.get()?;
-    let removes = own.remove.get()?;
+    let schedule_flags: ScheduleFlags = flags.typed();
+    let every = schedule_flags.every.get()?;
+    let max_pause = schedule_flags.max_pause.get()?;
+    let keep = schedule_flags.keep.get()?;
+    let keep_daily = schedule_flags.keep_daily.get()?;
+    let removes = schedule_flags.remove.get()?;
     let sets = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
     let path = text_of(matches, "path").filter(|path| !path.is_empty());
-    let is_unneeded = own.never.get()?;
+    let is_unneeded = schedule_flags.never.get()?;
     if usize::from(path.is_some()) != [sets, removes, is_unneeded].into_iter().filter(|given| *given).count()
     {
         return Err(usage(
@@ -107,7 +107,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if sets {
             schedules.insert(path.as_str().to_owned(), new);
             let all = session.volumes().await?;
-            let mut places = all.iter().flat_map(|one| [one.app.as_ref().unwrap_or(&one.volume), &one.role]);
+            let mut places =
+                all.iter().flat_map(|volume| [volume.app.as_ref().unwrap_or(&volume.volume), &volume.role]);
             if session.backups.target.is_none() {
                 print::note(format_args!("warning: {NO_TARGET}"));
             } else if !places.any(|place| path.covers(&Path::of(place))) {
@@ -126,9 +127,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 fn table(schedules: BTreeMap<String, Schedule>, unneeded: BTreeSet<String>) -> TextTable {
     let mut table =
         TextTable::new(&["EVERY", "KEEP", "KEEP DAILY", "MAX PAUSE", "PATH"]).with_whole_last_column();
-    for (path, one) in schedules {
-        let [every, pause] = [Duration::from_secs(one.every_secs), one.max_pause].map(format_duration);
-        table.row([every, one.keep.to_string(), one.keep_daily.to_string(), pause, path]);
+    for (path, schedule) in schedules {
+        let [every, pause] =
+            [Duration::from_secs(schedule.every_secs), schedule.max_pause].map(format_duration);
+        table.row([every, schedule.keep.to_string(), schedule.keep_daily.to_string(), pause, path]);
     }
     for path in unneeded {
         table.row(["never", "-", "-", "-", &path].map(str::to_owned));

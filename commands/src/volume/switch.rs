@@ -55,11 +55,12 @@ impl<'a> Switch<'a> {
         for copy in old.iter().filter(|copy| copy.agent_id != to.id) {
             let name = copy.reference();
             ensure!(copy.state != VolumeState::Unreachable, "{}", silence(copy));
-            let is_rival =
-                |one: &Volume| one.volume == copy.volume && one.agent_id == to.id && one.is_bound();
+            let is_rival = |volume: &Volume| {
+                volume.volume == copy.volume && volume.agent_id == to.id && volume.is_bound()
+            };
             ensure!(!all.iter().any(is_rival), "{} has its own copy of {name} in use", visible(&to.name));
-            let stays = |one: &Volume| {
-                one.state != VolumeState::Missing && old.iter().all(|other| other.id != one.id)
+            let stays = |volume: &Volume| {
+                volume.state != VolumeState::Missing && old.iter().all(|other| other.id != volume.id)
             };
             if let Some(other) = group_of(all, copy).into_iter().find(stays) {
                 bail!(
@@ -136,7 +137,7 @@ impl<'a> Switch<'a> {
 
     /// Has the master give the volumes this data, and waits for the result.
     pub async fn run(&self, sources: Vec<(VolumeRef, Source)>) -> anyhow::Result<()> {
-        let mut parts: Vec<Part> = sources.into_iter().map(|one| self.part(one)).collect();
+        let mut parts: Vec<Part> = sources.into_iter().map(|source| self.part(source)).collect();
         let mut handover = None;
         if let Some(first) = parts.iter().find(|part| part.volume.path().is_none()).cloned() {
             let owner = self
@@ -158,16 +159,16 @@ impl<'a> Switch<'a> {
         let plan = Plan { id: format!("{:016x}", random()?), agent_id: self.to.id.clone(), parts, handover };
         let mut pinned = self.jobs.pinned_elsewhere(&self.to.name).await?;
         for app in self.users.fetch().await? {
-            pinned.extend(
-                api::constraints::pinned_host(&app.constraints)
-                    .filter(|pin| *pin != self.to.name)
-                    .map(|_| app.id.clone()),
-            );
+            if api::constraints::pinned_host(&app.constraints).is_some_and(|pin| pin != self.to.name) {
+                pinned.push(app.id.clone());
+            }
         }
         follow::run(self.session, &plan, async || {
-            for workload in pinned.iter().filter(|_| self.old.iter().any(|copy| copy.agent_id != self.to.id))
-            {
-                constraints::note_pin(workload, &self.to.name);
+            let changes_agent = self.old.iter().any(|copy| copy.agent_id != self.to.id);
+            if changes_agent {
+                for workload in &pinned {
+                    constraints::note_pin(workload, &self.to.name);
+                }
             }
             self.await_adoption(&plan).await?;
             self.users.await_start().await.context("the data is in place, but its apps can't be watched")

@@ -86,12 +86,14 @@ fn read_cluster_passphrase(flag: &Setting<Option<PathBuf>>) -> Result<Option<Str
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let action = text_of(matches, "action");
-    let own: TargetFlags = flags.typed();
-    let cluster_passphrase = read_cluster_passphrase(&own.cluster_passphrase_file)?;
+    let target_flags: TargetFlags = flags.typed();
+    let cluster_passphrase = read_cluster_passphrase(&target_flags.cluster_passphrase_file)?;
     let target = match (action, text_of(matches, "url")) {
-        (Some("set"), Some(url)) => {
-            Some(read_target(url, &Passphrase::obtain(&own.passphrase, Purpose::Encrypt)?, &own.env_file)?)
-        }
+        (Some("set"), Some(url)) => Some(read_target(
+            url,
+            &Passphrase::obtain(&target_flags.passphrase, Purpose::Encrypt)?,
+            &target_flags.env_file,
+        )?),
         (Some("set"), None) | (_, Some(_)) => return Err(usage("write `tepui volume target set URL`")),
         _ => None,
     };
@@ -100,7 +102,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             return Ok(session.backups.target.clone());
         }
         let mut change = json!({"target": target});
-        if let Some(passphrase) = cluster_passphrase.as_ref().filter(|_| target.is_some()) {
+        if target.is_some()
+            && let Some(passphrase) = &cluster_passphrase
+        {
             session.require_current_master()?;
             change["target"]["cluster_passphrase"] = json!(passphrase);
         }

@@ -34,12 +34,15 @@ pub(super) fn group_of(all: &[Volume], first: &Volume) -> Vec<Volume> {
     };
     let mut rest: Vec<&Volume> = all
         .iter()
-        .filter(|one| {
-            one.agent_id == first.agent_id && one.id != first.id && one.state != VolumeState::Replaced
+        .filter(|volume| {
+            volume.agent_id == first.agent_id
+                && volume.id != first.id
+                && volume.state != VolumeState::Replaced
         })
         .collect();
     let mut group = vec![first.clone()];
-    while let Some(index) = rest.iter().position(|one| group.iter().any(|member| is_tied(member, one))) {
+    while let Some(index) = rest.iter().position(|volume| group.iter().any(|member| is_tied(member, volume)))
+    {
         group.push(rest.remove(index).clone());
     }
     group

@@ -28,7 +28,7 @@ async fn measure(sets: &[VolumeSet], flags: &Flags) -> anyhow::Result<Vec<Direct
 
 /// Prints the commands that copy the directories. Returns [`Record::outdated`].
 pub(super) async fn request(app: &PathId, sets: &[VolumeSet], flags: &Flags) -> anyhow::Result<Vec<i64>> {
-    let outdated = measure(sets, flags).await?.iter().map(|one| one.content.changed).collect();
+    let outdated = measure(sets, flags).await?.iter().map(|directory| directory.content.changed).collect();
     print_commands(app, sets);
     Ok(outdated)
 }
@@ -49,10 +49,10 @@ fn print_commands(app: &PathId, sets: &[VolumeSet]) {
 /// Why the directories can't be attached. `is_vouched` says that the user has checked them.
 fn objection(record: &Record, found: &[Directory], is_vouched: bool) -> Option<String> {
     record.volumes.iter().flat_map(|set| &set.ids).find_map(|id| {
-        let Some(one) = found.iter().find(|one| one.id == *id) else {
+        let Some(directory) = found.iter().find(|directory| directory.id == *id) else {
             return Some(format!("no agent has {id}; copy it"));
         };
-        let doubt = match one.content {
+        let doubt = match directory.content {
             _ if is_vouched => return None,
             ref content if content.entries == 0 => "is empty",
             ref content if record.outdated.contains(&content.changed) => {
@@ -62,7 +62,7 @@ fn objection(record: &Record, found: &[Directory], is_vouched: bool) -> Option<S
         };
         Some(format!(
             "{id} on {} {doubt}; copy it again, or give --copied if it is complete and current",
-            one.host
+            directory.host
         ))
     })
 }

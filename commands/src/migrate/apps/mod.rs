@@ -244,7 +244,9 @@ impl AppPair<'_> {
     ) -> anyhow::Result<()> {
         set_count(&mut definition, count);
         let mut fields = vec!["instances"];
-        if let Some(record) = Record::of(&definition).filter(|_| side == Side::New) {
+        if side == Side::New
+            && let Some(record) = Record::of(&definition)
+        {
             definition
                 .set_label(RECORD_LABEL, &json!(Record { is_started: count > 0, ..record }).to_string());
             fields.push("labels");
@@ -289,9 +291,10 @@ impl AppPair<'_> {
                     side.name()
                 ),
                 Step::AwaitReady if watch.failures >= MAX_FAILURES || is_late && !target.state.is_ready => {
-                    let last = target.last_failure.filter(|_| watch.failures > 0);
-                    let why = last
-                        .map_or_else(|| "not healthy within --timeout".to_owned(), |one| visible(&one.text));
+                    let why = match &target.last_failure {
+                        Some(failure) if watch.failures > 0 => visible(&failure.text),
+                        _ => "not healthy within --timeout".to_owned(),
+                    };
                     return Ok(Outcome::Failed { why, had_source });
                 }
                 Step::AwaitReady => {}
@@ -319,7 +322,7 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
     let mut volumes = if options.starts_empty { Vec::new() } else { old.volumes.clone() };
     if is_resident && !options.starts_empty {
         let mut kinds =
-            old.definition.volumes().iter().filter_map(|one| one.persistent.get()?.unknown.as_ref());
+            old.definition.volumes().iter().filter_map(|volume| volume.persistent.get()?.unknown.as_ref());
         ensure!(
             !kinds.any(|keys| keys["type"] == "mount"),
             "a volume on a mount disk can't be attached; give --empty, and use `tepui volume import`"

@@ -65,12 +65,12 @@ impl Status {
 
 fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment]) -> (State, Option<Failure>) {
     // The deployment of a group may wait for another member forever.
-    let is_elsewhere = |own: &client::IdOnly| {
-        let is_here = |one: &Deployment| {
-            one.affected().count() == 1
-                || one.current_actions.iter().any(|it| it.app.as_ref() == Some(&app.id))
+    let is_elsewhere = |app_deployment: &client::IdOnly| {
+        let is_here = |deployment: &Deployment| {
+            deployment.affected().count() == 1
+                || deployment.current_actions.iter().any(|it| it.app.as_ref() == Some(&app.id))
         };
-        deployments.iter().any(|one| one.id == own.id && !is_here(one))
+        deployments.iter().any(|deployment| deployment.id == app_deployment.id && !is_here(deployment))
     };
     let is_deploying = !app.deployments.iter().all(is_elsewhere);
     let has_task = app.tasks.iter().any(|task| LIVE_STATES.contains(&task.state.as_str()));
@@ -84,20 +84,25 @@ fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment])
         state,
         app.last_task_failure
             .as_ref()
-            .map(|one| Failure { text: one.to_string(), time: one.timestamp.clone() }),
+            .map(|failure| Failure { text: failure.to_string(), time: failure.timestamp.clone() }),
     )
 }
 
 fn of_pod(pod: PodStatus, count: u32) -> (State, Option<Failure>) {
-    let stable = pod.instances.iter().filter(|one| one.status == "STABLE").count();
+    let stable = pod.instances.iter().filter(|instance| instance.status == "STABLE").count();
     let state = State {
         count,
-        may_run: pod.instances.iter().any(|one| !matches!(one.status.as_str(), "TERMINAL" | "PENDING")),
+        may_run: pod
+            .instances
+            .iter()
+            .any(|instance| !matches!(instance.status.as_str(), "TERMINAL" | "PENDING")),
         is_ready: stable >= count as usize,
     };
-    let failures =
-        pod.termination_history.into_iter().map(|one| Failure { time: one.terminated_at, text: one.message });
-    (state, failures.max_by(|one, other| one.time.cmp(&other.time)))
+    let failures = pod
+        .termination_history
+        .into_iter()
+        .map(|termination| Failure { time: termination.terminated_at, text: termination.message });
+    (state, failures.max_by(|failure, other| failure.time.cmp(&other.time)))
 }
 
 #[cfg(test)]

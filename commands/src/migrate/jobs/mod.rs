@@ -127,8 +127,8 @@ impl<'a> ChronosApi<'a> {
         let now = Timestamp::now();
         let observe = |job: JobDefinition| {
             let is_enabled = job.disabled.get() != Some(&true);
-            let is_due =
-                is_enabled && interval(&job).is_some_and(|one| one.is_about_to_run(now, self.is_version_2()));
+            let is_due = is_enabled
+                && interval(&job).is_some_and(|interval| interval.is_about_to_run(now, self.is_version_2()));
             let is_busy = is_due || busy.contains(job.name.as_str());
             let state = State { is_enabled, is_marked: is_marked(&job), is_busy };
             (job.name.text(), (job, state))
@@ -148,9 +148,9 @@ fn interval(job: &JobDefinition) -> Option<Interval> {
 
 fn switched(job: &JobDefinition, is_enabled: bool, is_marked: bool) -> JobDefinition {
     let text = job.description.as_str();
-    let own = text.strip_suffix(MARK).map_or(text, str::trim_end);
+    let unmarked = text.strip_suffix(MARK).map_or(text, str::trim_end);
     let description =
-        if is_marked { format!("{own} {MARK}").trim_start().to_owned() } else { own.to_owned() };
+        if is_marked { format!("{unmarked} {MARK}").trim_start().to_owned() } else { unmarked.to_owned() };
     JobDefinition { disabled: (!is_enabled).into(), description: description.into(), ..job.clone() }
 }
 
@@ -206,18 +206,18 @@ impl JobSides<'_> {
                 .collect();
             let pairs: Vec<Pair> = jobs
                 .iter()
-                .map(|(_, source, target)| Pair { source: source.1, target: target.map(|one| one.1) })
+                .map(|(_, source, target)| Pair { source: source.1, target: target.map(|(_, state)| *state) })
                 .collect();
             let note =
                 |index: usize, what: &str| print::note(format_args!("{}: {what}", visible(jobs[index].0)));
             match steps::next(&pairs) {
                 Step::Prepare { index, is_marked } => {
-                    let (name, _, own) = jobs[index];
+                    let (name, _, existing) = jobs[index];
                     let new = || {
                         definitions.iter().filter_map(Definition::job).find(|job| job.name.as_str() == name)
                     };
-                    let job = own
-                        .map(|one| &one.0)
+                    let job = existing
+                        .map(|(job, _)| job)
                         .or_else(new)
                         .with_context(|| format!("{name} no longer exists"))?;
                     target.put(&switched(job, false, is_marked), "").await.with_context(|| visible(name))?;
@@ -242,9 +242,9 @@ impl JobSides<'_> {
                     note(index, &format!("disabled on {}", to.other().name()));
                 }
                 Step::Enable(index) => {
-                    let (_, (left, _), own) = jobs[index];
+                    let (_, (left, _), existing) = jobs[index];
                     // The original Chronos always starts an overdue run, and ignores this parameter.
-                    target.put(&resumed(own.map_or(left, |one| &one.0), left), "?resume=true").await?;
+                    target.put(&resumed(existing.map_or(left, |(job, _)| job), left), "?resume=true").await?;
                     note(index, &format!("enabled on {}", to.name()));
                 }
                 Step::Done => {

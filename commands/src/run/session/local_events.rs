@@ -64,7 +64,10 @@ impl Run {
 
     /// The outcome if the master is connected but doesn't report the end of a killed task in time.
     fn give_up_killing(&mut self) -> Option<RunOutcome> {
-        let (code, _) = self.killing.filter(|_| self.outage.is_none())?;
+        if self.outage.is_some() {
+            return None;
+        }
+        let (code, _) = self.killing?;
         let waited = self.kill_began?.elapsed();
         if waited < self.options.task.base.kill_grace.unwrap_or(DEFAULT_GRACE).saturating_add(KILL_TIMEOUT) {
             return None;
@@ -82,8 +85,10 @@ impl Run {
     /// Whether `--kill_after` has passed. The time also counts while the master is away.
     fn kill_after_has_passed(&self) -> bool {
         let Phase::Launched(launched) = &self.phase else { return false };
-        let since = launched.running_since.filter(|_| self.killing.is_none());
-        since.zip(self.options.kill_after).is_some_and(|(since, after)| since.elapsed() >= after)
+        let (Some(since), Some(after)) = (launched.running_since, self.options.kill_after) else {
+            return false;
+        };
+        self.killing.is_none() && since.elapsed() >= after
     }
 
     /// Checks whether any agent is large enough; after `--wait` that is an error.

@@ -46,11 +46,15 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,
         exit_code = signals.next() => return Ok(exit_code),
     }
-    let first_user =
-        match options.task.base.user.clone().or_else(|| user::of_caller().filter(|_| !options.is_service)) {
-            Some(name) => name,
-            None => user::of_apps(&options.http).await,
-        };
+    let first_user = if let Some(name) = &options.task.base.user {
+        name.clone()
+    } else if !options.is_service
+        && let Some(name) = user::of_caller()
+    {
+        name
+    } else {
+        user::of_apps(&options.http).await
+    };
     let mut run = Run::start(options.clone(), detector.clone(), first_user);
     run.may_change_user =
         options.task.base.user.is_none() && options.task.base.image.is_some() && !options.is_service;
@@ -68,7 +72,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     }
     let is_complete = run.drain().await;
     let warning = run.leave().await;
-    let hint = run.hint.take().filter(|_| outcome.message.is_some());
+    let hint = if outcome.message.is_some() { run.hint.take() } else { None };
     for message in outcome.message.into_iter().chain(hint).chain(warning) {
         print::note(format_args!("tepui: {message}"));
     }

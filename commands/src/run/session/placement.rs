@@ -37,8 +37,9 @@ impl Run {
     /// Asks the agents for their volumes if the master has sent no records, because it is older.
     pub(super) async fn complete_volumes(&mut self) {
         let leader = self.detector.leader().borrow().clone();
-        if let Some(leader) =
-            leader.filter(|_| self.volumes.is_none() && watched_paths(&self.options).is_some())
+        if let Some(leader) = leader
+            && self.volumes.is_none()
+            && watched_paths(&self.options).is_some()
         {
             let records = Box::pin(Records::fetch(&Master::new(&self.options.http, leader.address))).await;
             if let Err(error) = &records {

@@ -102,9 +102,14 @@ impl Run {
         let usable = offers
             .iter()
             .filter(|offer| options.hostname.as_ref().is_none_or(|name| *name == offer.hostname))
-            .filter(|offer| placement.as_ref().is_ok_and(|one| one.allows(&offer.agent_id.value)));
-        let chosen = offers::choose(usable, &options.task.base.resources, &options.ports, &mut random);
-        let chosen = chosen.filter(|_| needs_offer);
+            .filter(|offer| {
+                placement.as_ref().is_ok_and(|placement| placement.allows(&offer.agent_id.value))
+            });
+        let chosen = if needs_offer {
+            offers::choose(usable, &options.task.base.resources, &options.ports, &mut random)
+        } else {
+            None
+        };
         let taken = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
         let pause =
             if taken.is_some() || !needs_offer { Duration::from_secs(3600) } else { Duration::from_secs(2) };
@@ -116,12 +121,14 @@ impl Run {
             let mut task = task.into_task_info(&offer.agent_id, &given);
             options.secrets.iter().for_each(|secret| secret.add_to(&mut task));
             let address = address(offer);
-            let pulled_by = address.clone().filter(|_| options.task.base.image.is_some() && !options.quiet);
-            let pull = pulled_by.map(|address| {
-                let (http, leader) = (self.options.http.clone(), self.detector.leader());
-                let agent = AgentClient::new(http, leader, &offer.agent_id.value, address);
-                PullProgress::start(agent, options.task.base.id.clone())
-            });
+            let shows_pull = options.task.base.image.is_some() && !options.quiet;
+            let pull = if shows_pull && let Some(address) = address.clone() {
+                let http = self.options.http.clone();
+                let agent = AgentClient::new(http, self.detector.leader(), &offer.agent_id.value, address);
+                Some(PullProgress::start(agent, options.task.base.id.clone()))
+            } else {
+                None
+            };
             self.scheduler.call(launch::accept(offer, vec![task])).await;
             self.scheduler.call(launch::call_of_type(call::Type::Suppress)).await;
             self.last_reconcile = Instant::now();
@@ -226,13 +233,12 @@ impl Run {
         let sandbox = Sandbox::of_task(agent.clone(), framework, id, id);
         let (ended, is_ended) = watch::channel(false);
         let (is_interactive, is_terminal) = (self.options.is_interactive, self.options.has_terminal);
-        let container = container.filter(|_| is_interactive || is_terminal);
-        let container = container.map(|id| Container {
-            client: ContainerClient::new(agent),
-            id,
-            is_terminal,
-            is_interactive,
-        });
+        let container = match container {
+            Some(id) if is_interactive || is_terminal => {
+                Some(Container { client: ContainerClient::new(agent), id, is_terminal, is_interactive })
+            }
+            _ => None,
+        };
         let reported = |work| background::spawn(report(work, self.output_errors.clone()));
         let follow = |file: &'static str| -> StreamCopy {
             Box::pin(output::follow(sandbox.clone(), file, 0, is_ended.clone()))
@@ -245,7 +251,7 @@ impl Run {
         };
         let mut copies = vec![reported(shown), reported(follow("stderr"))];
         let types = |container: &Container| container.is_terminal && container.is_interactive;
-        let raw = container.as_ref().is_some_and(types).then(RawMode::enter).flatten();
+        let raw = if container.as_ref().is_some_and(types) { RawMode::enter() } else { None };
         copies
             .extend(container.map(|container| reported(Box::pin(container.forward_input(is_ended.clone())))));
         launched.output = Some(Output { ended, copies, raw });

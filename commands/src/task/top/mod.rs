@@ -52,8 +52,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let own: TopFlags = flags.typed();
-    let interval = own.interval.get()?.max(MIN_INTERVAL);
+    let top_flags: TopFlags = flags.typed();
+    let interval = top_flags.interval.get()?.max(MIN_INTERVAL);
     let as_json = flags.json()?;
     let is_watched = !as_json && stdin().is_terminal() && stdout().is_terminal();
     let code = with_master(flags, async |master| {
