@@ -167,16 +167,21 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
                 None
             } else if path.is_empty() {
                 Some(format!("flags go after the command, as in `tepui ps {flag}`"))
+            } else if flag.starts_with("--") {
+                nearest(typed, known).map(|name| format!("a similar flag exists: '--{name}'"))
             } else {
-                let near = nearest(typed, known).filter(|_| flag.starts_with("--"));
-                near.map(|name| format!("a similar flag exists: '--{name}'"))
+                None
             }
         }
         ErrorKind::InvalidSubcommand => {
             let Some(typed) = unknown(ContextKind::InvalidSubcommand) else { return error };
             let whole = format!("{path} {typed}");
-            let shown = command.get_subcommands().filter(|one| !one.is_hide_set()).map(Command::get_name);
-            let short = SHORT.iter().map(|(short, _)| *short).filter(|_| path.is_empty());
+            let shown = command
+                .get_subcommands()
+                .filter(|subcommand| !subcommand.is_hide_set())
+                .map(Command::get_name);
+            let shortcuts = if path.is_empty() { SHORT } else { &[] };
+            let short = shortcuts.iter().map(|(short, _)| *short);
             let near = || {
                 nearest(&typed, shown.chain(short))
                     .map(|name| format!("`tepui {path} {name}`").replace("  ", " "))

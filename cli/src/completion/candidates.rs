@@ -32,7 +32,9 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
             return Candidates::Files;
         } else if word.len() > 1 && word.starts_with('-') {
             is_value = flag(command, word).is_some_and(takes_next_word);
-        } else if let Some(subcommand) = command.find_subcommand(word).filter(|_| positions == 0) {
+        } else if positions == 0
+            && let Some(subcommand) = command.find_subcommand(word)
+        {
             command = subcommand;
         } else {
             positions += 1;
@@ -51,8 +53,8 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         return Candidates::Words(flags(command, typed.trim_start_matches('-').contains('-')));
     }
     if command.has_subcommands() {
-        let shown = command.get_subcommands().filter(|one| !one.is_hide_set());
-        let mut names: Vec<String> = shown.map(|one| one.get_name().to_owned()).collect();
+        let shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+        let mut names: Vec<String> = shown.map(|subcommand| subcommand.get_name().to_owned()).collect();
         if std::ptr::eq(command, program) {
             names.extend(SHORT.iter().map(|(short, _)| (*short).to_owned()));
         }
@@ -78,9 +80,9 @@ pub fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let mut letters = word.chars().skip(1);
     let with_value = letters.find_map(|letter| {
         command.get_arguments().find(|flag| flag.get_short() == Some(letter) && takes_next_word(flag))
-    });
+    })?;
     // The value of `-m512m` is in the same word.
-    with_value.filter(|_| letters.next().is_none())
+    letters.next().is_none().then_some(with_value)
 }
 
 /// Whether a flag's value is the next word.
@@ -110,7 +112,7 @@ mod tests {
         match candidates(&tepui(), &words) {
             Candidates::Words(all) => {
                 let typed = words.last().unwrap();
-                Candidates::Words(all.into_iter().filter(|one| one.starts_with(typed.as_str())).collect())
+                Candidates::Words(all.into_iter().filter(|word| word.starts_with(typed.as_str())).collect())
             }
             other => other,
         }

@@ -72,7 +72,10 @@ pub fn run_complete(invocation: &Invocation, matches: &ArgMatches) -> CommandRes
         }
     };
     let typed = words.last().map_or("", String::as_str);
-    let lines = all.iter().filter(|one| one.starts_with(typed)).map(|one| print::visible(one) + "\n");
+    let lines = all
+        .iter()
+        .filter(|candidate| candidate.starts_with(typed))
+        .map(|candidate| print::visible(candidate) + "\n");
     finish(print::text(&lines.collect::<String>()))
 }
 
