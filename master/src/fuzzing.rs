@@ -29,9 +29,9 @@ pub fn registration(bytes: &[u8]) -> usize {
     let bytes = FromAgent::from(whole.clone()).encode_to_vec();
     let Ok((Some(Body::Reregister(rest)), tasks)) = decode_first(&bytes) else { panic!("{whole:?}") };
     let join = |task| {
-        let (own, description) = decode_task(task).ok()?;
+        let (instance_fields, description) = decode_task(task).ok()?;
         let mut task = Task::clone(&description);
-        task.merge(&own.encode_to_vec()[..]).ok()?;
+        task.merge(&instance_fields.encode_to_vec()[..]).ok()?;
         // Required fields are always encoded, so the empty name has replaced the real one.
         Some(Task { name: description.name.clone(), ..task })
     };

@@ -36,12 +36,13 @@ async fn toward_others(config: &Config, ip: IpAddr) -> IpAddr {
     };
     for server in ensemble.servers().split(',') {
         let Ok(found) = tokio::net::lookup_host(server).await else { continue };
-        let own = found.filter_map(|server| source_for(server.ip())).find(|own| !own.is_loopback());
-        if let Some(own) = own {
+        let local_address =
+            found.filter_map(|server| source_for(server.ip())).find(|source| !source.is_loopback());
+        if let Some(local_address) = local_address {
             tracing::warn!(
-                "this master listens on {ip} only, so no other host reaches it at {own}; give it an --ip"
+                "this master listens on {ip} only, so no other host reaches it at {local_address}; give it an --ip"
             );
-            return own;
+            return local_address;
         }
     }
     ip

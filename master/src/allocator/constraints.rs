@@ -61,22 +61,25 @@ pub fn parse_constraints(
     }
     let mut all = BTreeMap::new();
     let mut patterns = Patterns::new();
-    for (name, of_role) in &constraints.role_constraints {
+    for (name, role_constraints) in &constraints.role_constraints {
         let role = name.escape_default();
-        if of_role.groups.is_empty() {
+        if role_constraints.groups.is_empty() {
             return Err(format!(
                 "'OfferConstraints::role_constraints' has an empty 'RoleConstraints::groups' for role {role}"
             ));
         }
         let mut groups = Vec::new();
-        for group in &of_role.groups {
+        for group in &role_constraints.groups {
             if group.attribute_constraints.is_empty() {
                 return Err(format!(
                     "'OfferConstraints::RoleConstraints::groups' for role {role}contains an empty \
                      RoleConstraints::Group"
                 ));
             }
-            let parsed = group.attribute_constraints.iter().map(|one| parse(one, &mut patterns, max_size));
+            let parsed = group
+                .attribute_constraints
+                .iter()
+                .map(|constraint| parse(constraint, &mut patterns, max_size));
             let parsed = parsed.collect::<Result<Vec<_>, String>>();
             groups.push(
                 parsed.map_err(|why| format!("A role {role} has an invalid 'AttributeConstraint': {why}"))?,
@@ -134,7 +137,8 @@ impl RoleConstraints {
 
     /// Describes the first constraint that an agent doesn't meet, for each of the first groups.
     pub(super) fn unmet_by(&self, agent: &AgentInfo) -> String {
-        let unmet = self.groups.iter().filter_map(|group| group.iter().find(|one| !one.accepts(agent)));
+        let unmet =
+            self.groups.iter().filter_map(|group| group.iter().find(|constraint| !constraint.accepts(agent)));
         unmet.take(3).map(Constraint::text).collect::<Vec<_>>().join(", or ")
     }
 }

@@ -181,8 +181,8 @@ impl Allocator {
         let row = &mut self.roles.members[member];
         self.open_members -= usize::from(std::mem::replace(&mut row.order.is_open, is_open));
         self.open_members += usize::from(is_open);
-        let own = row.requirements.as_ref().and_then(|requirements| requirements.minimum.as_ref());
-        let is_modest = own.is_some_and(|own| own.is_below(&self.roles.settings.minimum));
+        let minimum = row.requirements.as_ref().and_then(|requirements| requirements.minimum.as_ref());
+        let is_modest = minimum.is_some_and(|minimum| minimum.is_below(&self.roles.settings.minimum));
         set_contains(&mut self.modest, member, is_open && is_modest);
         set_contains(&mut self.revived, member, is_open);
         let role = row.role;
@@ -279,7 +279,9 @@ impl Allocator {
 
     /// Plans an early round for an agent on which resources are no longer used.
     pub fn plan_early_round(&mut self, agent: &AgentId, now: Instant) {
-        if let Some(agent) = self.agents.ids.get(agent).filter(|_| self.open_members > 0) {
+        if self.open_members > 0
+            && let Some(agent) = self.agents.ids.get(agent)
+        {
             self.early.get_or_insert_with(|| (now + EARLY_ROUND_DELAY, BTreeSet::new())).1.insert(*agent);
         }
     }
@@ -325,7 +327,10 @@ fn by_role(resources: &Resources) -> Vec<(&Role, Quantities, Quantities)> {
     let mut sums: Vec<(&Role, Quantities, Quantities)> = Vec::new();
     for resource in resources.iter().filter(|resource| !resource.kind.shared) {
         let scalar = Quantities::of([resource]);
-        let Some(role) = resource.kind.allocated_to.as_ref().filter(|_| !scalar.is_zero()) else { continue };
+        if scalar.is_zero() {
+            continue;
+        }
+        let Some(role) = &resource.kind.allocated_to else { continue };
         let at = sums.iter().position(|(known, ..)| *known == role).unwrap_or_else(|| {
             sums.push((role, Quantities::default(), Quantities::default()));
             sums.len() - 1

@@ -103,16 +103,19 @@ impl Allocator {
         let minimum = requirements.minimum.as_ref().unwrap_or(&self.roles.settings.minimum);
         let is_enough = |resources: &Resources| minimum.is_met(resources, &Quantities::of(resources));
         let role = &self.roles.rows[row.role].name;
-        let own = free.filter(|resource| is_for(resource, role));
-        let missing = own.iter().find_map(|resource| missing_capability(resource, requirements.capabilities));
-        if let Some(capability) = missing.filter(|_| is_enough(&own)) {
+        let usable = free.filter(|resource| is_for(resource, role));
+        let missing =
+            usable.iter().find_map(|resource| missing_capability(resource, requirements.capabilities));
+        if let Some(capability) = missing
+            && is_enough(&usable)
+        {
             return Obstacle::Capability(capability);
         }
         let others = free.iter().filter(|resource| !is_for(resource, role));
         let mut others: Vec<Role> = others.map(Resource::reserved_for).collect();
         others.sort();
         others.dedup();
-        if is_enough(free) { Obstacle::Reserved(others) } else { Obstacle::Minimum(own, minimum.clone()) }
+        if is_enough(free) { Obstacle::Reserved(others) } else { Obstacle::Minimum(usable, minimum.clone()) }
     }
 
     /// Names the limit or the guarantees that leave a member less than the agent has.

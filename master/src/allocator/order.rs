@@ -47,7 +47,7 @@ impl RoleOrder {
     /// Moves a subrole in the lists.
     fn replace(&mut self, before: Option<(Place, List)>, place: Option<(Place, List)>) {
         for list in [List::Ready, List::Claims, List::AtLimit] {
-            let is_in = |own: List| own == list || (own, list) == (List::Claims, List::Ready);
+            let is_in = |assigned: List| assigned == list || (assigned, list) == (List::Claims, List::Ready);
             let [before, place] = [before, place].map(|it| it.filter(|it| is_in(it.1)).map(|it| it.0));
             self.lists[list as usize].replace(before, place);
         }
@@ -71,7 +71,7 @@ impl RoleTree {
         let before = std::mem::replace(&mut self.members[member].order.place, place);
         self.rows[role].order.members.replace(before, place);
         let row = &self.rows[role];
-        let place = (!row.order.members.is_empty()).then(|| self.place_of(&row.own, 1.0, 0, role));
+        let place = (!row.order.members.is_empty()).then(|| self.place_of(&row.held_directly, 1.0, 0, role));
         let order = &mut self.rows[role].order;
         let before = std::mem::replace(&mut order.own_place, place);
         order.lists[List::Ready as usize].replace(before, place);

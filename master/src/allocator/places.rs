@@ -77,13 +77,13 @@ mod tests {
 
     #[test]
     fn sort_order_is_maintained_through_random_changes() {
-        let (mut random, mut places, mut of_id) = (SeededRng::new(1), Places::default(), [None; 3]);
+        let (mut random, mut places, mut places_by_id) = (SeededRng::new(1), Places::default(), [None; 3]);
         for step in 0..1000 {
             let id = usize::try_from(random.next_u64() % 3).unwrap();
             let share = random.next_u64() % 8;
             let place = (share < 4).then_some(Place { share, last_grant: 0, rank: id, id });
-            places.replace(std::mem::replace(&mut of_id[id], place), place);
-            let expected: BTreeSet<Place> = of_id.into_iter().flatten().collect();
+            places.replace(std::mem::replace(&mut places_by_id[id], place), place);
+            let expected: BTreeSet<Place> = places_by_id.into_iter().flatten().collect();
             let walked = successors(places.after(None), |last| places.after(Some(*last)));
             assert!(walked.eq(expected.iter().copied()), "step {step}: {places:?}, not {expected:?}");
             assert_eq!(places.is_empty(), expected.is_empty());

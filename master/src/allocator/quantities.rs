@@ -96,8 +96,8 @@ impl Quantities {
     /// Replaces each amount by a function of it and the other's amount of the same name.
     #[inline]
     fn combine(&mut self, other: &Quantities, function: impl Fn(i128, i128) -> i128) {
-        for (own, its) in self.usual.iter_mut().zip(other.usual) {
-            *own = function(*own, its);
+        for (left, right) in self.usual.iter_mut().zip(other.usual) {
+            *left = function(*left, right);
         }
         let rest = function(self.rest, other.rest);
         if !(self.others.is_empty() && other.others.is_empty()) {
@@ -112,27 +112,27 @@ impl Quantities {
                 self.others.insert(at, (name.clone(), self.rest));
             }
         }
-        self.others.retain_mut(|(name, own)| {
-            *own = function(*own, other.exact(name));
-            *own != rest
+        self.others.retain_mut(|(name, amount)| {
+            *amount = function(*amount, other.exact(name));
+            *amount != rest
         });
     }
 
     /// Whether a condition holds for the two amounts of any name.
     #[inline]
     fn any(&self, other: &Quantities, condition: impl Fn(i128, i128) -> bool) -> bool {
-        self.usual.iter().zip(other.usual).any(|(own, its)| condition(*own, its))
+        self.usual.iter().zip(other.usual).any(|(left, right)| condition(*left, right))
             || condition(self.rest, other.rest)
-            || self.others.iter().any(|(name, own)| condition(*own, other.exact(name)))
-            || other.others.iter().any(|(name, its)| condition(self.exact(name), *its))
+            || self.others.iter().any(|(name, amount)| condition(*amount, other.exact(name)))
+            || other.others.iter().any(|(name, right)| condition(self.exact(name), *right))
     }
 
     pub fn add(&mut self, other: &Quantities) {
-        self.combine(other, |own, its| own + its);
+        self.combine(other, |left, right| left + right);
     }
 
     pub fn subtract(&mut self, other: &Quantities) {
-        self.combine(other, |own, its| own - its);
+        self.combine(other, |left, right| left - right);
     }
 
     #[must_use]
@@ -173,25 +173,25 @@ impl Quantities {
 
     /// Whether no amount is larger than the other's.
     pub fn fits_in(&self, other: &Quantities) -> bool {
-        !self.any(other, |own, its| own > its)
+        !self.any(other, |left, right| left > right)
     }
 
     /// Whether both have more than zero of the same name.
     pub fn overlaps(&self, other: &Quantities) -> bool {
-        self.any(other, |own, its| own > 0 && its > 0)
+        self.any(other, |left, right| left > 0 && right > 0)
     }
 
     /// Whether the amounts of the four usual names are at most the other's.
     pub(super) fn usual_fit_in(&self, other: &Quantities) -> bool {
-        self.usual.iter().zip(other.usual).all(|(own, its)| *own <= its)
+        self.usual.iter().zip(other.usual).all(|(left, right)| *left <= right)
     }
 
     /// The dominant share: the largest part of any amount of `total`.
     pub fn share_of(&self, total: &Quantities) -> f64 {
         let usual = self.usual.into_iter().zip(total.usual);
-        let others = self.others.iter().map(|(name, own)| (*own, total.exact(name)));
-        let parts = usual.chain(others).filter(|(own, total)| *own > 0 && *total > 0);
-        parts.map(|(own, total)| to_f64(own) / to_f64(total)).fold(0.0, f64::max)
+        let others = self.others.iter().map(|(name, amount)| (*amount, total.exact(name)));
+        let parts = usual.chain(others).filter(|(amount, total)| *amount > 0 && *total > 0);
+        parts.map(|(amount, total)| to_f64(amount) / to_f64(total)).fold(0.0, f64::max)
     }
 }
 

@@ -67,7 +67,7 @@ impl Minimum {
 
     /// Whether some resources meet this minimum and not the other.
     pub(super) fn is_below(&self, other: &Minimum) -> bool {
-        let is_below = |own: &Quantities| !other.0.iter().any(|least| least.fits_in(own));
+        let is_below = |quantities: &Quantities| !other.0.iter().any(|least| least.fits_in(quantities));
         !other.0.is_empty() && (self.0.is_empty() || self.0.iter().any(is_below))
     }
 }

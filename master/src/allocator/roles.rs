@@ -67,7 +67,7 @@ pub(super) struct RoleRow {
     /// Held by this role and those below it.
     pub(super) held: Held,
     /// Held by the role's own frameworks.
-    pub(super) own: Held,
+    pub(super) held_directly: Held,
     /// Unreserved resources that must stay free for unmet guarantees of this role and those below it.
     promised: Quantities,
     /// The sum of the subroles' `promised`.
@@ -85,7 +85,7 @@ impl RoleRow {
             quota: None,
             consumed: Quantities::default(),
             held: Held::default(),
-            own: Held::default(),
+            held_directly: Held::default(),
             promised: Quantities::default(),
             promised_below: Quantities::default(),
             order: RoleOrder::default(),
@@ -272,7 +272,7 @@ impl RoleTree {
         };
         let role = self.members[member].role;
         change(&mut self.members[member].held);
-        change(&mut self.rows[role].own);
+        change(&mut self.rows[role].held_directly);
         let mut at = role;
         while at != ROOT {
             change(&mut self.rows[at].held);

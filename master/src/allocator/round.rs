@@ -316,8 +316,8 @@ impl Round<'_> {
             }
             sorted.sort_unstable();
         }
-        let only = members.first().filter(|_| members.len() == 1);
-        for member in sorted.into_iter().map(|(.., member)| member).chain(only.copied()) {
+        let sole_member = if let [member] = members { Some(*member) } else { None };
+        for member in sorted.into_iter().map(|(.., member)| member).chain(sole_member) {
             if !self.free().is_empty() {
                 let allowance = allowance(self, member);
                 self.ask(member, &allowance);

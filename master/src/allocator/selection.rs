@@ -123,7 +123,7 @@ pub(super) fn missing_capability(resource: &Resource, capabilities: Capabilities
 
 /// Reduces the unreserved scalars among these resources to an allowance.
 fn cut<'a>(resources: impl Iterator<Item = &'a Resource>, mut allowance: Quantities) -> Resources {
-    let one = |resource: &Resource| {
+    let reduce = |resource: &Resource| {
         let (Amount::Scalar(amount), true) = (&resource.amount, is_unreserved(resource)) else {
             return Some(resource.clone());
         };
@@ -138,7 +138,7 @@ fn cut<'a>(resources: impl Iterator<Item = &'a Resource>, mut allowance: Quantit
             kind: resource.kind.clone(),
         })
     };
-    resources.filter_map(one).collect()
+    resources.filter_map(reduce).collect()
 }
 
 /// Mesos: a disk that is a device or a mount of its own is offered whole or not at all.

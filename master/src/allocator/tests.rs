@@ -99,9 +99,10 @@ impl Cluster {
 
     /// Returns the offers of a framework, with a filter if `until` is given.
     fn decline(&mut self, framework: &str, until: Option<Instant>) {
-        let (own, others) = self.offers.drain(..).partition(|offer| offer.framework.as_str() == framework);
+        let (declined, others) =
+            self.offers.drain(..).partition(|offer| offer.framework.as_str() == framework);
         self.offers = others;
-        for offer in own as Vec<Grant> {
+        for offer in declined as Vec<Grant> {
             self.allocator.release(&offer.framework, &offer.resources);
             until.into_iter().for_each(|until| self.allocator.refuse(&offer, until));
             self.agents.get_mut(&offer.agent).unwrap().2.add(&offer.resources.allocated_to(None));
@@ -343,11 +344,11 @@ fn unused_roles_are_removed() {
 
 #[test]
 fn constraints_select_agents() {
-    let one = |selector: &str, predicate: &str| {
+    let constraint = |selector: &str, predicate: &str| {
         format!(r#"{{"selector":{{{selector}}},"predicate":{{{predicate}}}}}"#)
     };
-    let rack = |predicate: &str| one(r#""attribute_name":"rack""#, predicate);
-    let host = one(r#""pseudoattribute_type":"HOSTNAME""#, r#""text_matches":{"regex":"[ac]"}"#);
+    let rack = |predicate: &str| constraint(r#""attribute_name":"rack""#, predicate);
+    let host = constraint(r#""pseudoattribute_type":"HOSTNAME""#, r#""text_matches":{"regex":"[ac]"}"#);
     for (groups, expected) in [
         (vec![rack(r#""exists":{}"#)], "abd"),
         (vec![rack(r#""not_exists":{}"#)], "c"),
@@ -355,7 +356,7 @@ fn constraints_select_agents() {
         (vec![rack(r#""text_not_equals":{"value":"r1"}"#)], "bcd"),
         (vec![rack(r#""text_matches":{"regex":"r"}"#)], "d"),
         (vec![rack(r#""text_not_matches":{"regex":"r."}"#)], "cd"),
-        (vec![one(r#""pseudoattribute_type":"ZONE""#, r#""exists":{}"#)], ""),
+        (vec![constraint(r#""pseudoattribute_type":"ZONE""#, r#""exists":{}"#)], ""),
         (vec![format!("{},{host}", rack(r#""exists":{}"#))], "a"),
         (vec![rack(r#""text_equals":{"value":"r2"}"#), host], "abcd"),
     ] {

@@ -149,9 +149,9 @@ pub(super) fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
         rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
         let holders: BTreeSet<&Who> = rows.iter().map(|row| &row.who).collect();
         teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
-        let own = rights.roles();
+        let roles = rights.roles();
         let inherited: BTreeSet<&Path> =
-            own.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect();
+            roles.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect();
         grants.policies.retain(|path, _| {
             inherited.contains(path) || rights.may(Action::ViewGrants, &Object::at(path.clone()))
         });
@@ -165,21 +165,21 @@ pub(super) fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
 
 /// The name and roles of the client, the workload policy at the path in the query, and the decision about its action.
 fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Result<Value, ErrorResponse> {
-    let own = caller.subject();
-    let roles = policy.rights(own.clone()).roles();
-    let default_paths = policy.grants.default_paths(&own, &roles);
-    let mut answer = json!({ "name": own.name, "roles": roles, "default_paths": default_paths });
+    let subject = caller.subject();
+    let roles = policy.rights(subject.clone()).roles();
+    let default_paths = policy.grants.default_paths(&subject, &roles);
+    let mut answer = json!({ "name": subject.name, "roles": roles, "default_paths": default_paths });
     let path = Path::parse(query.get("path").unwrap_or("/")).map_err(bad_request)?;
     if let Some(restrictions) = policy.grants.restrictions_at(&path)
-        && policy.may(&own, Action::ViewGrants, &Object::at(path.clone()))
+        && policy.may(&subject, Action::ViewGrants, &Object::at(path.clone()))
     {
         answer["policy"] = json!(PathPolicy::from(restrictions));
     }
     let Some(action) = query.get("action") else { return Ok(answer) };
-    let subject = match query.get("name").filter(|name| own.name.as_deref() != Some(name)) {
-        None => own,
+    let subject = match query.get("name").filter(|name| subject.name.as_deref() != Some(name)) {
+        None => subject,
         Some(name) => {
-            policy.require(&own, Action::ViewGrants, &Object::at(path.clone()))?;
+            policy.require(&subject, Action::ViewGrants, &Object::at(path.clone()))?;
             subject_of(name.parse().map_err(bad_request)?)
         }
     };
@@ -214,12 +214,12 @@ fn subject_of(who: Who) -> Subject {
 
 /// Parses the name of an action, or that of a role, which stands for its most common action.
 fn parse_action(name: &str) -> Result<Action, String> {
-    let of_role = name.parse().ok().map(|role| match role {
+    let role_action = name.parse().ok().map(|role| match role {
         Role::View => Action::ViewApp,
         Role::Edit => Action::EditApp,
         Role::Admin => Action::ChangeGrants,
     });
-    of_role.or_else(|| Action::named(name)).ok_or_else(|| {
+    role_action.or_else(|| Action::named(name)).ok_or_else(|| {
         let names = Action::ALL.iter().map(|action| action.row().name).chain(["view", "edit", "admin"]);
         let hint = model::text::nearest(name, names).map(|near| format!("; did you mean {near}?"));
         let name: String = name.escape_debug().take(100).collect();

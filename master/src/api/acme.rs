@@ -65,12 +65,11 @@ pub async fn handle(api: &Api, request: HttpRequest, connection: &ConnectionHand
     let challenge = serde_json::from_slice(&api.bodies.read(request).await?).ok().filter(Challenge::is_valid);
     let challenge =
         challenge.ok_or_else(|| bad_request("expected a challenge with name, response and is_alpn"))?;
-    match api.challenges.send_if_modified(|all| all.add(Instant::now(), challenge)) {
-        true => Ok(empty(StatusCode::OK)),
-        false => Err(ErrorResponse::new(
-            StatusCode::CONFLICT,
-            "Another gateway has a pending challenge for this name",
-        )),
+    let is_added = api.challenges.send_if_modified(|all| all.add(Instant::now(), challenge));
+    if is_added {
+        Ok(empty(StatusCode::OK))
+    } else {
+        Err(ErrorResponse::new(StatusCode::CONFLICT, "Another gateway has a pending challenge for this name"))
     }
 }
 

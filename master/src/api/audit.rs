@@ -83,10 +83,10 @@ fn targets_of(kind: Type, call: &Call) -> Option<Vec<String>> {
         Type::StartMaintenance => machine_names(&call.start_maintenance.as_ref()?.machines).collect(),
         Type::StopMaintenance => machine_names(&call.stop_maintenance.as_ref()?.machines).collect(),
         Type::UpdateWeights => {
-            call.update_weights.as_ref()?.weight_infos.iter().map(|one| one.role().to_owned()).collect()
+            call.update_weights.as_ref()?.weight_infos.iter().map(|weight| weight.role().to_owned()).collect()
         }
         Type::UpdateQuota => {
-            call.update_quota.as_ref()?.quota_configs.iter().map(|one| one.role.clone()).collect()
+            call.update_quota.as_ref()?.quota_configs.iter().map(|quota| quota.role.clone()).collect()
         }
         Type::SetQuota => vec![call.set_quota.as_ref()?.quota_request.role().to_owned()],
         Type::RemoveQuota => vec![call.remove_quota.as_ref()?.role.clone()],

@@ -183,9 +183,11 @@ fn acknowledge_operation(call: call::AcknowledgeOperationStatus) -> Result<Sched
 }
 
 fn reconcile(reconcile: &call::Reconcile) -> Result<SchedulerAction, String> {
-    let one = |entry: &call::reconcile::Task| {
+    let parse_task = |entry: &call::reconcile::Task| {
         let agent = entry.agent_id.as_ref().map(AgentId::from);
         Ok((checked_id(&entry.task_id.value, "reconcile.tasks.task_id")?, agent))
     };
-    Ok(SchedulerAction::Reconcile { tasks: reconcile.tasks.iter().map(one).collect::<Result<_, String>>()? })
+    Ok(SchedulerAction::Reconcile {
+        tasks: reconcile.tasks.iter().map(parse_task).collect::<Result<_, String>>()?,
+    })
 }

@@ -139,9 +139,10 @@ impl OperatorEventStream {
         let interval = self.about.config.settings.heartbeat_interval;
         let caller = self.caller.clone();
         let rights = self.rights.clone();
-        let write_state = match self.extensions.endpoints {
-            true => state_writer::subscribed_to_endpoints,
-            false => state_writer::subscribed,
+        let write_state = if self.extensions.endpoints {
+            state_writer::subscribed_to_endpoints
+        } else {
+            state_writer::subscribed
         };
         background::spawn(async move {
             let room = states.reserve(estimate_size(&view)).await;

@@ -55,12 +55,14 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         Some((Vec::from_iter(agents), holders))
     };
     let (_, selected) = api.read_view(&api.small_encoders, select).await?;
-    let (agents, holders) = selected.ok_or_else(|| {
+    let (mut agents, holders) = selected.ok_or_else(|| {
         bad_request(format!("The request names more than {MAX_UNKNOWN_AGENTS} unknown agents"))
     })?;
     if resolve_only {
-        let holders = holders.into_iter().map(AgentId::new).filter(|_| !prefer_stored);
-        let agents = agents.into_iter().chain(holders).take(BATCH_SIZE).collect();
+        if !prefer_stored {
+            agents.extend(holders.into_iter().map(AgentId::new));
+        }
+        agents.truncate(BATCH_SIZE);
         let resolution = resolve(api, ResolveRequest { key, agents, prefer_stored }).await?;
         return Ok(json_response(&serde_json::json!(resolution)));
     }

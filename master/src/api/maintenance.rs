@@ -93,7 +93,8 @@ fn describe(error: &JsonError, body: &[u8]) -> String {
 /// The action of an operator call about maintenance; none for other calls. With `?move_tasks=true`, which Mesos doesn't
 /// have, a drain begins with moving tasks.
 pub fn action(kind: Type, call: &Call, query: &Query) -> Result<Option<MaintenanceAction>, ErrorResponse> {
-    let moves_first = match query.get("move_tasks").filter(|_| kind == Type::DrainAgent) {
+    let move_tasks = if kind == Type::DrainAgent { query.get("move_tasks") } else { None };
+    let moves_first = match move_tasks {
         None | Some("false") => false,
         Some("true") => true,
         Some(_) => return Err(bad_request("Expecting 'move_tasks' to be true or false")),
@@ -148,8 +149,9 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
     let mut answers: BTreeMap<_, BTreeMap<&FrameworkId, (Status, Timestamp)>> = BTreeMap::new();
     for ((framework, agent), row) in view.inverse_offers.iter() {
         let machine = view.agents.get(agent).and_then(|agent| schedule.machine_of(&agent.facts));
-        if let Some((machine, answer)) =
-            machine.zip(row.answer).filter(|_| view.frameworks.contains(framework))
+        if let Some(machine) = machine
+            && let Some(answer) = row.answer
+            && view.frameworks.contains(framework)
         {
             let last = answers.entry(name(&machine.id)).or_default().entry(framework).or_insert(answer);
             *last = if answer.1 > last.1 { answer } else { *last };
@@ -181,6 +183,6 @@ pub fn inverse_offer(offer: &InverseOffer) -> v1::InverseOffer {
 
 pub fn inverse_offers_of(framework: &Framework, view: &View) -> Vec<v1::InverseOffer> {
     let all = view.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
-    let own = all.take_while(|(key, _)| key.0 == framework.id);
-    own.filter_map(|(_, row)| row.held_by(framework)).map(inverse_offer).collect()
+    let framework_rows = all.take_while(|(key, _)| key.0 == framework.id);
+    framework_rows.filter_map(|(_, row)| row.held_by(framework)).map(inverse_offer).collect()
 }

@@ -23,7 +23,9 @@ pub fn offer(out: &OfferOut) -> v1::Offer {
     let message = |resource: &Resource| {
         let mut message =
             if out.refinement { Some(resource.to_wire()) } else { resource.to_wire_before_refinement() };
-        if let Some(message) = message.as_mut().filter(|_| !out.multi_role) {
+        if !out.multi_role
+            && let Some(message) = &mut message
+        {
             message.allocation_info = None;
         }
         message

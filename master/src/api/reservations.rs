@@ -89,21 +89,23 @@ pub async fn route(api: &Api, kind: Type, request: HttpRequest, caller: Caller) 
     let agent = AgentId::from(field("slaveId")?);
     let name = if matches!(kind, Type::Create | Type::Destroy) { "volumes" } else { "resources" };
     let resources = parse_list(kind, name, field(name)?)?;
-    let source = form.get("source").filter(|_| kind == Type::Reserve);
-    let source = source.map(|text| parse_list(kind, "source", text)).transpose()?.unwrap_or_default();
+    let source = match form.get("source") {
+        Some(text) if kind == Type::Reserve => parse_list(kind, "source", text)?,
+        _ => Vec::new(),
+    };
     operate(api, agent, new_operation(kind, resources, source), caller).await
 }
 
 /// Mesos: same messages, apart from those of syntax errors.
 fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, ErrorResponse> {
-    let one = |value: Value| match value {
+    let parse_resource = |value: Value| match value {
         Value::Object(_) => {
             wire::json::from_slice(value.to_string().as_bytes()).map_err(|why| why.to_string())
         }
         _ => Err("Expecting a JSON object".to_owned()),
     };
     let list = match serde_json::from_str(text.trim_start_matches('\u{feff}')) {
-        Ok(Value::Array(list)) => list.into_iter().map(one).collect(),
+        Ok(Value::Array(list)) => list.into_iter().map(parse_resource).collect(),
         Ok(_) => Err("Unexpected JSON type parsed".to_owned()),
         Err(why) => Err(why.to_string()),
     };

@@ -40,13 +40,13 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let names = routes::subpath(request.uri().path())?;
     let method = request.method().clone();
     if names.is_empty() {
-        return match is_read(&method) {
-            true => {
-                let grants = api.policy().grants;
-                api.encode(&api.encoders, caller, move |_, view| list(view, &grants)).await
-            }
-            false if method == Method::POST => digests(api, request, caller).await,
-            false => Err(not_allowed(&method, "GET, POST")),
+        return if is_read(&method) {
+            let grants = api.policy().grants;
+            api.encode(&api.encoders, caller, move |_, view| list(view, &grants)).await
+        } else if method == Method::POST {
+            digests(api, request, caller).await
+        } else {
+            Err(not_allowed(&method, "GET, POST"))
         };
     }
     let path: SecretPath = names.join("/").parse().map_err(bad_request)?;

@@ -177,7 +177,7 @@ fn require_plan(api: &Api, caller: &Caller, plan: &Plan) -> Result<(), ErrorResp
             .into_iter()
             .chain(from)
             .chain(&part.successor)
-            .try_for_each(|one| require_edit(api, caller, one))?;
+            .try_for_each(|volume| require_edit(api, caller, volume))?;
     }
     if let Some(handover) = &plan.handover {
         api.policy().require(&caller.subject(), Action::EditApp, &Object::at(Path::of(&handover.app)))?;
@@ -207,11 +207,11 @@ pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult 
 
 /// Earlier clients drive moves and restores themselves, and end them with this.
 pub(super) async fn replace(api: &Api, all: Vec<Replacement>, caller: Caller) -> HttpResult {
-    audit::set_target(all.iter().map(|one| format!("replace {}", one.path)));
+    audit::set_target(all.iter().map(|replacement| format!("replace {}", replacement.path)));
     let response = operator::operate(api, OperatorAction::ReplaceVolumes(all.clone()), caller).await?;
-    for one in &all {
-        service(api).mark_successor(one).await;
-        service(api).retire(Some(one.path.as_str())).await;
+    for replacement in &all {
+        service(api).mark_successor(replacement).await;
+        service(api).retire(Some(replacement.path.as_str())).await;
     }
     Ok(response)
 }

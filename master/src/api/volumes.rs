@@ -156,7 +156,8 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
             && view.rights.may(Action::ViewRole, &Object::role(record.role()))
     };
     let row = |record: &VolumeRecord| {
-        let users = users.get(record.agent_id.as_str()).and_then(|of_agent| of_agent.get(&record.path));
+        let users =
+            users.get(record.agent_id.as_str()).and_then(|users_by_path| users_by_path.get(&record.path));
         ListedVolume { record: record.clone(), users: users.cloned().unwrap_or_default() }
     };
     let silent = view.agents.iter().filter(|(_, row)| row.link.is_none() || row.silent_since.is_some());
@@ -173,11 +174,16 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
             .collect(),
         backups: Some(transfers::overview(view, grants)),
         operations: Some(
-            table.operations().filter(|one| one.is_running() && is_visible(view, one)).cloned().collect(),
+            table
+                .operations()
+                .filter(|operation| operation.is_running() && is_visible(view, operation))
+                .cloned()
+                .collect(),
         ),
-        removed_writers: match view.rights.may(Action::ViewServers, &Object::cluster()) {
-            true => table.removed_writers().cloned().collect(),
-            false => Vec::new(),
+        removed_writers: if view.rights.may(Action::ViewServers, &Object::cluster()) {
+            table.removed_writers().cloned().collect()
+        } else {
+            Vec::new()
         },
         expects_reports: now < view.elected + REPORT_TIME,
         down: down.map(ToString::to_string).collect(),

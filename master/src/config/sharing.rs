@@ -37,14 +37,14 @@ fn roles(text: &str) -> Result<BTreeSet<Role>, String> {
 }
 
 fn weights(text: &str) -> Result<BTreeMap<Role, f64>, String> {
-    let one = |item: &str| {
+    let parse_weight = |item: &str| {
         let (role, weight) = item.rsplit_once('=').ok_or("expected role=weight,role=weight")?;
         let role = Role::new(role.trim()).map_err(|bad| bad.to_string())?;
         let weight = weight.trim().parse::<f64>().ok().filter(|weight| *weight > 0.0 && weight.is_finite());
         let weight = weight.ok_or_else(|| format!("the weight of '{role}' must be a number above 0"))?;
         Ok((role, weight))
     };
-    items(text, ',').map(one).collect()
+    items(text, ',').map(parse_weight).collect()
 }
 
 /// Parses alternatives such as `cpus:2;mem:100|disk:5000`. Mesos: an empty string means no minimum.

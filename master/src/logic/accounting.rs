@@ -75,9 +75,9 @@ impl State {
 
     /// Mesos: an agent is remote when its region is not the master's; one without a domain is not.
     fn is_remote(&self, agent: &Agent) -> bool {
-        let own = domain::region(self.settings.domain.as_ref());
-        let its = domain::region(agent.facts.info.domain.as_ref());
-        its.is_some() && its != own
+        let master_region = domain::region(self.settings.domain.as_ref());
+        let agent_region = domain::region(agent.facts.info.domain.as_ref());
+        agent_region.is_some() && agent_region != master_region
     }
 
     /// Adds a task with an unused key. Its resources count as used unless it is terminal.

@@ -70,7 +70,11 @@ fn agent_down(state: &State, id: &AgentId, host: &str, why: &AgentProblem) -> Pr
 pub(super) fn of_hosts(state: &State) -> Vec<Problem> {
     let reports = state.host_problems.iter().filter_map(|(link, problems)| {
         let facts = &state.agents.get(state.agents.on_link(*link)?)?.facts;
-        Some(problems.iter().map(move |one| one.clone().seen_on(&facts.info.hostname).on_agent(&facts.id)))
+        Some(
+            problems
+                .iter()
+                .map(move |problem| problem.clone().seen_on(&facts.info.hostname).on_agent(&facts.id)),
+        )
     });
     reports.flatten().take(MAX_PROBLEMS).collect()
 }

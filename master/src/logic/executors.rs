@@ -83,9 +83,9 @@ pub(super) fn on_message(
     data: Bytes,
 ) {
     state.counters.increment(CounterName::ExecutorToFramework);
-    let agent = state.agents.on_link(link).cloned();
     let is_connected = state.frameworks.stream_of(framework).is_some();
-    let Some(agent) = agent.filter(|_| is_connected) else {
+    let agent = if is_connected { state.agents.on_link(link).cloned() } else { None };
+    let Some(agent) = agent else {
         tracing::debug!(framework_id = %framework, executor_id = %id, "message of an executor dropped: its framework is not connected");
         return state.counters.increment(CounterName::InvalidExecutorToFramework);
     };

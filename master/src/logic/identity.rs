@@ -51,21 +51,24 @@ impl PeerAuthentication {
     /// Explains why this peer is not the one that registered an agent; none if it is. A renewed certificate may have
     /// other names than the old one: one common name is enough.
     pub(super) fn contradicts(&self, known: &Identity) -> Option<String> {
-        let own = &self.identity;
-        if let Some(principal) = known.principal.as_ref().filter(|_| self.by_credentials)
-            && own.principal.as_ref() != Some(principal)
+        let identity = &self.identity;
+        if self.by_credentials
+            && let Some(principal) = &known.principal
+            && identity.principal.as_ref() != Some(principal)
         {
-            let other =
-                own.principal.as_ref().map_or("is unauthenticated".to_owned(), |own| format!("is '{own}'"));
+            let other = identity
+                .principal
+                .as_ref()
+                .map_or("is unauthenticated".to_owned(), |name| format!("is '{name}'"));
             return Some(format!("it was registered by principal '{principal}', this link {other}"));
         }
         let shared =
-            own.names.iter().chain(self.earlier_addresses(known)).any(|name| known.names.contains(name));
+            identity.names.iter().chain(self.earlier_addresses(known)).any(|name| known.names.contains(name));
         if self.by_certificate && !known.names.is_empty() && !shared && !self.has_moved_from(known) {
             let names = known.names.join(", ");
-            let other = match &own.names[..] {
+            let other = match &identity.names[..] {
                 [] => "none".to_owned(),
-                own => format!("one for {}", own.join(", ")),
+                presented => format!("one for {}", presented.join(", ")),
             };
             return Some(format!("it was registered with a certificate for {names}, this link has {other}"));
         }

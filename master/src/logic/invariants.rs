@@ -37,12 +37,14 @@ impl State {
         let lost = !self.tasks.unreachable().is_same(&checked.unreachable_tasks);
         let executors = !self.executors.is_same(&checked.executors);
         let offers = !self.offers.is_same(&checked.offers);
-        for (id, agent) in self.agents.iter().filter(|_| agents || tasks || executors) {
-            let row = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
-            let sum = if row { self.check_resource_sum(id, agent) } else { Ok(()) };
-            let is_checked = row || tasks || executors;
-            let used = || if is_checked { self.check_used_resources(id, agent) } else { Ok(()) };
-            sum.and_then(|()| used()).map_err(|why| format!("agent {id}: {why}"))?;
+        if agents || tasks || executors {
+            for (id, agent) in self.agents.iter() {
+                let row = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
+                let sum = if row { self.check_resource_sum(id, agent) } else { Ok(()) };
+                let is_checked = row || tasks || executors;
+                let used = || if is_checked { self.check_used_resources(id, agent) } else { Ok(()) };
+                sum.and_then(|()| used()).map_err(|why| format!("agent {id}: {why}"))?;
+            }
         }
         if tasks || lost {
             self.tasks.check()?;

@@ -115,8 +115,8 @@ fn admit_task(
         tracing::info!(framework_id = %framework, task = %task.value.escape_default(), "task refused: {why}");
         StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why)
     };
-    let of_executor = info.executor.iter_mut().flat_map(|executor| &mut executor.container);
-    for container in info.container.iter_mut().chain(of_executor) {
+    let executor_container = info.executor.iter_mut().flat_map(|executor| &mut executor.container);
+    for container in info.container.iter_mut().chain(executor_container) {
         resolve_network(container, |name| has_network(context, name))
             .map_err(|why| invalid(&info.task_id, why.to_string()))?;
     }
@@ -163,9 +163,9 @@ fn authorize(workload: &Workload<'_>) -> Result<(), String> {
 
 /// The images of the servers are for their own paths.
 fn check_images(workload: &Workload<'_>) -> Result<(), String> {
-    let of_executor = workload.executor.and_then(|executor| executor.container.as_ref());
+    let executor_container = workload.executor.and_then(|executor| executor.container.as_ref());
     for task in workload.tasks {
-        for image in task.container.iter().chain(of_executor).flat_map(cluster_images::used_by) {
+        for image in task.container.iter().chain(executor_container).flat_map(cluster_images::used_by) {
             cluster_images::check_use(image, workload.context.path_of(task).as_str())?;
             if !workload.context.agent.pulls_from_servers {
                 let host = &workload.context.agent.info.hostname;

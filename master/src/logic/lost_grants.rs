@@ -30,10 +30,10 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
         super::tokens::adopt_revocations(state, &copy);
     }
     let Some(agent) = state.agents.on_link(link) else { return };
-    let own = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);
-    let adopted = state.access.adopted.filter(|adopted| adopted.version == own.version);
+    let current = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);
+    let adopted = state.access.adopted.filter(|adopted| adopted.version == current.version);
     let is_replaceable = adopted.is_some_and(|adopted| state.now < adopted.replaceable_until);
-    if !(copy.overrides(own) || is_replaceable && copy.is_ahead_of(own)) {
+    if !(copy.overrides(current) || is_replaceable && copy.is_ahead_of(current)) {
         return;
     }
     // After a loss all agents have copies. If others have long had none, this one comes from another cluster.

@@ -90,8 +90,8 @@ pub(super) fn decline(
 
 /// Removes and returns an offer of this framework.
 pub(super) fn take(state: &mut State, framework: &FrameworkId, id: &OfferId) -> Option<Offer> {
-    let own = state.offers.get(id).is_some_and(|offer| offer.framework == *framework);
-    if own { state.drop_offer(id) } else { None }
+    let is_holder = state.offers.get(id).is_some_and(|offer| offer.framework == *framework);
+    if is_holder { state.drop_offer(id) } else { None }
 }
 
 /// Adds a filter for resources that a framework refused and that were returned already.
@@ -142,11 +142,11 @@ pub(super) fn suppress(state: &mut State, framework: &FrameworkId, names: &[Stri
 }
 
 fn named_roles(state: &State, framework: &FrameworkId, names: &[String]) -> Option<Vec<Role>> {
-    let own = &state.frameworks.get(framework)?.roles;
+    let roles = &state.frameworks.get(framework)?.roles;
     if names.is_empty() {
-        return Some(own.clone());
+        return Some(roles.clone());
     }
-    names.iter().map(|name| own.iter().find(|role| role.as_str() == name).cloned()).collect()
+    names.iter().map(|name| roles.iter().find(|role| role.as_str() == name).cloned()).collect()
 }
 
 /// Starts offers to a subscribed framework, except for the roles that it suppresses, or applies its new description.

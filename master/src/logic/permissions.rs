@@ -119,16 +119,18 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     }
     let info = &framework.info;
     let path = context.path_of(task);
-    let of_executor = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
+    let executor_command = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
     // A command without a user runs as its executor's user. Each of the two commands must be allowed.
-    let outer = model::user::of_task(of_executor.and_then(|command| command.user.as_deref()), &info.user);
-    let own = model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
+    let outer =
+        model::user::of_task(executor_command.and_then(|command| command.user.as_deref()), &info.user);
+    let task_user =
+        model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
     // The framework may have lost its rights for the role since it subscribed.
-    let of_role = Path::of_role(offer.role.as_str(), info.principal.as_deref());
-    for user in [own].into_iter().chain(of_executor.map(|_| outer)) {
+    let role_path = Path::of_role(offer.role.as_str(), info.principal.as_deref());
+    for user in [task_user].into_iter().chain(executor_command.map(|_| outer)) {
         let require =
             |at: &Path| state.policy.require(&subject, Action::RunTask, &Object::user(user, at.clone()));
-        if let Err(denied) = require(&path).and_then(|()| require(&of_role)) {
+        if let Err(denied) = require(&path).and_then(|()| require(&role_path)) {
             // Mesos: same message.
             let text = format!(
                 "Principal '{}' no authorized to launch task {} of framework {} under user '{user}'",
@@ -177,8 +179,8 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
-        OperatorAction::ReplaceVolumes(all) => all.iter().try_for_each(|one| {
-            let directory = one.path.rsplit_once('/').unwrap_or_default().0;
+        OperatorAction::ReplaceVolumes(all) => all.iter().try_for_each(|replacement| {
+            let directory = replacement.path.rsplit_once('/').unwrap_or_default().0;
             rights.require(Action::DestroyVolume, &Object::at(Path::of(directory)))
         }),
         OperatorAction::Backups(change) => match &**change {

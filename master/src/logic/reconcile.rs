@@ -76,7 +76,7 @@ fn current_status(
     };
     let update = StatusUpdate::new(found, Reason::Reconciliation, message);
     let mut status = master_status(state.now.wall, framework, task, agent, update);
-    status.unreachable_time = since.filter(|_| found == TaskState::Unreachable).map(time_info);
+    status.unreachable_time = if found == TaskState::Unreachable { since.map(time_info) } else { None };
     Some(status)
 }
 
@@ -85,8 +85,8 @@ fn current_status(
 /// forgets it.
 fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option<TaskState> {
     let row = framework.completed.iter().rev().find(|row| row.id == *task && row.agent == *agent)?;
-    let own = row.statuses.last().is_some_and(|status| status.uuid.is_none());
-    Some(row.latest_state).filter(|end| own && !matches!(end, TaskState::Gone | TaskState::Lost))
+    let is_from_master = row.statuses.last().is_some_and(|status| status.uuid.is_none());
+    Some(row.latest_state).filter(|end| is_from_master && !matches!(end, TaskState::Gone | TaskState::Lost))
 }
 
 /// Builds a status with the last sent state, and the last known health, check results and container.

@@ -71,11 +71,13 @@ pub(super) fn on_recovery_timeout(state: &mut State) {
 pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
     let beyond = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     let next = state.agents.recovered().range(beyond).take(MAX_TIMERS_PER_STEP);
-    let some: Vec<AgentId> = next.map(|(agent, _)| agent.clone()).collect();
-    for agent in &some {
+    let batch: Vec<AgentId> = next.map(|(agent, _)| agent.clone()).collect();
+    for agent in &batch {
         unreachable_queue::schedule(state, agent);
     }
-    if let Some(last) = some.last().filter(|_| some.len() == MAX_TIMERS_PER_STEP) {
+    if batch.len() == MAX_TIMERS_PER_STEP
+        && let Some(last) = batch.last()
+    {
         let next = state.now + Duration::from_micros(1);
         state.timers.set(next, Timer::Missing(last.clone()));
     }

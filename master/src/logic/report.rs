@@ -105,8 +105,8 @@ impl ReportedTask {
         };
         let latest_state = TaskState::from(task.state());
         let statuses = fitted(take(&mut task.statuses).into_iter().map(Arc::new));
-        let uuid =
-            task.status_update_uuid.take().filter(|_| unacknowledged.is_some()).map(|uuid| uuid.to_vec());
+        let update_uuid = task.status_update_uuid.take();
+        let uuid = if unacknowledged.is_some() { update_uuid.map(|uuid| uuid.to_vec()) } else { None };
         (task.agent_id, task.resources) = Default::default();
         if let Some(labels) = &mut task.labels {
             labels.labels = fitted(take(&mut labels.labels).into_iter());

@@ -116,7 +116,8 @@ mod tests {
             *contents.maintenance.schedule,
             Schedule::new(vec![window("planned", 9_000)], &[]).unwrap()
         );
-        let drains: Vec<_> = contents.maintenance.deactivated.values().map(|one| one.drain).collect();
+        let drains: Vec<_> =
+            contents.maintenance.deactivated.values().map(|deactivation| deactivation.drain).collect();
         assert_eq!(drains, [None]);
     }
 }

@@ -66,7 +66,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
             state.answer(call.id, Ok(()));
         }
         Ok(mut record) => {
-            if let Some(record) = record.as_mut().filter(|_| is_start) {
+            if is_start && let Some(record) = &mut record {
                 state.claims.table.keep_names(record);
             }
             if is_deletion {
@@ -79,14 +79,17 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
 
 /// The record that makes room for a new stack at the limit: one that only has the images of a deleted stack.
 fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
-    let (top, _) = name.split_once('/').filter(|_| table.get(name).is_none())?;
+    let (top, _) = name.split_once('/')?;
+    if table.get(name).is_some() {
+        return None;
+    }
     let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
     siblings().nth(MAX_NESTED_STACKS - 1)?;
     siblings()
         .filter(|record| is_evictable(record))
         // A stack that was deleted a moment ago may be about to return.
-        .min_by(|one, other| deletion_time(one).total_cmp(&deletion_time(other)))
-        .map(|one| one.name.clone())
+        .min_by(|left, right| deletion_time(left).total_cmp(&deletion_time(right)))
+        .map(|record| record.name.clone())
 }
 
 fn is_evictable(record: &StackRecord) -> bool {
@@ -168,7 +171,7 @@ fn decide(
     let time = now.as_secs_f64();
     let expires = (now + LEASE_TIME).as_secs_f64();
     record.lease = Some(match (record.lease.take(), &change) {
-        (Some(own), _) if own.id == id => Lease { expires, ..own },
+        (Some(lease), _) if lease.id == id => Lease { expires, ..lease },
         (Some(other), StackChange::Acquire) if other.expires > time => {
             return Err(CallError::Conflict(format!("{} is changing the stack {name}", other.user)));
         }
@@ -222,8 +225,8 @@ fn decide(
         return Ok(None);
     }
     // The other fields have limits of their own.
-    let of_client = (&record.origin, &record.settings, &record.lease, &record.last_result);
-    if serde_json::to_vec(&of_client).is_ok_and(|json| json.len() > MAX_RECORD_BYTES) {
+    let client_fields = (&record.origin, &record.settings, &record.lease, &record.last_result);
+    if serde_json::to_vec(&client_fields).is_ok_and(|json| json.len() > MAX_RECORD_BYTES) {
         return Err(CallError::Invalid(format!(
             "the record of a stack is limited to {MAX_RECORD_BYTES} bytes"
         )));
@@ -299,8 +302,10 @@ mod tests {
         }
         assert!(send(table, 31.0, "ben", StackChange::Delete(["/shop/data".to_owned()].into())));
         let record = table.get("shop").unwrap();
-        let history: Vec<_> =
-            record.history().map(|one| format!("{} {} {}", one.user, one.commit, one.message)).collect();
+        let history: Vec<_> = record
+            .history()
+            .map(|entry| format!("{} {} {}", entry.user, entry.commit, entry.message))
+            .collect();
         assert_eq!(history[..3], ["ben  deleted", "user24 0000024 applied", "user23 0000023 not finished"]);
         assert_eq!(history[19..], ["user6 0000006 applied"]);
         assert_eq!(record.last_result, None);

@@ -95,7 +95,7 @@ impl State {
         let state = update.state;
         let mut status = task_status(self.now.wall, framework, task, update);
         status.unreachable_time =
-            task.unreachable_since.filter(|_| state == TaskState::Unreachable).map(time_info);
+            if state == TaskState::Unreachable { task.unreachable_since.map(time_info) } else { None };
         let before = task.latest_state;
         let known = task.sent_state.is_terminal();
         task.latest_state = state.seen_by(framework.partition_aware());

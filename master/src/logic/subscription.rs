@@ -96,9 +96,9 @@ pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     Ok(roles)
 }
 
-fn suppressed_roles(own: &[Role], names: &[String]) -> Result<Vec<Role>, String> {
+fn suppressed_roles(roles: &[Role], names: &[String]) -> Result<Vec<Role>, String> {
     let find = |name: &String| {
-        let role = own.iter().find(|role| role.as_str() == name).cloned();
+        let role = roles.iter().find(|role| role.as_str() == name).cloned();
         role.ok_or_else(|| {
             format!("Suppressed role '{}' is not contained in the list of roles", name.escape_default())
         })

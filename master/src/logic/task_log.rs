@@ -97,7 +97,12 @@ mod tests {
         let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
         state.step(Moment::ZERO, Event::Elected(Box::default()), &mut Vec::new());
         state.now = Moment::ZERO.after(WINDOW);
-        let admitted = (0..1000).filter(|_| state.admit_line(KILLS)).count();
+        let mut admitted = 0;
+        for _ in 0..1000 {
+            if state.admit_line(KILLS) {
+                admitted += 1;
+            }
+        }
         assert_eq!(admitted, 100);
         assert_eq!(state.task_log.omitted, [(KILLS, 900)].into());
         let next = state.now.after(WINDOW);

@@ -27,7 +27,9 @@ impl TeamDisk {
     fn remove(&mut self, agent: &AgentId) {
         for (team, bytes) in self.reports.remove(agent).unwrap_or_default() {
             let rest = self.totals.remove(&team).unwrap_or(0).saturating_sub(bytes);
-            self.totals.extend((rest > 0).then_some((team, rest)));
+            if rest > 0 {
+                self.totals.insert(team, rest);
+            }
         }
     }
 

@@ -67,9 +67,10 @@ pub(super) fn check_frameworks(
     }
     for (team, wanted) in added {
         let count = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
-        let own = state.frameworks.named_in(&valid.info).map_or(0, |row| count(row));
+        let existing = state.frameworks.named_in(&valid.info).map_or(0, |row| count(row));
         let rows = state.frameworks.values().filter(|row| count(row) > 0 && state.is_team_framework(row));
-        if wanted > own && rows.map(|row| count(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + own {
+        if wanted > existing && rows.map(|row| count(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + existing
+        {
             return Err(format!(
                 "The members of {team} may have at most {MAX_FRAMEWORKS} frameworks, counted once for each role. Wait \
                  for some to finish, or tear them down; tepui frameworks lists them"
@@ -85,8 +86,9 @@ pub(super) fn check_reservation_count(agent: &Agent, steps: &[Conversion]) -> Re
     let Ok(total) = agent.total.converted(steps) else { return Ok(()) };
     for team in reserved_roles(steps).iter().map(team_of) {
         let sizes = |total: &Resources| -> Vec<usize> {
-            let own = total.iter().filter(|it| it.is_checkpointed() && it.reserved_for().is_within(&team));
-            own.map(|resource| resource.to_wire().encoded_len()).collect()
+            let reserved =
+                total.iter().filter(|it| it.is_checkpointed() && it.reserved_for().is_within(&team));
+            reserved.map(|resource| resource.to_wire().encoded_len()).collect()
         };
         let before = sizes(&agent.total);
         let after = sizes(&total);

@@ -65,7 +65,10 @@ fn mark_next(state: &mut State, interval: Duration) {
         agent_removal::mark_unreachable(state, &agent);
     }
     let waiting = &mut state.liveness.unreachable_queue;
-    if let Some(next) = waiting.next.filter(|_| !waiting.queue.is_empty() && !waiting.timer) {
+    if !waiting.queue.is_empty()
+        && !waiting.timer
+        && let Some(next) = waiting.next
+    {
         waiting.timer = true;
         state.timers.set(next, Timer::Removal);
     }

@@ -71,7 +71,7 @@ fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: Framewo
 /// Rescinds offers for roles that the framework no longer has, as Mesos does.
 fn rescind_of_roles(state: &mut State, id: &FrameworkId, roles: &[Role]) {
     let all = state.offers.ids_of(id);
-    let of_role = |offer: &OfferId| state.offers.get(offer).is_some_and(|row| roles.contains(&row.role));
-    let gone: Vec<OfferId> = all.into_iter().filter(of_role).collect();
+    let is_for_roles = |offer: &OfferId| state.offers.get(offer).is_some_and(|row| roles.contains(&row.role));
+    let gone: Vec<OfferId> = all.into_iter().filter(is_for_roles).collect();
     gone.iter().for_each(|offer| offers::rescind(state, offer));
 }

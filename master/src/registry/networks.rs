@@ -35,7 +35,7 @@ fn network_json(name: &str, network: &Network) -> Value {
 }
 
 fn texts<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
-    all.into_iter().map(|one| one.to_string()).collect()
+    all.into_iter().map(|value| value.to_string()).collect()
 }
 
 /// Reads the networks of an export. Exports of earlier versions have none.
@@ -79,8 +79,8 @@ fn member(entry: &Value) -> Result<(AgentId, NetworkMember), String> {
 
 /// Parses a list of addresses or ranges.
 fn parsed<T: std::str::FromStr, C: FromIterator<T>>(list: &Value) -> Result<C, String> {
-    let parse = |one: &Value| {
-        let text = one.as_str().unwrap_or_default();
+    let parse = |element: &Value| {
+        let text = element.as_str().unwrap_or_default();
         text.parse::<T>().map_err(|_| format!("'{}' is not a valid address or range", text.escape_default()))
     };
     list.as_array().into_iter().flatten().map(parse).collect()

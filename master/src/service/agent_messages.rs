@@ -79,9 +79,9 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
 /// An agent's list of named volumes without the invalid ones.
 pub(super) fn valid_volumes(mut held: link::HeldVolumes) -> Box<link::HeldVolumes> {
     held.volumes.truncate(MAX_VOLUMES);
-    held.volumes.retain(|one| {
-        let has_path = one.path.starts_with('/') && one.path.parse::<VolumePath>().is_ok();
-        has_path && (one.id.is_empty() || is_volume_id(&one.id))
+    held.volumes.retain(|volume| {
+        let has_path = volume.path.starts_with('/') && volume.path.parse::<VolumePath>().is_ok();
+        has_path && (volume.id.is_empty() || is_volume_id(&volume.id))
     });
     Box::new(held)
 }

@@ -83,7 +83,7 @@ fn cluster_target(view: &View, now: u64) -> Option<ClusterTarget> {
 /// Finds the backups that are newer than a restored registry, and carries out purges.
 async fn tidy(transfers: Transfers, agent: String, needs_scan: bool, purges: Vec<DuePurge>) {
     let run = async |volume: VolumeRef, step: Step| {
-        transfers.clone().follow(transfers.own(&agent, volume, "tidy", step), Vec::new()).await
+        transfers.clone().follow(transfers.new_transfer(&agent, volume, "tidy", step), Vec::new()).await
     };
     let mut has_failed = needs_scan && !run(VolumeRef::default(), Step::Scan).await;
     for purge in purges {
@@ -129,7 +129,7 @@ fn due(
             && busy.insert(agent.clone())
         {
             busy.insert(volume.repository());
-            jobs.push((transfers.own(agent, volume.clone(), "maintain", step), Vec::new()));
+            jobs.push((transfers.new_transfer(agent, volume.clone(), "maintain", step), Vec::new()));
         }
     }
     let sources = table.sources(view.agents.values().map(|row| &**row));
@@ -137,7 +137,7 @@ fn due(
         let volume = &source.member.volume;
         if !busy.contains(&volume.repository()) && busy.insert(source.agent.clone()) {
             jobs.push((
-                transfers.own(&source.agent, volume.clone(), SCHEDULED_JOB, Step::Backup),
+                transfers.new_transfer(&source.agent, volume.clone(), SCHEDULED_JOB, Step::Backup),
                 source.group(&sources),
             ));
         }

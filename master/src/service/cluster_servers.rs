@@ -73,11 +73,12 @@ pub(super) async fn report(
         });
         // This can't fail: the sender belongs to the handle.
         let _ = isolates.await.is_ok();
-        let own = background::spawn_blocking(serving::address::own_addresses).await.unwrap_or_default();
+        let local_addresses =
+            background::spawn_blocking(serving::address::own_addresses).await.unwrap_or_default();
         if let Some(mut hosts) = find_hosts(&about, session.as_ref()).await {
-            hosts.extend(&own);
+            hosts.extend(&local_addresses);
             let gateways = ingress.borrow_and_update().iter().map(|ports| (**ports).clone()).collect();
-            let servers = ClusterServers { hosts, own, gateways };
+            let servers = ClusterServers { hosts, local_addresses, gateways };
             if reported.as_ref() != Some(&servers) {
                 reported = Some(servers.clone());
                 // It fails only when the master stops.

@@ -382,7 +382,9 @@ impl EventLoop {
     }
 
     fn view(&mut self) -> Arc<SharedView> {
-        if let Some(view) = self.view.as_ref().filter(|_| !self.is_view_old) {
+        if !self.is_view_old
+            && let Some(view) = &self.view
+        {
             return view.clone();
         }
         self.is_view_old = false;
@@ -429,7 +431,7 @@ impl EventLoop {
 
     fn send_grants(&mut self, link: LinkId) {
         let is_wanted = self.links.get(&link).is_some_and(|agent| agent.features.has_grants);
-        if let Some((_, message)) = self.grants.as_ref().filter(|_| is_wanted) {
+        if is_wanted && let Some((_, message)) = &self.grants {
             self.send_to_agent(link, from_master::Body::Grants(message.clone()));
         }
     }

@@ -114,7 +114,7 @@ pub struct AgentAuthenticator {
     requires_credentials: bool,
     guard: Arc<RequestGuard>,
     /// Credentials that are valid for agents only, if any.
-    own: Option<Authenticator>,
+    agent_credentials: Option<Authenticator>,
     links: LinkWatch,
 }
 
@@ -122,22 +122,24 @@ impl AgentAuthenticator {
     pub fn of(config: &Config, guard: Arc<RequestGuard>) -> Result<AgentAuthenticator, GuardError> {
         let requires_certificate = config.tls.as_ref().is_some_and(|tls| tls.require_agent_cert);
         let accepts_certificates = config.tls.as_ref().is_some_and(TlsSettings::has_ca);
-        let own = config.agent_credentials.clone();
-        let own = own.map(|path| Authenticator::load(Some(("agent_credentials", path)), None)).transpose()?;
+        let credentials_file = config.agent_credentials.clone();
+        let agent_credentials = credentials_file
+            .map(|path| Authenticator::load(Some(("agent_credentials", path)), None))
+            .transpose()?;
         let requires_credentials = config.authenticate_agents;
         Ok(AgentAuthenticator {
             requires_certificate,
             accepts_certificates,
             requires_credentials,
             guard,
-            own,
+            agent_credentials,
             links: LinkWatch::default(),
         })
     }
 
     /// Reloads the agents' own credentials whenever their file changes. Never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
-        await_optional(self.own.as_ref().map(Authenticator::watch_files))
+        await_optional(self.agent_credentials.as_ref().map(Authenticator::watch_files))
     }
 
     /// Closes the links of agents that lose their right. Never returns.
@@ -150,7 +152,7 @@ impl AgentAuthenticator {
     }
 
     fn authenticator(&self) -> &Authenticator {
-        self.own.as_ref().unwrap_or_else(|| self.guard.authenticator())
+        self.agent_credentials.as_ref().unwrap_or_else(|| self.guard.authenticator())
     }
 
     /// Authenticates an agent. Mesos: if an agent sends credentials, they are verified even if none are required.
@@ -162,7 +164,7 @@ impl AgentAuthenticator {
         }
         let principal = self.login(headers)?;
         Ok(PeerAuthentication {
-            has_agent_credentials: self.own.is_some() && principal.is_some(),
+            has_agent_credentials: self.agent_credentials.is_some() && principal.is_some(),
             has_host_certificate: false,
             identity: Identity { principal, names: Vec::new() },
             by_credentials: self.authenticator().has_logins(),
@@ -239,8 +241,10 @@ impl LinkServer {
             shares_images: request.headers().contains_key(link::IMAGE_SHARING),
         };
         let has_heartbeats = request.headers().contains_key(link::HEARTBEATS);
-        let credentials = request.headers().get(AUTHORIZATION).filter(|_| proof.identity.principal.is_some());
-        let credentials = credentials.and_then(|header| header.to_str().ok()).map(str::to_owned);
+        let credentials = match request.headers().get(AUTHORIZATION) {
+            Some(header) if proof.identity.principal.is_some() => header.to_str().ok().map(str::to_owned),
+            _ => None,
+        };
         let mut incoming = LinkReader::new(request.into_body());
         let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.first(&self.large_registrations))
             .await
@@ -321,7 +325,7 @@ async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration
     }
     let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname.as_str(), 0))).await;
     let mut found = found.into_iter().flatten().flatten();
-    found.any(|one| one.ip().to_canonical() == address.ip().to_canonical())
+    found.any(|resolved| resolved.ip().to_canonical() == address.ip().to_canonical())
 }
 
 /// Checks a registration by the ACL file. Mesos: an agent's static reservations need `reserve_resources`.

@@ -214,7 +214,7 @@ impl Driver {
         let pages = Box::pin(tunnels.fetch(handle, AgentId::from(agent), &["/trash"])).await?;
         let page = pages.into_iter().flatten().next().ok_or(TransferError::TooOld)?;
         let trash: Trash = serde_json::from_slice(&page).map_err(refused)?;
-        Ok(trash.volumes.iter().any(|one| one.id == entry && one.is_restored))
+        Ok(trash.volumes.iter().any(|volume| volume.id == entry && volume.is_restored))
     }
 
     async fn chunk(

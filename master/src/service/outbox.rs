@@ -355,18 +355,18 @@ mod tests {
     #[test]
     fn items_that_grow_in_the_queue_count_with_their_new_size() {
         let budget = budget(5000, 1 << 20, Duration::from_secs(60));
-        let (one, other) = (outbox(&budget), outbox(&budget));
+        let (first, second) = (outbox(&budget), outbox(&budget));
         let size = Arc::new(AtomicUsize::new(100));
-        assert_eq!(one.0.push(Growing(size.clone())), Ok(()));
-        assert_eq!(other.0.push(Growing(Arc::default())), Ok(()));
+        assert_eq!(first.0.push(Growing(size.clone())), Ok(()));
+        assert_eq!(second.0.push(Growing(Arc::default())), Ok(()));
         size.store(6000, Ordering::Relaxed);
         budget.growth().add(5900);
-        assert_eq!(one.0.push(Growing(Arc::default())), Err(Full));
+        assert_eq!(first.0.push(Growing(Arc::default())), Err(Full));
         assert!(budget.queued.load(Ordering::Relaxed) > 6000);
         // This outbox contains no item that grew. It is measured once because of the others.
-        assert_eq!(other.0.push(Growing(Arc::default())), Ok(()));
-        assert_eq!(lock(&other.0.0.queue).grown, 5900);
-        drop((one, other));
+        assert_eq!(second.0.push(Growing(Arc::default())), Ok(()));
+        assert_eq!(lock(&second.0.0.queue).grown, 5900);
+        drop((first, second));
         assert_eq!(budget.queued.load(Ordering::Relaxed), 0);
     }
 

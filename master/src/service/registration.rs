@@ -81,10 +81,10 @@ pub fn certificate_names(
 
 /// Replaces a loopback address, which is useless for other hosts and the same on each of them, with the address that
 /// the agent connects `from`, unless that belongs to this host.
-pub fn locate(registration: &mut AgentRegistration, from: IpAddr, own: impl Fn(IpAddr) -> bool) {
+pub fn locate(registration: &mut AgentRegistration, from: IpAddr, is_local: impl Fn(IpAddr) -> bool) {
     let Ok(reported) = registration.address.parse::<SocketAddr>() else { return };
     let from = from.to_canonical();
-    if !(reported.ip().is_loopback() || reported.ip().is_unspecified()) || own(from) {
+    if !(reported.ip().is_loopback() || reported.ip().is_unspecified()) || is_local(from) {
         return;
     }
     registration.address = SocketAddr::new(from, reported.port()).to_string();
@@ -122,8 +122,8 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
     })?;
     let launches = launch_ids(message.launch_ids);
     let tasks = tasks.iter().zip(launches).map(|(task, launch)| {
-        let (own, info) = decode_task(task)?;
-        reported(own, launch, &id).map(|task| ReportedTask { info, ..task })
+        let (instance_fields, info) = decode_task(task)?;
+        reported(instance_fields, launch, &id).map(|task| ReportedTask { info, ..task })
     });
     let report = AgentReport {
         registration,
@@ -327,8 +327,8 @@ mod tests {
             };
             let mut registration =
                 parse(&FromAgent::from(register).encode_to_vec()).unwrap().report.registration;
-            let own = |ip: IpAddr| ip.is_loopback() || ip.to_string() == "10.0.0.1";
-            locate(&mut registration, from.parse().unwrap(), own);
+            let is_local = |ip: IpAddr| ip.is_loopback() || ip.to_string() == "10.0.0.1";
+            locate(&mut registration, from.parse().unwrap(), is_local);
             format!("{} {}", registration.address, registration.info.hostname)
         };
         for (address, hostname, from, expected) in [

@@ -145,10 +145,14 @@ impl RegistryStore {
         changes.extend(registry_claims::changes(operations, &state.claims));
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
-        changes.extend(has_grants.then(|| registry_grants::change(&state.grants)));
+        if has_grants {
+            changes.push(registry_grants::change(&state.grants));
+        }
         let has_roles =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::ChangeRoles(_)));
-        changes.extend(has_roles.then(|| registry_roles::change_of(&state.roles)));
+        if has_roles {
+            changes.push(registry_roles::change_of(&state.roles));
+        }
         Ok(self.store.write(changes).await?)
     }
 
@@ -219,7 +223,11 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
         owner: state.owners.get(agent).map(|owner| (**owner).clone()),
         hostname: lost.and_then(|lost| text(&lost.hostname)),
         address: lost.and_then(|lost| text(&lost.address)),
-        deactivation: state.maintenance.deactivated.get(agent).map(|one| one.as_ref().into()),
+        deactivation: state
+            .maintenance
+            .deactivated
+            .get(agent)
+            .map(|deactivation| deactivation.as_ref().into()),
         ..Record::default()
     };
     record_change(agent.to_string(), (record != Record::default()).then_some(record))

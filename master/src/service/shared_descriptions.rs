@@ -16,7 +16,7 @@ const REREGISTER: u32 = 2;
 const TASKS: u32 = 7;
 const NAME: u32 = 1;
 /// The fields of `Task` that belong to one instance: its ids, states, resources and statuses.
-const OWN_FIELDS: [u32; 8] = [2, 3, 5, 6, 7, 8, 9, 10];
+const INSTANCE_FIELDS: [u32; 8] = [2, 3, 5, 6, 7, 8, 9, 10];
 
 /// Number of descriptions that each thread remembers, and the largest size of one.
 const SLOTS: usize = 1024;
@@ -54,22 +54,22 @@ pub(crate) fn decode_first(mut bytes: &[u8]) -> Result<(Option<Body>, Vec<&[u8]>
     Ok((envelope.body, tasks))
 }
 
-/// Decodes a task in two parts: its [`OWN_FIELDS`], and its description without secrets.
+/// Decodes a task in two parts: its [`INSTANCE_FIELDS`], and its description without secrets.
 pub(crate) fn decode_task(mut bytes: &[u8]) -> Result<(v1::Task, Arc<v1::Task>), DecodeError> {
-    let (mut own, mut name) = (v1::Task::default(), &[][..]);
+    let (mut instance_fields, mut name) = (v1::Task::default(), &[][..]);
     // Decoding would reserve room for four.
-    own.statuses.reserve_exact(1);
+    instance_fields.statuses.reserve_exact(1);
     let mut described = Vec::with_capacity(bytes.len());
     while !bytes.is_empty() {
         let field = Field::next(&mut bytes)?;
-        if OWN_FIELDS.contains(&field.number) {
-            own.merge(field.whole)?;
+        if INSTANCE_FIELDS.contains(&field.number) {
+            instance_fields.merge(field.whole)?;
         } else {
             described.extend_from_slice(field.whole);
             name = if field.number == NAME { field.whole } else { name };
         }
     }
-    Ok((own, description(name, described)?))
+    Ok((instance_fields, description(name, described)?))
 }
 
 /// Returns the description of an earlier task with the same bytes, or else decodes them.

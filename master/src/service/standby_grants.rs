@@ -32,7 +32,8 @@ impl StandbyGrants {
             return AccessPolicy { acls, ..AccessPolicy::default() };
         }
         let (tried, known) = &mut *self.0.lock().await;
-        if let Some(url) = config.zk.as_ref().filter(|_| config.registry == RegistryBackend::Ensemble)
+        if config.registry == RegistryBackend::Ensemble
+            && let Some(url) = &config.zk
             && tried.is_none_or(|at| at.elapsed() > MAX_AGE)
         {
             if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await {

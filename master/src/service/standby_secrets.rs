@@ -26,9 +26,10 @@ pub(super) async fn watch_key(
     metrics: Arc<ServiceMetrics>,
 ) {
     let config = &about.config;
-    let Some(url) = config.zk.as_ref().filter(|_| config.registry == RegistryBackend::Ensemble) else {
+    if config.registry != RegistryBackend::Ensemble {
         return;
-    };
+    }
+    let Some(url) = &config.zk else { return };
     tokio::time::sleep(START_DELAY).await;
     loop {
         let is_leading = *leading.borrow();
@@ -40,11 +41,14 @@ pub(super) async fn watch_key(
             let missing: Vec<&String> =
                 key_ids.filter(|id| keys.as_ref().is_none_or(|keys| !keys.has(id))).collect();
             let before = metrics.set_unreadable_secrets(missing.len());
-            if let Some(needed) = missing.first().filter(|_| before != missing.len()) {
-                let own = keys.map_or_else(|| "no key".to_owned(), |keys| format!("the key {}", keys.ids()));
+            if before != missing.len()
+                && let Some(needed) = missing.first()
+            {
+                let available =
+                    keys.map_or_else(|| "no key".to_owned(), |keys| format!("the key {}", keys.ids()));
                 tracing::error!(
-                    "this standby master can't read {} secrets: they need the key {needed}, and it has {own}. If it is \
-                     elected, tasks with secrets can't start; give it the leader's --secrets_key_file",
+                    "this standby master can't read {} secrets: they need the key {needed}, and it has {available}. \
+                     If it is elected, tasks with secrets can't start; give it the leader's --secrets_key_file",
                     missing.len()
                 );
             }

@@ -98,7 +98,7 @@ pub struct Transfers {
 
 impl Transfers {
     /// A request of the master itself.
-    pub(super) fn own(&self, agent: &str, volume: VolumeRef, job: &str, step: Step) -> Transfer {
+    pub(super) fn new_transfer(&self, agent: &str, volume: VolumeRef, job: &str, step: Step) -> Transfer {
         let request = clock::now().wall.micros().unsigned_abs();
         Transfer { agent_id: agent.to_owned(), volume, job: job.to_owned(), request, step, max_pause: None }
     }
@@ -140,7 +140,7 @@ impl Transfers {
         target: &Target,
         creates_root: bool,
     ) -> Result<()> {
-        let mut transfer = self.own(agent, volume, "", Step::Prepare { creates_root });
+        let mut transfer = self.new_transfer(agent, volume, "", Step::Prepare { creates_root });
         // It must not join the test of another target.
         transfer.job = format!("prepare-{}", transfer.request);
         self.complete(transfer, Some(target.clone())).await
@@ -197,9 +197,10 @@ impl Transfers {
         let view = self.handle.view().await?;
         let agent = view.agents.get(transfer.agent_id.as_str()).ok_or(TunnelError::Away)?;
         let sources = view.volumes.sources(std::iter::once(&**agent));
-        let own =
-            sources.iter().find(|one| one.agent == transfer.agent_id && one.member.volume == transfer.volume);
-        Ok(own
+        let source = sources
+            .iter()
+            .find(|source| source.agent == transfer.agent_id && source.member.volume == transfer.volume);
+        Ok(source
             .ok_or_else(|| refused(format!("the agent has no volume {}", transfer.volume)))?
             .group(&sources))
     }
@@ -308,7 +309,9 @@ impl Transfers {
         let Some(new) = new else { return };
         let volume = VolumeRef { role: new.role().to_owned(), name: new.path.clone() };
         let step = Step::Succeed { id: new.id.clone(), replaces: new.replaces.clone() };
-        if let Err(error) = self.complete(self.own(&new.agent_id, volume, "succeed", step), None).await {
+        if let Err(error) =
+            self.complete(self.new_transfer(&new.agent_id, volume, "succeed", step), None).await
+        {
             tracing::warn!(volume = new.path, "failed to mark the new copy of a volume: {error}");
         }
     }
@@ -332,7 +335,12 @@ impl Transfers {
                 let name = resource.volume_id().unwrap_or_default().to_owned();
                 let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
                 if row.link.is_some() && due.contains(&volume) {
-                    orders.push(self.set_seal(self.own(row.facts.id.as_str(), volume, "seal", Step::Seal)));
+                    orders.push(self.set_seal(self.new_transfer(
+                        row.facts.id.as_str(),
+                        volume,
+                        "seal",
+                        Step::Seal,
+                    )));
                 }
             }
         }
@@ -354,7 +362,7 @@ impl Transfers {
         for (agent, copies) in view.volumes.outdated.iter() {
             for (path, id) in copies.iter().filter(|(path, _)| only.is_none_or(|only| only == path)) {
                 let Ok(path) = path.parse() else { continue };
-                orders.push(self.own(
+                orders.push(self.new_transfer(
                     agent.as_str(),
                     VolumeRef::named(&path),
                     "retire",

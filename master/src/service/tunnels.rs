@@ -126,8 +126,11 @@ impl Tunnels {
                 }
                 Err(error) => error,
             };
+            if !was_idle {
+                return Err(TunnelError::Broken);
+            }
             // The agent may have closed an idle tunnel before it got the request.
-            request = error.take_message().filter(|_| was_idle).ok_or(TunnelError::Broken)?;
+            request = error.take_message().ok_or(TunnelError::Broken)?;
         }
     }
 

@@ -20,7 +20,7 @@ use crate::config::Config;
 
 /// The value of a field of each element of a list.
 fn each(page: &Value, list: &str, field: &str) -> Vec<Value> {
-    page[list].as_array().unwrap().iter().map(|one| one[field].clone()).collect()
+    page[list].as_array().unwrap().iter().map(|element| element[field].clone()).collect()
 }
 
 /// http.md 5: empty lists are included.
@@ -69,8 +69,8 @@ async fn endpoints_list_connected_and_disconnected_agents() {
     assert_eq!(each(&page, "slaves", "pid"), ["slave(1)@127.0.0.1:5051", "slave(1)@127.0.0.2:5051"]);
     // A disconnected agent was not deactivated by an operator.
     assert_eq!(each(&page, "slaves", "deactivated"), [false, false]);
-    let one = get(to, &format!("/master/slaves?slave_id={second}")).await.json();
-    assert_eq!(each(&one, "slaves", "id"), [second.as_str()]);
+    let filtered = get(to, &format!("/master/slaves?slave_id={second}")).await.json();
+    assert_eq!(each(&filtered, "slaves", "id"), [second.as_str()]);
     let state = get(to, "/state").await.json();
     assert_eq!((&state["activated_slaves"], &state["deactivated_slaves"]), (&json!(1), &json!(1)));
     let agents = post_json(to, "/api/v1", r#"{"type":"GET_AGENTS"}"#).await.json();
@@ -138,12 +138,12 @@ async fn roles_include_the_resources_of_subroles() {
     let mut scheduler = Scheduler::subscribed(to, ContentType::Json, of_roles("one", &["eng/dev"])).await;
     let offer = scheduler.offers().await.remove(0);
     let mut cpus = offer.resources.iter().filter(|resource| resource.name == "cpus").cloned();
-    let (mut one, mut other) = (cpus.next().unwrap(), cpus.next().unwrap());
-    for part in [&mut one, &mut other] {
+    let (mut first, mut second) = (cpus.next().unwrap(), cpus.next().unwrap());
+    for part in [&mut first, &mut second] {
         part.scalar = Some(v1::value::Scalar { value: 0.5 });
     }
     // Uses half a CPU of the reserved ones and an unreserved one; both parts of the memory stay.
-    scheduler.launch(&offer, task("T", &offer, vec![one, other, part(&offer, "mem", 32.0)])).await;
+    scheduler.launch(&offer, task("T", &offer, vec![first, second, part(&offer, "mem", 32.0)])).await;
     agent.run_task().await;
     let page = get(to, "/roles").await.json();
     assert_eq!(each(&page, "roles", "name"), ["eng", "eng/dev", "eng/ops"]);
@@ -184,7 +184,7 @@ async fn regions_and_zones_are_published() {
     });
     let master = start(config).await;
     let to = master.address();
-    let of_zone = |zone: &str| {
+    let register_in_zone = |zone: &str| {
         let mut hello = agent::register("a1");
         hello.agent.as_mut().unwrap().domain = Some(domain(zone));
         hello
@@ -193,7 +193,7 @@ async fn regions_and_zones_are_published() {
     let message = refused.message().await.unwrap().body;
     let Some(link::from_master::Body::Refused(why)) = message else { panic!("{message:?}") };
     assert!(why.message.contains("--require_agent_domain"), "{}", why.message);
-    let _agent = Agent::registered(to, of_zone("z2")).await;
+    let _agent = Agent::registered(to, register_in_zone("z2")).await;
     let zone = |value: &Value| value["fault_domain"]["zone"]["name"].clone();
     let state = get(to, "/state").await.json();
     assert_eq!([zone(&state["domain"]), zone(&state["leader_info"]["domain"])], ["z1", "z1"]);

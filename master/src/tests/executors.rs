@@ -21,7 +21,7 @@ fn executor(scheduler: &Scheduler, kind: ExecutorType, resources: Vec<v1::Resour
         r#type: Some(kind.into()),
         executor_id: v1::ExecutorId { value: "E".to_owned() },
         framework_id: scheduler.framework.clone(),
-        command: Some(command).filter(|_| kind == ExecutorType::Custom),
+        command: (kind == ExecutorType::Custom).then_some(command),
         resources,
         ..Default::default()
     }

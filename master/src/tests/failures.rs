@@ -166,7 +166,7 @@ async fn startup_failures_include_a_reason() {
 /// Leader election whose results the test sets.
 struct Contest {
     leader: watch::Sender<Option<Leader>>,
-    own: watch::Sender<Leadership>,
+    leadership: watch::Sender<Leadership>,
 }
 
 impl LeaderDetector for Contest {
@@ -176,29 +176,30 @@ impl LeaderDetector for Contest {
 }
 
 impl LeaderContender for Contest {
-    fn contend(&self, own: CandidateInfo) -> watch::Receiver<Leadership> {
+    fn contend(&self, candidate: CandidateInfo) -> watch::Receiver<Leadership> {
         // Mesos: detectors of other processes read a MasterInfo in JSON.
-        let info: serde_json::Value = serde_json::from_str(&own.info).unwrap();
-        assert_eq!(info["address"]["port"], own.leader.address.port);
+        let info: serde_json::Value = serde_json::from_str(&candidate.info).unwrap();
+        assert_eq!(info["address"]["port"], candidate.leader.address.port);
         assert_eq!(
             info["pid"],
-            format!("master@{}:{}", info["address"]["ip"].as_str().unwrap(), own.leader.address.port)
+            format!("master@{}:{}", info["address"]["ip"].as_str().unwrap(), candidate.leader.address.port)
         );
-        self.own.subscribe()
+        self.leadership.subscribe()
     }
 }
 
 impl Contest {
     fn new() -> std::sync::Arc<Contest> {
-        let (leader, own) = (watch::Sender::new(None), watch::Sender::new(Leadership::Standby));
-        std::sync::Arc::new(Contest { leader, own })
+        let leader = watch::Sender::new(None);
+        let leadership = watch::Sender::new(Leadership::Standby);
+        std::sync::Arc::new(Contest { leader, leadership })
     }
 
     /// Makes the master the leader, until the returned lease is ended.
     fn elect(&self) -> Lease {
         let lease = Lease::endless();
         let term = LeaderTerm { lease: lease.clone(), session: None };
-        self.own.send_replace(Leadership::Leading(Box::new(term)));
+        self.leadership.send_replace(Leadership::Leading(Box::new(term)));
         lease
     }
 }
@@ -262,7 +263,7 @@ async fn standby_masters_redirect_clients_and_a_lost_leadership_ends_all_streams
     let epoch = agent.epoch;
     // The state of a leader ends with its leadership.
     lease.end();
-    contest.own.send_replace(Leadership::Standby);
+    contest.leadership.send_replace(Leadership::Standby);
     while with_timeout(agent.message()).await.is_some() {}
     while with_timeout(scheduler.event()).await.is_some() {}
     while get(to, "/state").await.status != StatusCode::SERVICE_UNAVAILABLE {}

@@ -127,8 +127,10 @@ async fn ids(to: SocketAddr, query: &str) -> String {
 async fn tasks_are_filtered_sorted_and_paginated() {
     let (master, mut agent, mut scheduler, offer) = Box::pin(populated()).await;
     let to = master.address();
-    let one = |id: &str| task(id, &offer, vec![part(&offer, "cpus", 0.5), part(&offer, "mem", 32.0)]);
-    scheduler.launch_all(&offer, vec![one("early"), one("late"), one("no-status")]).await;
+    let small_task = |id: &str| task(id, &offer, vec![part(&offer, "cpus", 0.5), part(&offer, "mem", 32.0)]);
+    scheduler
+        .launch_all(&offer, vec![small_task("early"), small_task("late"), small_task("no-status")])
+        .await;
     let (early, late) = (agent.run_task().await, agent.run_task().await);
     // Tasks are sorted by the time of their first status, not of the latest.
     let updates = [&early, &late, &early].into_iter().zip([

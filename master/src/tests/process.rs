@@ -55,16 +55,20 @@ async fn metrics_use_mesos_keys() {
     let at = page["tepui/loop/longest_at_secs"].as_f64().unwrap();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
     assert!(began <= at && at <= now, "{began} <= {at} <= {now}");
-    let own = |rest: &str| page[format!("master/frameworks/test/{framework}/{rest}")].clone();
+    let framework_metric = |rest: &str| page[format!("master/frameworks/test/{framework}/{rest}")].clone();
     assert_eq!(
-        (own("offers/sent"), own("calls/subscribe"), own("events/offers")),
+        (
+            framework_metric("offers/sent"),
+            framework_metric("calls/subscribe"),
+            framework_metric("events/offers")
+        ),
         (1.0.into(), 1.0.into(), 1.0.into())
     );
     let call = r#"{"type":"GET_METRICS","get_metrics":{}}"#;
     let metrics = post_json(to, "/api/v1", call).await.json();
     let metrics = metrics["get_metrics"]["metrics"].as_array().unwrap().clone();
     assert_eq!(metrics.len(), page.as_object().unwrap().len());
-    assert!(metrics.iter().any(|one| one["name"] == "master/elected" && one["value"] == 1.0));
+    assert!(metrics.iter().any(|metric| metric["name"] == "master/elected" && metric["value"] == 1.0));
     master.stop().await.unwrap();
 }
 

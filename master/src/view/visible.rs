@@ -133,12 +133,12 @@ impl View {
         self.hide_executors(&mut view, visible);
         view.offers = filtered(&self.offers, |_, offer| {
             view.frameworks.contains(&offer.framework)
-                && offer.resources.iter().all(|one| visible.resource(one))
+                && offer.resources.iter().all(|resource| visible.resource(resource))
         });
         view.operations = filtered(&self.operations, |_, row| {
             let mut info = row.message.info.clone();
             let resources = model::resources::resources_of_operation(&mut info).unwrap_or_default();
-            resources.into_iter().all(|one| visible.wire_resource(one))
+            resources.into_iter().all(|resource| visible.wire_resource(resource))
         });
         view.agents = self.agents.iter().map(|(id, row)| (id.clone(), visible.agent_row(row))).collect();
         let recovered = self.recovered.iter().map(|(id, info)| {

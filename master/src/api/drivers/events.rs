@@ -244,12 +244,12 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
         SchedulerEvent::Message(message) => lock(&drivers.agents).get(&message.agent_id.value).cloned(),
         _ => None,
     };
-    let own = about.pid();
+    let master_pid = about.pid();
     let context = Context {
         framework: &(&session.framework).into(),
-        message_receiver: session.may_name_master(about.config.zk.is_some()).then_some(&own),
+        message_receiver: session.may_name_master(about.config.zk.is_some()).then_some(&master_pid),
         // Drivers only check that there is a PID.
-        agent: agent.as_deref().unwrap_or(&own),
+        agent: agent.as_deref().unwrap_or(&master_pid),
         latest_state: if let SchedulerEvent::Update(_, latest) = &event {
             latest.map(Into::into)
         } else {

@@ -60,10 +60,12 @@ pub struct Drivers {
 impl Drivers {
     pub fn load(api: Arc<Api>) -> Result<Drivers, MasterError> {
         let config = &api.about.config;
-        let credentials = config.libmesos.credentials.clone().filter(|_| config.libmesos.is_enabled);
+        let is_enabled = config.libmesos.is_enabled;
+        let credentials = if is_enabled { config.libmesos.credentials.clone() } else { None };
+        let tls = if is_enabled { config.tls.as_ref() } else { None };
         let logins = credentials.map(CramMd5Credentials::load).transpose().map_err(GuardError::Secret)?;
         Ok(Drivers {
-            connector: Connector::load(config.tls.as_ref().filter(|_| config.libmesos.is_enabled))?,
+            connector: Connector::load(tls)?,
             logins: logins.map(Arc::new),
             authentications: Mutex::default(),
             sessions: Mutex::default(),
@@ -147,9 +149,10 @@ impl Drivers {
     async fn need_leader(&self) -> Result<u64, String> {
         let api = &self.api;
         leader_readiness::wait(&api.about, &api.leading, &api.leader).await;
-        let epoch = api.handle.epoch().filter(|_| *api.leading.borrow());
-        epoch
-            .ok_or_else(|| "this master is not the leader; give the driver the masters' zk:// URL".to_owned())
+        match api.handle.epoch() {
+            Some(epoch) if *api.leading.borrow() => Ok(epoch),
+            _ => Err("this master is not the leader; give the driver the masters' zk:// URL".to_owned()),
+        }
     }
 
     fn logins(&self) -> CramMd5Credentials {
@@ -169,8 +172,12 @@ impl Drivers {
             self.warnings
                 .warn(helper, "authentication failed: the principal and secret are not in --credentials");
         }
-        let own = self.api.about.pid().replacen(PROCESS, AUTHENTICATOR, 1);
-        self.connect(helper, &own).await?.send_last(&reply.message).await.map_err(|why| why.to_string())
+        let authenticator_pid = self.api.about.pid().replacen(PROCESS, AUTHENTICATOR, 1);
+        self.connect(helper, &authenticator_pid)
+            .await?
+            .send_last(&reply.message)
+            .await
+            .map_err(|why| why.to_string())
     }
 
     async fn on_message(
@@ -276,8 +283,8 @@ impl Drivers {
         Err(reason(&refusal))
     }
 
-    async fn connect(&self, peer: &Peer, own: &str) -> Result<Link, String> {
-        self.connector.connect(peer, own).await.map_err(|why| {
+    async fn connect(&self, peer: &Peer, sender_pid: &str) -> Result<Link, String> {
+        self.connector.connect(peer, sender_pid).await.map_err(|why| {
             format!(
                 "can't connect back to the driver at {}: {why}. It must listen at the address that its messages come \
                  from; check LIBPROCESS_IP, LIBPROCESS_PORT and the firewall of its host",

@@ -47,14 +47,14 @@ impl<'a> Count<'a> {
 
 pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     let mut agents: BTreeMap<&AgentId, Count<'_>> = BTreeMap::new();
-    let mut of_frameworks: BTreeMap<&FrameworkId, Count<'_>> = BTreeMap::new();
+    let mut framework_counts: BTreeMap<&FrameworkId, Count<'_>> = BTreeMap::new();
     // Mesos: the counts include hidden tasks.
     for framework in view.whole.frameworks.values().filter(|row| view.frameworks.contains(&row.id)) {
         let live = tasks_of(&view.whole.tasks, &framework.id);
         let unreachable = tasks_of(&view.whole.unreachable_tasks, &framework.id);
         for task in live.chain(unreachable).chain(&framework.completed) {
             agents.entry(&task.agent).or_default().add(task.latest_state, task.framework.as_str());
-            of_frameworks.entry(&task.framework).or_default().add(task.latest_state, task.agent.as_str());
+            framework_counts.entry(&task.framework).or_default().add(task.latest_state, task.agent.as_str());
         }
     }
     let index = Index::of(view.whole);
@@ -67,7 +67,7 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
         o.texts("framework_ids", count.others);
     });
     o.objects("frameworks", view.frameworks.values(), |o, framework| {
-        let count = of_frameworks.remove(&framework.id).unwrap_or_default();
+        let count = framework_counts.remove(&framework.id).unwrap_or_default();
         frameworks::summary(o, framework, &index);
         count.write(o);
         o.texts("slave_ids", count.others);

@@ -34,7 +34,7 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, query: &Query) {
     };
     let offset = query.get("offset").and_then(|text| text.parse().ok()).unwrap_or(0);
     let page = tasks.into_iter().skip(offset).take(limit);
-    o.objects("tasks", page, |o, (_, one)| task(o, one));
+    o.objects("tasks", page, |o, (_, row)| task(o, row));
 }
 
 /// Compares tasks by the time of their first status. Tasks without a status come first, so last in descending order.

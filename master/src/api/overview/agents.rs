@@ -70,7 +70,8 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
     });
     registered.chain(recovered).chain(lost).map(|row| {
         let deactivation = view.deactivated.get(row.id);
-        let maintenance = deactivation.map(|one| one.drain.map_or("deactivated", |drain| drain.phase.name()));
+        let maintenance = deactivation
+            .map(|deactivation| deactivation.drain.map_or("deactivated", |drain| drain.phase.name()));
         Row { maintenance, ..row }
     })
 }
@@ -158,15 +159,21 @@ fn tasks_by_agent(view: &View) -> HashMap<&str, usize> {
 
 /// The text in which words are searched.
 fn text(row: &Row<'_>) -> String {
-    let own = [row.id, row.hostname, &row.address, row.state, row.maintenance.unwrap_or_default()].join("\n");
-    row.attributes.iter().fold(own, |text, one| format!("{text}\n{}\n{}", one.name, value(one)))
+    let fields =
+        [row.id, row.hostname, &row.address, row.state, row.maintenance.unwrap_or_default()].join("\n");
+    row.attributes
+        .iter()
+        .fold(fields, |text, attribute| format!("{text}\n{}\n{}", attribute.name, value(attribute)))
 }
 
 fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
     let machine = row.agent.and_then(|agent| view.schedule.machine_of(&agent.facts));
-    let machine = machine.filter(|_| view.may(Action::GetMaintenanceSchedule));
-    let start =
-        machine.map(|machine| Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000));
+    let start = match machine {
+        Some(machine) if view.may(Action::GetMaintenanceSchedule) => {
+            Some(Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000))
+        }
+        _ => None,
+    };
     let problem = row.problem.as_ref();
     let disconnected = match row.agent {
         Some(agent) if agent.link.is_some() => None,

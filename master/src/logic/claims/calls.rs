@@ -104,16 +104,16 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
         }
         // The declaration also replaces what launches have recorded for the app. They go last, so that a name that it
         // has despite a conflict stays its own.
-        let of_tasks = Holder { source: Source::Task, ..holder.clone() };
+        let task_holder = Holder { source: Source::Task, ..holder.clone() };
         let is_outdated =
             |row: &&ClaimRow| !rows.contains(&ClaimRow { holder: holder.clone(), name: row.name.clone() });
-        let outdated = table.rows_held_by(holder).chain(table.rows_held_by(&of_tasks)).filter(is_outdated);
+        let outdated = table.rows_held_by(holder).chain(table.rows_held_by(&task_holder)).filter(is_outdated);
         let outdated: Vec<&ClaimRow> = outdated.collect();
         // An app that isn't deleted has at least its DNS name.
         if !rows.is_empty() {
             dropped.extend(outdated.iter().filter(|row| row.name.is_ownable()).copied().cloned());
         }
-        let replaced = table.rows_held_by(&of_tasks).filter(|row| table.is_declared(row));
+        let replaced = table.rows_held_by(&task_holder).filter(|row| table.is_declared(row));
         for row in outdated.into_iter().chain(replaced).cloned().collect::<Vec<_>>() {
             table.remove(&row);
         }

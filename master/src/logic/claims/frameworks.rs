@@ -52,7 +52,10 @@ fn owner_of(state: &State, framework: &Framework) -> Option<Path> {
 
 /// Records the claims of a framework that is new or has changed.
 pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
-    let Some(framework) = state.frameworks.get(id).filter(|_| state.claims.table.has_teams()) else { return };
+    if !state.claims.table.has_teams() {
+        return;
+    }
+    let Some(framework) = state.frameworks.get(id) else { return };
     let held = |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
     let before = held(&state.claims.table);
     // An agent may report an older description, and knows nothing about the framework's client.

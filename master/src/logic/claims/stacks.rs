@@ -59,9 +59,9 @@ impl ClaimTable {
 
     /// Adds the names of a stack's apps to its record.
     pub(in crate::logic) fn keep_names(&self, stack: &mut StackRecord) {
-        let own = self.used_names().filter(|row| stack.has_app(row.holder.path.as_str()));
+        let stack_rows = self.used_names().filter(|row| stack.has_app(row.holder.path.as_str()));
         // Host names sort before paths.
-        let names: BTreeSet<String> = own.map(|row| row.name.to_string()).collect();
+        let names: BTreeSet<String> = stack_rows.map(|row| row.name.to_string()).collect();
         stack.claims = stack.claims.union(&names).take(MAX_KEPT).cloned().collect();
     }
 }
@@ -132,5 +132,5 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
 
 /// Whether a path is an app of the stack, which a grant for this one app reaches on purpose.
 fn is_own(state: &State, stack: &Path, app: &Path) -> bool {
-    stacks_of(&state.stacks, app).any(|own| own.name == stack.as_str()[1..])
+    stacks_of(&state.stacks, app).any(|record| record.name == stack.as_str()[1..])
 }

@@ -215,10 +215,17 @@ impl State {
             resolve_only: true,
             prefer_stored,
         };
-        // Another agent's copy says nothing about what runs on these.
-        let others = self.agents.iter().map(|(id, _)| id).filter(|_| !prefer_stored);
-        let able = agents.iter().chain(others).filter(|agent| self.knows_registry(agent, &message.image));
-        let link = able.filter_map(|agent| self.responding_link(agent).ok()).find(|link| is_supported(*link));
+        let usable_link = |agent: &AgentId| {
+            if !self.knows_registry(agent, &message.image) {
+                return None;
+            }
+            self.responding_link(agent).ok().filter(|link| is_supported(*link))
+        };
+        let mut link = agents.iter().find_map(usable_link);
+        // Another agent's stored copy says nothing about what runs on the requested agents.
+        if link.is_none() && !prefer_stored {
+            link = self.agents.iter().find_map(|(id, _)| usable_link(id));
+        }
         Ok(link.map(|link| (link, message)))
     }
 
@@ -248,7 +255,9 @@ impl State {
     /// The link of an agent that responds. The error is a sentence for users.
     fn responding_link(&self, agent: &AgentId) -> Result<LinkId, String> {
         let row = self.agents.get(agent).ok_or("no such agent is registered")?;
-        let link = row.link.filter(|_| row.silent_since.is_none());
-        link.ok_or_else(|| row.problem().map(|problem| problem.text).unwrap_or_default())
+        match row.link {
+            Some(link) if row.silent_since.is_none() => Ok(link),
+            _ => Err(row.problem().map(|problem| problem.text).unwrap_or_default()),
+        }
     }
 }

@@ -31,14 +31,14 @@ impl Drain {
             |period: v1::DurationInfo| Duration::from_nanos(period.nanoseconds.try_into().unwrap_or(0));
         let requested = task.kill.as_ref().and_then(|kill| kill.grace);
         let Some(most) = self.config.max_grace_period.map(length) else { return requested };
-        let own = task.info.kill_policy.as_ref().and_then(|policy| policy.grace_period).map(length);
+        let policy_grace = task.info.kill_policy.as_ref().and_then(|policy| policy.grace_period).map(length);
         let executor =
             task.info.executor_id.as_ref().map(|id| ExecutorKey::new(&task.framework, &task.agent, id));
         let executor = executor.and_then(|key| state.executors.get(&key));
         // The default of a custom executor is unknown. Mesos: it gets the maximum then.
         let is_custom = executor.is_some_and(|executor| executor.info.r#type() != ExecutorType::Default);
         let default = (!is_custom).then_some(DEFAULT_GRACE);
-        Some(requested.or(own).or(default).map_or(most, |own| own.min(most)))
+        Some(requested.or(policy_grace).or(default).map_or(most, |grace| grace.min(most)))
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn plan_drain(
         return invalid("Unknown agent");
     }
     let machine = state.agents.get(&agent).and_then(|row| state.machine_of(&row.facts));
-    if let Some(machine) = machine.filter(|_| !moves_first) {
+    if !moves_first && let Some(machine) = machine {
         let hostname = machine.id.hostname();
         let ip = machine.id.ip();
         return invalid(format!(
@@ -130,7 +130,7 @@ pub(super) fn plan_reactivation(
 
 /// Applies a change that the registry has stored.
 pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation: Option<Arc<Deactivation>>) {
-    let deactivation = deactivation.filter(|_| state.agents.is_member(agent));
+    let deactivation = if state.agents.is_member(agent) { deactivation } else { None };
     let before = drain_of(state, agent);
     match &deactivation {
         Some(deactivation) => {
@@ -215,7 +215,10 @@ fn is_phase_over(state: &State, agent: &AgentId) -> bool {
 
 /// Returns the change that begins the next phase of a drain, or marks the agent gone after the last one.
 pub(super) fn advance(state: &mut State, agent: &AgentId) -> Option<MaintenanceChange> {
-    let drain = drain_of(state, agent).filter(|_| is_phase_over(state, agent))?;
+    let drain = drain_of(state, agent)?;
+    if !is_phase_over(state, agent) {
+        return None;
+    }
     let phase = match drain.phase {
         DrainPhase::Moving => {
             tracing::info!(agent_id = %agent, "frameworks have moved their tasks away; killing the others");

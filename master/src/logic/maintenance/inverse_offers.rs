@@ -47,7 +47,7 @@ pub struct InverseOfferState {
 impl InverseOfferState {
     /// The inverse offer that the framework can answer now.
     pub fn held_by(&self, framework: &Framework) -> Option<&InverseOffer> {
-        self.outstanding.as_ref().filter(|_| self.is_current(framework))
+        if self.is_current(framework) { self.outstanding.as_ref() } else { None }
     }
 
     fn is_current(&self, framework: &Framework) -> bool {
@@ -142,8 +142,9 @@ fn remove(state: &mut State, key: &Key) {
 }
 
 fn rescind(state: &mut State, key: &Key) {
-    let is_held = is_held(state, key);
-    if let Some(id) = remove_outstanding(state, key).filter(|_| is_held) {
+    let was_held = is_held(state, key);
+    let removed = remove_outstanding(state, key);
+    if was_held && let Some(id) = removed {
         state.send_to_framework(&key.0, SchedulerEvent::RescindInverseOffer(id));
     }
 }
@@ -172,8 +173,8 @@ pub(in crate::logic) fn answer_inverse_offers(
     for id in ids {
         let Some(agent) = state.maintenance.queue.inverse_offers.get(id) else { continue };
         let key = (framework.clone(), agent.clone());
-        let own = state.maintenance.inverse_offers.get(&key).and_then(|row| row.outstanding.as_ref());
-        if own.is_none_or(|own| own.id != *id) || !is_held(state, &key) {
+        let outstanding = state.maintenance.inverse_offers.get(&key).and_then(|row| row.outstanding.as_ref());
+        if outstanding.is_none_or(|offer| offer.id != *id) || !is_held(state, &key) {
             continue;
         }
         remove_outstanding(state, &key);
@@ -187,9 +188,9 @@ pub(in crate::logic) fn answer_inverse_offers(
 /// Removes the filters of a framework's answers. Mesos: each REVIVE does that, whatever its roles.
 pub(in crate::logic) fn revive_inverse_offers(state: &mut State, framework: &FrameworkId) {
     let table = &mut state.maintenance.inverse_offers;
-    let own =
+    let framework_rows =
         table.range((framework.clone(), AgentId::from(""))..).take_while(|(key, _)| key.0 == *framework);
-    let refused = own.filter(|(_, row)| row.refused_until > state.now).map(|(key, _)| key.clone());
+    let refused = framework_rows.filter(|(_, row)| row.refused_until > state.now).map(|(key, _)| key.clone());
     for key in refused.collect::<Vec<_>>() {
         if let Some(row) = table.get_mut(&key) {
             row.refused_until = state.now.instant;

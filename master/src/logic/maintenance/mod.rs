@@ -328,9 +328,11 @@ impl State {
         if let Some(agent) = tables.deactivated.keys().find(|agent| !self.agents.is_member(agent)) {
             return Err(format!("agent {agent} is deactivated and removed"));
         }
-        for (id, agent) in self.agents.iter().filter(|_| have_agents_changed) {
-            if agent.deactivation.as_ref() != tables.deactivated.get(id) {
-                return Err(format!("agent {id} disagrees with the table of deactivated agents"));
+        if have_agents_changed {
+            for (id, agent) in self.agents.iter() {
+                if agent.deactivation.as_ref() != tables.deactivated.get(id) {
+                    return Err(format!("agent {id} disagrees with the table of deactivated agents"));
+                }
             }
         }
         let open = tables.inverse_offers.values().filter_map(|row| row.outstanding.as_ref());

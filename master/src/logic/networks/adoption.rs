@@ -48,19 +48,19 @@ pub(super) fn adopt(
         adopt_network(state, networks, round, name, reported)?;
     }
     let Some(network) = networks.get(name).cloned() else { return Ok(()) };
-    let mut own = read_member(held, &network, &needs.message.endpoint);
+    let mut adopted = read_member(held, &network, &needs.message.endpoint);
     let others = network.agents.iter().filter(|(other, _)| *other != agent);
     let (vouched, stale): (Vec<_>, Vec<_>) = others.partition(|(other, _)| is_decided(state, round, other));
     for (_, member) in vouched {
-        own = without(&own, member);
+        adopted = without(&adopted, member);
     }
     for (other, member) in stale {
-        let rest = without(member, &own);
+        let rest = without(member, &adopted);
         if rest != *member {
             round.add(networks, assignment(name, other, rest));
         }
     }
-    round.add(networks, assignment(name, agent, own));
+    round.add(networks, assignment(name, agent, adopted));
     Ok(())
 }
 
@@ -139,6 +139,8 @@ fn read_member(held: &NetworkAssignment, network: &Network, endpoint: &str) -> N
     NetworkMember {
         endpoint: endpoint.to_owned(),
         blocks: blocks.filter(|block| block.size() <= super::addresses::BLOCK_SIZE).collect(),
-        chosen: chosen.filter(|one| is_usable(&AddressRange { first: *one, last: *one })).collect(),
+        chosen: chosen
+            .filter(|address| is_usable(&AddressRange { first: *address, last: *address }))
+            .collect(),
     }
 }

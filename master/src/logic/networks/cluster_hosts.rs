@@ -20,7 +20,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Default)]
 pub(in crate::logic) struct ClusterHosts {
     /// The addresses of this master's host.
-    own: BTreeSet<Ipv4Addr>,
+    local_addresses: BTreeSet<Ipv4Addr>,
     /// The addresses that subscribers have.
     sent: BTreeSet<u32>,
     subscribers: BTreeSet<AgentId>,
@@ -32,8 +32,8 @@ pub(in crate::logic) struct ClusterHosts {
 }
 
 impl ClusterHosts {
-    pub(super) fn set_own(&mut self, own: BTreeSet<Ipv4Addr>) {
-        self.own = own;
+    pub(super) fn set_local_addresses(&mut self, addresses: BTreeSet<Ipv4Addr>) {
+        self.local_addresses = addresses;
         self.is_outdated = true;
     }
 
@@ -66,7 +66,7 @@ pub(super) fn finish_step(state: &mut State) {
     }
     let mut hosts = take(hosts);
     let mut current = agent_addresses(state);
-    current.extend(hosts.own.iter().map(|address| address.to_bits()));
+    current.extend(hosts.local_addresses.iter().map(|address| address.to_bits()));
     if current != hosts.sent {
         let added = current.difference(&hosts.sent).copied().collect();
         let removed = hosts.sent.difference(&current).copied().collect();

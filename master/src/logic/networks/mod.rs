@@ -391,12 +391,14 @@ fn answer(state: &mut State, decision: Decision) {
     let Decision { agent, of, is_change, refusals, conflicts } = decision;
     let needs = state.networks.needs.get(&agent);
     let Some(needs) = needs.filter(|needs| (needs.link, needs.message.sequence) == of) else { return };
-    let is_other = needs.refusals != refusals;
-    if needs.is_answered && !is_change && !is_other {
+    let have_refusals_changed = needs.refusals != refusals;
+    if needs.is_answered && !is_change && !have_refusals_changed {
         return;
     }
-    for refusal in refusals.values().flatten().filter(|_| is_other) {
-        tracing::info!(agent_id = %agent, "an address in a network is refused: {}", refusal.reason);
+    if have_refusals_changed {
+        for refusal in refusals.values().flatten() {
+            tracing::info!(agent_id = %agent, "an address in a network is refused: {}", refusal.reason);
+        }
     }
     if let Some(needs) = state.networks.needs.get_mut(&agent) {
         needs.is_answered = true;
@@ -459,9 +461,10 @@ fn send_assignments(state: &mut State, agent: &AgentId) {
     };
     let assignment = |need: &link::NetworkNeed| {
         let refusals = needs.refusals.get(&need.network).cloned().unwrap_or_default();
-        let network =
-            state.networks.table.get(&need.network).filter(|_| !needs.conflicts.contains(&need.network));
-        let assigned = network.map(|network| network.assignment(agent)).unwrap_or_default();
+        let assigned = match state.networks.table.get(&need.network) {
+            Some(network) if !needs.conflicts.contains(&need.network) => network.assignment(agent),
+            _ => link::NetworkAssignment::default(),
+        };
         link::NetworkAssignment {
             network: need.network.clone(),
             refusals,

@@ -115,7 +115,7 @@ impl Cluster {
     /// Describes what the agent on this link got last: blocks, chosen addresses, peers and refusals of each network.
     fn assigned(&self, link: u64) -> String {
         let Some(message) = self.assignments.get(&LinkId(link)) else { return "nothing".to_owned() };
-        let one = |network: &link::NetworkAssignment| {
+        let describe = |network: &link::NetworkAssignment| {
             let blocks = network.blocks.iter().map(|block| format!(" {}-{}", block.first, block.last));
             let chosen = network.chosen.iter().map(|address| format!(" +{address}"));
             let peers = network.peers.iter().map(|peer| format!(" peer {peer}"));
@@ -123,7 +123,7 @@ impl Cluster {
             let all: Vec<String> = blocks.chain(chosen).chain(peers).chain(refusals).collect();
             format!("{}{}", network.network, all.concat())
         };
-        let networks: Vec<String> = message.networks.iter().map(one).collect();
+        let networks: Vec<String> = message.networks.iter().map(describe).collect();
         format!("{}: {}", message.sequence, networks.join(", "))
     }
 

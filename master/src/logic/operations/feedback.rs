@@ -159,16 +159,16 @@ pub(in crate::logic) fn acknowledge(
         let status = &row.message.latest_status;
         row.is_of(framework)
             && row.message.info.id.as_ref() == Some(id)
-            && status.uuid.as_ref().is_some_and(|own| own.value == uuid)
+            && status.uuid.as_ref().is_some_and(|status_uuid| status_uuid.value == uuid)
     };
     let found = operations_on(&state.operations, agent).find(|(_, row)| is_named(row));
     let is_connected = state.agents.is_connected(agent);
-    match found.map(|(key, _)| key.clone()).filter(|_| is_connected) {
-        Some(key) => {
+    match found.map(|(key, _)| key.clone()) {
+        Some(key) if is_connected => {
             state.counters.increment(CounterName::ValidOperationAcknowledgements);
             forget(state, &key);
         }
-        None => state.counters.increment(CounterName::InvalidOperationAcknowledgements),
+        _ => state.counters.increment(CounterName::InvalidOperationAcknowledgements),
     }
 }
 

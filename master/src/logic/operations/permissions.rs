@@ -52,9 +52,11 @@ pub(super) fn check(
         })
     };
     let kind = operation.r#type();
-    let sources =
-        operation.reserve.as_ref().filter(|_| kind == Type::Reserve).map_or(0, |it| it.source.len());
-    let (targets, sources) = resources.split_at(resources.len().saturating_sub(sources));
+    let source_count = match &operation.reserve {
+        Some(reserve) if kind == Type::Reserve => reserve.source.len(),
+        _ => 0,
+    };
+    let (targets, sources) = resources.split_at(resources.len().saturating_sub(source_count));
     for resource in targets {
         let role = resource.reserved_for();
         let (action, name) = match kind {

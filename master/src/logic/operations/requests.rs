@@ -120,13 +120,13 @@ pub(in crate::logic) fn of_operator(
     rescind_needed(state, agent, &total);
     rescind_shared(state, agent, &steps);
     let key = start(state, agent, None, operation, total);
-    let is_connected = state.agents.is_connected(agent);
-    match state.operations.get_mut(&key).filter(|_| is_connected) {
-        Some(row) => {
-            row.call = Some(call.id);
-            feedback::set_timer(state, &key, CONFIRMATION_TIMEOUT);
-        }
-        None => state.answer(call.id, Ok(())),
+    if state.agents.is_connected(agent)
+        && let Some(row) = state.operations.get_mut(&key)
+    {
+        row.call = Some(call.id);
+        feedback::set_timer(state, &key, CONFIRMATION_TIMEOUT);
+    } else {
+        state.answer(call.id, Ok(()));
     }
 }
 

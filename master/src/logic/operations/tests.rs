@@ -96,7 +96,7 @@ fn operations_that_break_a_rule_change_nothing() {
     let volumes = [volume(10.0, "db", "v"), volume(10.0, "b", "v")];
     assert_eq!(master.call("CREATE", &json!({"volumes": volumes})), "202");
     let total = master.state.agents.get("m-S0").unwrap().total.clone();
-    let [v, of_b] = volumes;
+    let [v, b_volume] = volumes;
     let fixed = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": 10}, "role": "web"});
     let mut labelled = disk(1.0, "db");
     labelled["reservations"][0]["labels"] = json!({"labels": [{"key": "k".repeat(70_000)}]});
@@ -112,7 +112,7 @@ fn operations_that_break_a_rule_change_nothing() {
             400,
             "identical resource quantities",
         ),
-        ("RESERVE", json!({"source": [v], "resources": [of_b]}), 400, "'v' is not unique"),
+        ("RESERVE", json!({"source": [v], "resources": [b_volume]}), 400, "'v' is not unique"),
         ("UNRESERVE", json!({"resources": [v]}), 400, "cannot be unreserved directly"),
         ("UNRESERVE", json!({"resources": [disk(41.0, "db")]}), 409, "does not contain"),
         ("CREATE", json!({"volumes": [v]}), 400, "'v' is not unique"),
@@ -138,15 +138,15 @@ fn operations_that_break_a_rule_change_nothing() {
 fn a_shared_volume_cannot_take_the_place_of_an_equal_one() {
     let mut master = Master::new(CAPABLE);
     assert_eq!(master.call("RESERVE", &json!({"resources": [disk(10.0, "db"), disk(10.0, "b")]})), "202");
-    let [of_db, of_b, of_c] = ["db", "b", "c"].map(|role| {
+    let [db_volume, b_volume, c_volume] = ["db", "b", "c"].map(|role| {
         let mut volume = volume(10.0, role, "v");
         volume["shared"] = json!({});
         volume
     });
-    assert_eq!(master.call("CREATE", &json!({"volumes": [of_db, of_b]})), "202");
-    let answer = master.call("RESERVE", &json!({"source": [of_db], "resources": [of_b]}));
+    assert_eq!(master.call("CREATE", &json!({"volumes": [db_volume, b_volume]})), "202");
+    let answer = master.call("RESERVE", &json!({"source": [db_volume], "resources": [b_volume]}));
     assert!(answer.contains("'v' is not unique"), "{answer}");
-    assert_eq!(master.call("RESERVE", &json!({"source": [of_db], "resources": [of_c]})), "202");
+    assert_eq!(master.call("RESERVE", &json!({"source": [db_volume], "resources": [c_volume]})), "202");
 }
 
 /// A resource with some fields replaced.

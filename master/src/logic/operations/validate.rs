@@ -198,8 +198,12 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             .map_err(|why| format!("Invalid source: {why}"))?;
         one_reservation(resources).map_err(invalid_resources)?;
         let unreserved = |all: &[Resource]| -> Resources {
-            let strip = |one: &Resource| {
-                one.kind.reservations.iter().fold(one.clone(), |rest, _| rest.without_last_reservation())
+            let strip = |resource: &Resource| {
+                resource
+                    .kind
+                    .reservations
+                    .iter()
+                    .fold(resource.clone(), |rest, _| rest.without_last_reservation())
             };
             all.iter().map(strip).collect()
         };
@@ -229,13 +233,13 @@ fn reservation(requester: Requester<'_>, resource: &Resource) -> Result<(), Stri
     let named = resource.kind.reservations.last().and_then(|last| last.principal.as_deref());
     let role = resource.reserved_for();
     let why = match (requester.principal(), named, &resource.kind.allocated_to) {
-        (Some(own), None, _) => {
+        (Some(principal), None, _) => {
             format!(
-                "by principal '{own}', but there is a reserved resource in the request with no principal set"
+                "by principal '{principal}', but there is a reserved resource in the request with no principal set"
             )
         }
-        (Some(own), Some(named), _) if own != named => format!(
-            "by authenticated principal '{own}', which does not match a reserved resource in the request with \
+        (Some(principal), Some(named), _) if principal != named => format!(
+            "by authenticated principal '{principal}', which does not match a reserved resource in the request with \
              principal '{}'",
             named.escape_default()
         ),
@@ -294,11 +298,13 @@ fn create(agent: &Agent, requester: Requester<'_>, volumes: &[Resource]) -> Resu
         }
         let persistence = volume.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
         let why = match (requester.principal(), persistence.and_then(|it| it.principal.as_deref())) {
-            (Some(own), None) => {
-                format!("principal '{own}', but there is a volume in the operation with no principal set")
+            (Some(principal), None) => {
+                format!(
+                    "principal '{principal}', but there is a volume in the operation with no principal set"
+                )
             }
-            (Some(own), Some(named)) if own != named => format!(
-                "authenticated principal '{own}', which does not match a volume in the operation with principal \
+            (Some(principal), Some(named)) if principal != named => format!(
+                "authenticated principal '{principal}', which does not match a volume in the operation with principal \
                  '{}' set",
                 named.escape_default()
             ),
@@ -517,8 +523,8 @@ fn within_limits(
     operation: &Operation,
 ) -> Result<(), String> {
     let open = || operations_on(&state.operations, &agent.facts.id).map(|(_, row)| row);
-    let own = requester.framework().map(|framework| v1::FrameworkId::from(&framework.id));
-    let count = open().filter(|row| row.message.framework_id == own).count();
+    let framework_id = requester.framework().map(|framework| v1::FrameworkId::from(&framework.id));
+    let count = open().filter(|row| row.message.framework_id == framework_id).count();
     let bytes = operation.encoded_len() + open().map(|row| row.message.encoded_len()).sum::<usize>();
     if count >= MAX_OPEN_OPERATIONS || bytes > MAX_OPEN_BYTES {
         return Err(format!(

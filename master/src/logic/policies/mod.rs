@@ -77,13 +77,14 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
     check_path_labels(workload.executor.and_then(|executor| executor.labels.as_ref()), &path)?;
     let role = offer.role.as_str();
     // Otherwise a label would take a team's quota and volumes out of its policy.
-    if let Some(of_role) = grants.restrictions_at(&Path::of(role)).filter(|_| role != "*")
-        && !of_role.path.covers(&path)
+    if role != "*"
+        && let Some(role_restrictions) = grants.restrictions_at(&Path::of(role))
+        && !role_restrictions.path.covers(&path)
     {
         return Err(format!(
             "the role {role} is under the workload policy of {0}, but the task is at {path}. Use another role, or \
              move the task below {0}",
-            of_role.path
+            role_restrictions.path
         ));
     }
     let containers = task.container.iter().chain(workload.executor.and_then(|it| it.container.as_ref()));
@@ -114,11 +115,14 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
 fn check_ports(workload: &Workload<'_>) -> Result<(), String> {
     let LaunchContext { state, agent, offer, .. } = workload.context;
     let grants = &state.policy.grants;
-    let Some(task) = workload.tasks.first().filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
+    if grants.policies.is_empty() {
+        return Ok(());
+    }
+    let Some(task) = workload.tasks.first() else { return Ok(()) };
     let Some(restrictions) = grants.restrictions_at(&workload.context.path_of(task)) else { return Ok(()) };
     let Some(agent) = state.agents.get(&agent.id) else { return Ok(()) };
-    let of_executor = workload.executor.iter().flat_map(|executor| &executor.resources);
-    let messages = workload.tasks.iter().flat_map(|task| &task.resources).chain(of_executor);
+    let executor_resources = workload.executor.iter().flat_map(|executor| &executor.resources);
+    let messages = workload.tasks.iter().flat_map(|task| &task.resources).chain(executor_resources);
     let wanted: Resources = messages.filter_map(|message| Resource::from_wire(message).ok()).collect();
     check_port_share(restrictions, agent, &offer.role, &wanted.ports()).map_err(|why| why.to_string())
 }
@@ -134,14 +138,17 @@ fn check_discovery(
     // Ports of a task without an address count as those of its host.
     let has_no_address =
         outer.and_then(|it| it.docker.as_ref()).is_some_and(|it| it.network() == DockerNetwork::None);
-    let of_executor = workload.executor.iter().flat_map(|executor| &executor.resources);
-    let resources = workload.tasks.iter().flat_map(|task| &task.resources).chain(of_executor);
+    let executor_resources = workload.executor.iter().flat_map(|executor| &executor.resources);
+    let resources = workload.tasks.iter().flat_map(|task| &task.resources).chain(executor_resources);
     let ports = resources.filter(|it| it.name == "ports" && it.r#type() == v1::value::Type::Ranges);
-    let own: Vec<&v1::value::Range> = ports.flat_map(|it| &it.ranges).flat_map(|it| &it.range).collect();
+    let allocated: Vec<&v1::value::Range> =
+        ports.flat_map(|it| &it.ranges).flat_map(|it| &it.range).collect();
     for port in task.discovery.iter().flat_map(|it| &it.ports).flat_map(|it| &it.ports) {
         let mut labels = port.labels.iter().flat_map(|all| &all.labels);
         let is_on_host = has_no_address || labels.any(|it| it.key == "network-scope" && it.value() == "host");
-        if is_on_host && !own.iter().any(|range| (range.begin..=range.end).contains(&port.number.into())) {
+        if is_on_host
+            && !allocated.iter().any(|range| (range.begin..=range.end).contains(&port.number.into()))
+        {
             let what =
                 format!("the task announces the host port {} but has not been allocated it", port.number);
             restrictions.require(Rule::ClusterAccess, what)?;
@@ -168,14 +175,17 @@ fn check_path_labels(labels: Option<&v1::Labels>, path: &Path) -> Result<(), Str
 fn check_executor(workload: &Workload<'_>) -> Result<(), String> {
     let LaunchContext { state, framework, agent, .. } = workload.context;
     let grants = &state.policy.grants;
-    let Some(executor) = workload.executor.filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
+    if grants.policies.is_empty() {
+        return Ok(());
+    }
+    let Some(executor) = workload.executor else { return Ok(()) };
     let mut paths: Vec<Path> = workload.tasks.iter().map(|task| workload.context.path_of(task)).collect();
     let key = ExecutorKey::new(&framework.id, &agent.id, &executor.executor_id);
     if let Some(running) = state.executors.get(&key) {
         let tasks = tasks_in(workload.context, executor);
-        let of_tasks = || tasks.first().map(|task| task.object(&framework.info).path);
+        let first_task_path = || tasks.first().map(|task| task.object(&framework.info).path);
         // After a failover the master doesn't know what an idle executor ran. Only unrestricted tasks may join it.
-        paths.push(running.path.clone().or_else(of_tasks).unwrap_or_else(Path::root));
+        paths.push(running.path.clone().or_else(first_task_path).unwrap_or_else(Path::root));
     }
     let policies: Vec<Option<Restrictions<'_>>> =
         paths.iter().map(|path| grants.restrictions_at(path)).collect();

@@ -349,14 +349,14 @@ fn members_cannot_reserve_beyond_their_quota() {
 fn one_team_cannot_use_up_the_reservations_of_an_agent() {
     let mut master = Master::new(true);
     let mut reserve = |numbers: std::ops::Range<usize>| {
-        let one = |number| {
+        let reserved_disk = |number| {
             let mut disk = scalar("disk", 1.0);
             disk["reservations"] =
                 json!([{"type": "DYNAMIC", "role": format!("shop/{number}"), "principal": "anna"}]);
             disk
         };
-        let operation =
-            json!({"type": "RESERVE", "reserve": {"resources": numbers.map(one).collect::<Vec<_>>()}});
+        let disks: Vec<_> = numbers.map(reserved_disk).collect();
+        let operation = json!({"type": "RESERVE", "reserve": {"resources": disks}});
         master.operate(
             "anna",
             OperatorAction::Operation { agent: "m-S0".into(), operation: Box::new(parse(&operation)) },
@@ -419,9 +419,11 @@ fn teams_cannot_starve_others_by_holding_or_regaining_offers() {
                         "f",
                         SchedulerAction::Decline { offers: master.offers("f"), refuse_seconds: None },
                     );
-                    for (id, ..) in hoarders.iter().filter(|_| declines) {
-                        master.decline(id);
-                        master.call(id, SchedulerAction::Revive { roles: Vec::new() });
+                    if declines {
+                        for (id, ..) in &hoarders {
+                            master.decline(id);
+                            master.call(id, SchedulerAction::Revive { roles: Vec::new() });
+                        }
                     }
                     master.wait(1);
                     has_ports(&master)

@@ -168,13 +168,13 @@ impl State {
             return row(None, ("disconnected", "no framework has the role".to_owned()));
         };
         let offers = self.offers.on(agent);
-        let (own, others): (Vec<_>, Vec<_>) = offers
+        let (role_offers, others): (Vec<_>, Vec<_>) = offers
             .partition(|offer| offer.role == *role && frameworks.iter().any(|it| it.id == offer.framework));
         let (word, message) = describe(request, &obstacle, &framework.info.name, now);
         let is_taken =
             matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
         let mut competitor = String::new();
-        if let Some(other) = others.first().filter(|_| is_taken) {
+        if is_taken && let Some(other) = others.first() {
             let name = self.frameworks.get(&other.framework).map_or("", |row| &row.info.name);
             if request.shows_framework(&other.framework) && request.shows_role(&other.role) {
                 competitor = format!("; {name} holds an offer for role {}", other.role);
@@ -182,14 +182,17 @@ impl State {
                 competitor += "; another framework holds an offer";
             }
         }
-        let Some(first) = own.first() else {
+        let Some(first) = role_offers.first() else {
             return row(
                 (obstacle != Obstacle::NothingFree).then_some(framework),
                 (word, message + &competitor),
             );
         };
         let holder = frameworks.iter().copied().find(|it| it.id == first.framework).unwrap_or(framework);
-        let held = own.iter().filter(|offer| offer.framework == holder.id).flat_map(|offer| &offer.resources);
+        let held = role_offers
+            .iter()
+            .filter(|offer| offer.framework == holder.id)
+            .flat_map(|offer| &offer.resources);
         let held = format!("{} holds an offer of {}", holder.info.name, text_of(&counted(held)));
         if is_taken {
             row(Some(holder), ("offered", held + &competitor))

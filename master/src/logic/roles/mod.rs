@@ -158,10 +158,10 @@ pub(super) fn team_quota(
     let settings = match change {
         TeamChange::Create(settings) | TeamChange::Update(settings) => settings,
         TeamChange::Delete { .. } => {
-            let own =
-                state.roles.planned.iter().filter(|(own, it)| own.is_within(&role) && it.quota.is_some());
-            return Ok(own
-                .map(|(own, it)| (own.clone(), RoleConfig { quota: None, weight: it.weight }))
+            let quotas =
+                state.roles.planned.iter().filter(|(name, it)| name.is_within(&role) && it.quota.is_some());
+            return Ok(quotas
+                .map(|(name, it)| (name.clone(), RoleConfig { quota: None, weight: it.weight }))
                 .collect());
         }
     };

@@ -36,7 +36,7 @@ pub(crate) fn role_usage<'a>(
     agents: &CowMap<AgentId, Agent>,
     listed: impl Iterator<Item = &'a Role>,
 ) -> BTreeMap<Role, RoleUsage> {
-    let mut own: BTreeMap<Role, RoleUsage> =
+    let mut direct_usage: BTreeMap<Role, RoleUsage> =
         listed.map(|role| (role.clone(), RoleUsage::default())).collect();
     for agent in agents.values() {
         // A shared volume counts once, however many frameworks use it.
@@ -51,23 +51,23 @@ pub(crate) fn role_usage<'a>(
             }
             let amount = counted([resource]);
             if let Some(role) = &resource.kind.allocated_to {
-                own.entry(role.clone()).or_default().allocated.add(&amount);
+                direct_usage.entry(role.clone()).or_default().allocated.add(&amount);
             }
             if !resource.kind.reservations.is_empty() {
-                own.entry(resource.reserved_for()).or_default().reserved_used.add(&amount);
+                direct_usage.entry(resource.reserved_for()).or_default().reserved_used.add(&amount);
             }
         }
         for offered in agent.offers.values() {
             if let Some(role) = offered.allocated_role() {
-                own.entry(role.clone()).or_default().offered.add(&counted(offered));
+                direct_usage.entry(role.clone()).or_default().offered.add(&counted(offered));
             }
         }
         for resource in agent.total.iter().filter(|resource| !resource.kind.reservations.is_empty()) {
-            own.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
+            direct_usage.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
         }
     }
     let mut all: BTreeMap<Role, RoleUsage> = BTreeMap::new();
-    for (role, usage) in own {
+    for (role, usage) in direct_usage {
         for role in std::iter::successors(Some(role), Role::parent) {
             all.entry(role).or_default().add(&usage);
         }

@@ -187,11 +187,11 @@ fn check_nesting(table: &Table) -> Result<Quantities, String> {
     }
     let top = sums.remove(&None).unwrap_or_default();
     for (parent, sum) in sums.iter().filter_map(|(parent, sum)| Some((parent.as_ref()?, sum))) {
-        let own = table.get(parent).and_then(|config| guarantee(config)).unwrap_or_default();
-        if !sum.fits_in(&own) {
+        let parent_guarantee = table.get(parent).and_then(|config| guarantee(config)).unwrap_or_default();
+        if !sum.fits_in(&parent_guarantee) {
             return Err(format!(
-                "Invalid quota configuration. Parent role '{parent}' with guarantees ({own}) does not contain the \
-                 sum of its children's guarantees ({sum})"
+                "Invalid quota configuration. Parent role '{parent}' with guarantees ({parent_guarantee}) does not \
+                 contain the sum of its children's guarantees ({sum})"
             ));
         }
     }

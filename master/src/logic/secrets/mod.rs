@@ -160,18 +160,19 @@ impl Secrets {
 
 /// Keeps one team from filling the store. Secrets that are still being written count, too.
 fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Result<(), CallError> {
-    let Some(new) = change.secret.as_ref().filter(|_| is_member(&state.policy, &caller.subject())) else {
+    let Some(new) = &change.secret else { return Ok(()) };
+    if !is_member(&state.policy, &caller.subject()) {
         return Ok(());
-    };
+    }
     let team = Path::of(change.path.folder()).top_level();
     let pending = state.writes.iter().filter_map(|write| match write {
         PendingWrite::Secret { change, .. } => Some((&change.path, change.secret.as_ref()?)),
         _ => None,
     });
-    let own =
+    let team_secrets =
         state.secrets.table.iter().chain(pending).filter(|(path, _)| team.covers(&Path::of(path.folder())));
     let mut sizes: BTreeMap<&SecretPath, usize> =
-        own.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
+        team_secrets.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
     let size = new.sealed.bytes.len();
     let grows = sizes.insert(&change.path, size).is_none_or(|before| before < size);
     if grows && (sizes.len() > MAX_TEAM_SECRETS || sizes.values().sum::<usize>() > MAX_TEAM_BYTES) {

@@ -16,17 +16,19 @@ const MAX_REGISTRIES: usize = 8;
 impl Resolver<'_> {
     /// Adds the credentials to the images of a container that have none.
     pub(super) fn add_registry_logins(&mut self, container: &mut v1::ContainerInfo, user: &Path) {
-        if let Some(own) = container.docker.as_ref().filter(|it| !self.logins(&it.image, user).is_empty())
+        if let Some(docker_info) =
+            container.docker.as_ref().filter(|it| !self.logins(&it.image, user).is_empty())
             && container.r#type() == v1::container_info::Type::Docker
         {
             // `DockerInfo` has no field for credentials, so they go where other containers have them.
-            let docker = Some(v1::image::Docker { name: own.image.clone(), ..Default::default() });
+            let docker = Some(v1::image::Docker { name: docker_info.image.clone(), ..Default::default() });
             let image = v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() };
             container.mesos.get_or_insert_default().image.get_or_insert(image);
         }
-        let own = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
-        let images =
-            own.into_iter().chain(container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut()));
+        let root_image = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
+        let images = root_image
+            .into_iter()
+            .chain(container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut()));
         for image in images.filter_map(|image| image.docker.as_mut()) {
             if image.config.is_none() && image.credential.is_none() {
                 image.config = self.registry_login(&image.name, user).map(|value| v1::Secret {
@@ -59,9 +61,9 @@ impl Resolver<'_> {
         }
         let wanted = registry_of(image).map(secret_name);
         let mut nearest: BTreeMap<&str, &SecretPath> = BTreeMap::new();
-        let own = format!("{}/", user.as_str().trim_end_matches('/'));
-        for (end, _) in own.rmatch_indices('/') {
-            let Ok(first) = format!("{}{PREFIX}", &own[..=end]).parse::<SecretPath>() else { continue };
+        let directory = format!("{}/", user.as_str().trim_end_matches('/'));
+        for (end, _) in directory.rmatch_indices('/') {
+            let Ok(first) = format!("{}{PREFIX}", &directory[..=end]).parse::<SecretPath>() else { continue };
             let following = self.secrets.table.range(first.clone()..);
             for (path, secret) in following.take_while(|(path, _)| path.as_str().starts_with(first.as_str()))
             {

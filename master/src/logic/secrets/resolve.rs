@@ -60,10 +60,10 @@ impl<'a> Resolver<'a> {
             .parse()
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why))?;
         let exists = |path: &SecretPath| self.secrets.table.contains_key(path);
-        let of_team = path
+        let team_path = path
             .in_top_level_of(user.as_str())
-            .filter(|own| !exists(&path) && (exists(own) || self.grants.team_id(user).is_some()));
-        let path = of_team.unwrap_or(path);
+            .filter(|team_path| !exists(&path) && (exists(team_path) || self.grants.team_id(user).is_some()));
+        let path = team_path.unwrap_or(path);
         // First, so that the task learns nothing about the secrets of others.
         path.check_use(user.as_str())
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why))?;

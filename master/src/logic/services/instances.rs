@@ -73,15 +73,18 @@ fn interfaces(task: &Task) -> Vec<link::ServiceInterface> {
     let address_in = |network: &str| {
         let statuses = task.statuses.iter().rev().flat_map(|status| &status.container_status);
         let infos = statuses.flat_map(|status| &status.network_infos).filter(|info| info.name() == network);
-        infos.flat_map(|info| &info.ip_addresses).find_map(|one| one.ip_address().parse::<Ipv4Addr>().ok())
+        infos
+            .flat_map(|info| &info.ip_addresses)
+            .find_map(|address| address.ip_address().parse::<Ipv4Addr>().ok())
     };
     let is_sole = label(task.info.labels.as_ref(), SOLE_INSTANCE_LABEL).is_some();
-    let own = |one: &WantedInterface| one.usual.or_else(|| one.address.as_ref()?.parse().ok());
+    let named_address =
+        |interface: &WantedInterface| interface.usual.or_else(|| interface.address.as_ref()?.parse().ok());
     let networks = wanted(task.info.container.as_deref()).into_iter().enumerate();
-    let interfaces = networks.map(|(index, one)| link::ServiceInterface {
-        address: address_in(&one.network).map_or(0, Ipv4Addr::to_bits),
-        named_address: if is_sole { own(&one).map_or(0, Ipv4Addr::to_bits) } else { 0 },
-        network: one.network,
+    let interfaces = networks.map(|(index, interface)| link::ServiceInterface {
+        address: address_in(&interface.network).map_or(0, Ipv4Addr::to_bits),
+        named_address: if is_sole { named_address(&interface).map_or(0, Ipv4Addr::to_bits) } else { 0 },
+        network: interface.network,
         is_external: is_external_network(task.info.labels.as_ref(), index),
     });
     interfaces.collect()
@@ -128,7 +131,7 @@ pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::Task
     for other in others.flat_map(|row| &row.ports) {
         let port = u16::try_from(other.port).unwrap_or_default();
         let theirs = Publication { port, address: other.address.map(Ipv4Addr::from_bits) };
-        if wanted.iter().any(|(own, info)| own.overlaps(theirs) && is_udp(info) == other.udp)
+        if wanted.iter().any(|(publication, info)| publication.overlaps(theirs) && is_udp(info) == other.udp)
             || theirs.address.is_none() && has_port(&resources, port)
         {
             return Err(format!("Port {port} is published by another service; choose another port"));
@@ -141,9 +144,10 @@ pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::Task
         !other.latest_state.is_terminal()
             && framework.is_some_and(|framework| other.object(&framework.info).path.top_level() != owner)
     };
-    for (own, _) in wanted.iter().filter(|(own, _)| own.address.is_none()) {
-        if state.tasks.values().any(|other| has_port(&other.resources, own.port) && is_foreign(other)) {
-            return Err(format!("Port {own} is a host port of another task; publish another port"));
+    for (publication, _) in wanted.iter().filter(|(publication, _)| publication.address.is_none()) {
+        if state.tasks.values().any(|other| has_port(&other.resources, publication.port) && is_foreign(other))
+        {
+            return Err(format!("Port {publication} is a host port of another task; publish another port"));
         }
     }
     Ok(())

@@ -45,7 +45,9 @@ impl Services {
     pub(super) fn watch(&mut self, task: &Task) {
         if instances::is_instance(task) {
             self.touched.insert(task.key());
-            self.urgent.extend((!task.is_reported).then(|| task.agent.clone()));
+            if !task.is_reported {
+                self.urgent.insert(task.agent.clone());
+            }
         }
     }
 
@@ -83,7 +85,9 @@ pub(super) fn subscribe(state: &mut State, agent: &AgentId, link: LinkId) {
     }
     update_rows(state);
     let replaces = is_recovered(state);
-    state.networks.services.incomplete.extend((!replaces).then(|| agent.clone()));
+    if !replaces {
+        state.networks.services.incomplete.insert(agent.clone());
+    }
     let snapshot = state.networks.services.snapshot(replaces);
     state.send_to_agent(agent, snapshot);
 }
@@ -98,7 +102,9 @@ fn update_rows(state: &mut State) {
         services.publishers.remove(&key);
         services.rows.remove(&key);
         if let Some(row) = row {
-            services.publishers.extend((!row.ports.is_empty()).then(|| key.clone()));
+            if !row.ports.is_empty() {
+                services.publishers.insert(key.clone());
+            }
             services.rows.insert(key.clone(), row);
         }
         services.unsent.insert(key);

@@ -78,9 +78,9 @@ impl Offers {
 
     /// Checks that the index by framework agrees with the rows, and that the agents have as many offers.
     pub fn check(&self, agents: &Agents) -> Result<(), String> {
-        let of_agents: usize = agents.values().map(|agent| agent.offers.len()).sum();
-        if of_agents != self.len() {
-            return Err(format!("agents have {of_agents} offers, and the table has {}", self.len()));
+        let agent_offers: usize = agents.values().map(|agent| agent.offers.len()).sum();
+        if agent_offers != self.len() {
+            return Err(format!("agents have {agent_offers} offers, and the table has {}", self.len()));
         }
         self.rows.check("offers")
     }

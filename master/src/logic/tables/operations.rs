@@ -46,7 +46,7 @@ impl Operation {
 
     /// The framework that gets its statuses. Mesos: only operations with an id have feedback.
     pub fn receiver(&self) -> Option<FrameworkId> {
-        self.framework().filter(|_| self.message.info.id.is_some())
+        if self.message.info.id.is_some() { self.framework() } else { None }
     }
 
     pub fn is_of(&self, framework: &FrameworkId) -> bool {
@@ -94,8 +94,8 @@ impl Operations {
     }
 
     pub fn of(&self, framework: &FrameworkId) -> Vec<(OperationKey, Arc<Operation>)> {
-        let own = self.iter().filter(|(_, row)| row.is_of(framework));
-        own.map(|(key, row)| (key.clone(), row.clone())).collect()
+        let rows = self.iter().filter(|(_, row)| row.is_of(framework));
+        rows.map(|(key, row)| (key.clone(), row.clone())).collect()
     }
 
     pub fn insert(&mut self, key: OperationKey, operation: Operation) {

@@ -276,8 +276,8 @@ impl Tasks {
     pub fn stale_of(&self, framework: &FrameworkId) -> Vec<(AgentId, LaunchKey)> {
         let all =
             self.stale.iter().flat_map(|(agent, stale)| stale.keys().map(move |launch| (agent, launch)));
-        let own = all.filter(|(_, launch)| launch.task.framework == *framework);
-        own.map(|(agent, launch)| (agent.clone(), launch.clone())).collect()
+        let launches = all.filter(|(_, launch)| launch.task.framework == *framework);
+        launches.map(|(agent, launch)| (agent.clone(), launch.clone())).collect()
     }
 
     pub fn insert_stale(&mut self, agent: &AgentId, launch: LaunchKey, resources: Resources) {

@@ -16,7 +16,10 @@ pub(super) fn close(
     author: &Subject,
     request: &TeamRequest,
 ) -> Result<(), CallError> {
-    let Some(admin) = author.name.as_ref().filter(|_| draft.is_open()) else { return Ok(()) };
+    let Some(admin) = &author.name else { return Ok(()) };
+    if !draft.is_open() {
+        return Ok(());
+    }
     if request.has_anonymous_followers && !request.force {
         return Err(CallError::Conflict(
             "a scheduler, name server or gateway is connected without credentials and would lose its access. Restart \

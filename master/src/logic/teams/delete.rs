@@ -19,14 +19,15 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
         let why = format!("the team {name} still has {}; remove them first", named(&remaining));
         return Err(CallError::Conflict(why));
     }
-    let own = state.volumes.statuses().filter(|it| path.covers(&Path::of_role(&it.volume.role, None)));
-    let mut saved: Vec<String> = own.map(|it| it.volume.to_string()).collect();
+    let statuses = state.volumes.statuses().filter(|it| path.covers(&Path::of_role(&it.volume.role, None)));
+    let mut saved: Vec<String> = statuses.map(|it| it.volume.to_string()).collect();
     saved.dedup();
     let has_target = state.volumes.target().is_some();
     if !saved.is_empty() && (has_target || !force) {
-        let remedy = match has_target {
-            true => "delete them with `tepui volume purge VOLUME --backups`",
-            false => "set their target again and purge them, or give --force to leave them there",
+        let remedy = if has_target {
+            "delete them with `tepui volume purge VOLUME --backups`"
+        } else {
+            "set their target again and purge them, or give --force to leave them there"
         };
         return Err(CallError::Conflict(format!(
             "the team {name} still has backups of {}; {remedy}",

@@ -143,12 +143,12 @@ fn require_check(before: &AccessRecord, request: &TeamRequest) -> Result<(), Cal
 /// Describes the unfinished tasks that are at a path or use its role, including unreachable ones.
 fn tasks_at<'a>(state: &'a State, path: &'a Path) -> impl Iterator<Item = String> + 'a {
     let unfinished = state.tasks.all().filter(|task| !task.latest_state.is_terminal());
-    let own = unfinished.filter(move |task| {
+    let tasks = unfinished.filter(move |task| {
         let framework = state.frameworks.get(&task.framework);
         framework.is_some_and(|framework| path.covers(&task.object(&framework.info).path))
             || task.role().is_some_and(|role| path.covers(&Path::of(role.as_str())))
     });
-    own.map(|task| format!("task {}", task.id.as_str().escape_debug()))
+    tasks.map(|task| format!("task {}", task.id.as_str().escape_debug()))
 }
 
 /// The first few of some names, for a message.

@@ -94,8 +94,9 @@ fn remedy(path: &Path) -> String {
 /// The name of the top-level path, with a number if others have a network of that name.
 fn network_name(state: &State, grants: &AccessRecord, path: &Path) -> String {
     let top = path.top_level();
-    let own = Some(&top.as_str()[1..]).filter(|name| TeamChange::check_name(&format!("{name}-1000")).is_ok());
-    let base = own.unwrap_or("restricted");
+    let team_name =
+        Some(&top.as_str()[1..]).filter(|name| TeamChange::check_name(&format!("{name}-1000")).is_ok());
+    let base = team_name.unwrap_or("restricted");
     let is_usable = |name: &String| {
         let is_listed = grants.policies.values().any(|policy| policy.networks.contains(name));
         let is_cni = state.networks.needs.values().any(|needs| needs.cni_networks().contains(name));

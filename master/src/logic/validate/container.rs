@@ -11,8 +11,8 @@ pub(super) fn shares_cgroups(container: Option<&v1::ContainerInfo>) -> bool {
 
 /// Validates the `ContainerInfo` of a task or executor. The error is Mesos' message.
 pub(super) fn check(container: &v1::ContainerInfo) -> Result<(), String> {
-    for (index, one) in container.volumes.iter().enumerate() {
-        volume(one).map_err(|why| format!("Invalid volume #{}: {why}", index + 1))?;
+    for (index, mount) in container.volumes.iter().enumerate() {
+        volume(mount).map_err(|why| format!("Invalid volume #{}: {why}", index + 1))?;
     }
     if container.r#type() == container_info::Type::Docker {
         let docker = container.docker.as_ref();

@@ -32,12 +32,14 @@ pub(super) fn check(
     let cni = match needs {
         Some(needs) => needs.cni_networks().to_vec(),
         // The agent itself refuses what it doesn't know.
-        None => wanted.iter().map(|one| one.network.clone()).filter(|name| !name.is_empty()).collect(),
+        None => {
+            wanted.iter().map(|interface| interface.network.clone()).filter(|name| !name.is_empty()).collect()
+        }
     };
     // A message about an unknown network lists all of them.
     let is_known = |name: &String| state.networks.table.contains_key(name) || cni.contains(name);
-    let are_known = wanted.iter().all(|one| is_known(&one.network));
-    let is_relevant = |name: &String| !are_known || wanted.iter().any(|one| one.network == *name);
+    let are_known = wanted.iter().all(|interface| is_known(&interface.network));
+    let is_relevant = |name: &String| !are_known || wanted.iter().any(|interface| interface.network == *name);
     let relevant = state.networks.table.iter().filter(|(name, _)| is_relevant(name));
     let networks = relevant.map(|(name, network)| network.overview(name)).collect();
     Ok(networks::check(&wanted, &Networks { networks, cni })?)

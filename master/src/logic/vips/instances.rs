@@ -24,7 +24,10 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
         return None;
     }
     let Endpoint { status, host } = task.endpoint(&state.agents, state.agents.unreachable());
-    let framework = state.frameworks.get(&key.framework).filter(|_| status != EndpointStatus::Down);
+    if status == EndpointStatus::Down {
+        return Some(BTreeMap::new());
+    }
+    let framework = state.frameworks.get(&key.framework);
     let (Some(framework), Some(network)) = (framework, TaskNetwork::of(state, task)) else {
         return Some(BTreeMap::new());
     };
@@ -35,7 +38,8 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
         if !state.claims.table.admits(framework, task, &Claim::vip(&port.name)) {
             continue;
         }
-        if let Some(number) = ports.get(index).and_then(|own| network.host_port(own, port.is_udp)) {
+        if let Some(number) = ports.get(index).and_then(|task_port| network.host_port(task_port, port.is_udp))
+        {
             let is_shared = ports.get(index).is_some_and(virtual_addresses::is_shared);
             let new =
                 || Instance { is_shared, host, ports: BTreeSet::new(), role: task.role().cloned(), status };
@@ -49,12 +53,15 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
 fn of_unreachable_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPort, Instance>> {
     let status =
         state.tasks.unreachable().get(key)?.endpoint(&state.agents, state.agents.unreachable()).status;
-    let ports = state.vips.watched.get(key)?.iter().filter(|_| status != EndpointStatus::Down);
+    let ports = state.vips.watched.get(key)?;
+    if status == EndpointStatus::Down {
+        return Some(BTreeMap::new());
+    }
     let kept = |port: &VirtualPort| {
         let known = state.vips.ports.get(port)?.instances.get(key)?;
         Some((port.clone(), Instance { status, ..(**known).clone() }))
     };
-    Some(ports.filter_map(kept).collect())
+    Some(ports.iter().filter_map(kept).collect())
 }
 
 /// The network in which a task listens.

@@ -77,8 +77,8 @@ impl State {
     pub(super) fn update_virtual_ports_on(&mut self, agent: &AgentId) {
         let queue = &mut self.vips;
         if !queue.watched.is_empty() {
-            let own = self.tasks.keys_on(agent).into_iter();
-            queue.changed.extend(own.filter(|key| queue.watched.contains_key(key)));
+            let keys = self.tasks.keys_on(agent).into_iter();
+            queue.changed.extend(keys.filter(|key| queue.watched.contains_key(key)));
         }
     }
 
@@ -86,9 +86,9 @@ impl State {
     pub(super) fn update_virtual_ports_of(&mut self, framework: &FrameworkId) {
         let queue = &mut self.vips;
         // The empty id sorts before all others.
-        let own = queue.watched.range(TaskKey::new(framework, "")..);
-        let own = own.map(|(key, _)| key).take_while(|key| key.framework == *framework);
-        queue.changed.extend(own.cloned());
+        let following = queue.watched.range(TaskKey::new(framework, "")..);
+        let keys = following.map(|(key, _)| key).take_while(|key| key.framework == *framework);
+        queue.changed.extend(keys.cloned());
     }
 
     /// Checks that the table has exactly the instances of the tasks.

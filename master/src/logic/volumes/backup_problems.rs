@@ -131,8 +131,8 @@ fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Op
         && !history.was_idle
         && !history.is_given_up
         && state.age_of(*removed) < LOSS_NOTICE
-        && sources.iter().any(|one| one.users.contains(&app))
-        && sources.iter().all(|one| one.member.volume != *volume);
+        && sources.iter().any(|source| source.users.contains(&app))
+        && sources.iter().all(|source| source.member.volume != *volume);
     is_lost.then(|| {
         let cause = format!("its agent was removed, so {app} lacks its data, which has a backup");
         let remedy = format!("run `tepui volume restore {volume} --to=AGENT`");

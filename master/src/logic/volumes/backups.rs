@@ -110,7 +110,7 @@ impl BackupSource {
                 && other.member.volume != *volume
                 && other.member.volume.repository() == volume.repository()
         };
-        std::iter::once(self).chain(all.iter().filter(joins)).map(|one| one.member.clone()).collect()
+        std::iter::once(self).chain(all.iter().filter(joins)).map(|source| source.member.clone()).collect()
     }
 }
 
@@ -172,8 +172,8 @@ impl VolumeTable {
 
     /// A persistent volume is at its app's path, or its role's.
     fn coverage_of(&self, volume: &VolumeRef) -> Option<&BackupEntry> {
-        let own = volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app);
-        self.coverage_at(&[&own, &format!("/{}", volume.role)])
+        let path = volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app);
+        self.coverage_at(&[&path, &format!("/{}", volume.role)])
     }
 
     /// The schedule that counts at a path, and when it was set.
@@ -223,11 +223,11 @@ impl VolumeTable {
                 let name = resource.volume_id().unwrap_or_default().to_owned();
                 let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
                 let users = volume.instance().map(|(app, _)| app).into_iter().collect();
-                let mut one = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
+                let mut persistent = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
                 let mut used = agent.used.values().flat_map(model::Resources::volumes);
-                one.member.is_idle = !used.any(|it| it.volume_id() == resource.volume_id());
-                one.is_in_use = !one.member.is_idle;
-                all.push(one);
+                persistent.member.is_idle = !used.any(|it| it.volume_id() == resource.volume_id());
+                persistent.is_in_use = !persistent.member.is_idle;
+                all.push(persistent);
             }
         }
         all.retain(|source| source.member.volume.is_valid());
@@ -243,9 +243,11 @@ pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
     let since = unix_secs(state.now.wall);
     let repository = volume.repository();
     put(state, BackupEntry::DueSeal { volume, since });
-    let due: Vec<_> = state.volumes.due_seals().filter(|(_, one)| one.repository() == repository).collect();
-    let oldest = due.iter().min().filter(|_| due.len() > MAX_DUE_SEALS).map(|(_, one)| VolumeRef::clone(one));
-    if let Some(oldest) = oldest {
+    let due: Vec<_> =
+        state.volumes.due_seals().filter(|(_, volume)| volume.repository() == repository).collect();
+    if due.len() > MAX_DUE_SEALS
+        && let Some(oldest) = due.iter().min().map(|(_, volume)| VolumeRef::clone(volume))
+    {
         settle_seal(state, &oldest);
     }
 }
@@ -357,16 +359,18 @@ fn set_target(state: &mut State, target: Option<StoredTarget>) {
 /// Drops the oldest statuses of copies that no longer exist. Their backups stay.
 fn trim_statuses(state: &mut State, repository: &str) {
     let table = &state.volumes;
-    let mut past: Vec<_> = table.statuses().filter(|one| one.volume.repository() == repository).collect();
+    let mut past: Vec<_> =
+        table.statuses().filter(|status| status.volume.repository() == repository).collect();
     if past.len() <= MAX_PAST_STATUSES {
         return;
     }
     let sources = table.sources(state.agents.values().map(|row| &**row));
-    let live: BTreeSet<_> = sources.iter().map(|one| (&one.member.volume, &one.member.copy)).collect();
-    past.retain(|one| !live.contains(&(&one.volume, &one.copy)));
-    past.sort_by_key(|one| one.history.ended.max(one.history.since));
+    let live: BTreeSet<_> =
+        sources.iter().map(|source| (&source.member.volume, &source.member.copy)).collect();
+    past.retain(|status| !live.contains(&(&status.volume, &status.copy)));
+    past.sort_by_key(|status| status.history.ended.max(status.history.since));
     let oldest = past.iter().rev().skip(MAX_PAST_STATUSES);
-    let keys: BTreeSet<String> = oldest.map(|one| status_key(&one.volume, &one.copy)).collect();
+    let keys: BTreeSet<String> = oldest.map(|status| status_key(&status.volume, &status.copy)).collect();
     remove(state, |entry| keys.contains(&entry.key()));
 }
 

@@ -64,7 +64,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
         let message = format!("The task's persistent volume waits for {}", hold.operation);
         return Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message));
     }
-    let own = named_in(task.container.as_ref());
+    let container_volumes = named_in(task.container.as_ref());
     let all = all_named_volumes(task);
     if all.is_empty() {
         return Ok(Demand::default());
@@ -93,7 +93,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
     let why = match map.place(&demand) {
         // The disk is checked for all tasks together, since one volume brings back a whole group.
         Ok(placement) if placement.allows(agent) || placement.is_disk_full(agent) => {
-            return Ok(map.demand(workload.as_str(), role, &own, demand.terms));
+            return Ok(map.demand(workload.as_str(), role, &container_volumes, demand.terms));
         }
         Ok(placement) => match placement.except.get(agent) {
             Some(obstacle) => obstacle.to_string(),
@@ -130,7 +130,9 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
         let known = demand.copy_on(copies, agent.as_str());
         let Some(index) = known.or(creates.then_some(copies.len())) else { continue };
         state.change_volume(path, |copies| {
-            copies.extend(known.is_none().then_some(new));
+            if known.is_none() {
+                copies.push(new);
+            }
             demand.bind(copies, index);
             copies[index].may_be_replaced = false;
         });
@@ -150,7 +152,9 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
     task.labels.get_or_insert_default().labels.push(v1::Label { key: IDS_LABEL.to_owned(), value });
     let work = &mut state.volume_work;
     let write = work.requested + u64::from(!work.unwritten.records.is_empty());
-    if let Some(link) = state.agents.link_of(agent).filter(|_| write > work.finished) {
+    if write > work.finished
+        && let Some(link) = state.agents.link_of(agent)
+    {
         work.gates.insert(link, write);
     }
 }

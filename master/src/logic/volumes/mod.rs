@@ -110,9 +110,10 @@ impl VolumeWork {
 
     /// Keeps a message back if an earlier launch on its link waits for the registry. Otherwise returns it.
     pub(super) fn pass(&mut self, link: LinkId, message: Body) -> Option<Body> {
-        let Some(write) = self.gates.get(&link).filter(|_| !matches!(message, Body::Ping(_))) else {
+        if matches!(message, Body::Ping(_)) {
             return Some(message);
-        };
+        }
+        let Some(write) = self.gates.get(&link) else { return Some(message) };
         self.held.entry(link).or_default().push((*write, message));
         None
     }
@@ -148,8 +149,8 @@ fn persistent_volumes<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
     let key = task.info.executor_id.as_ref().map(|id| ExecutorKey::new(&task.framework, &task.agent, id));
     let executor = key.and_then(|key| state.executors.get(&key)).map(|executor| &executor.resources);
     let volumes = std::iter::once(&task.resources).chain(executor).flat_map(|resources| resources.volumes());
-    volumes.filter_map(|one| {
-        Some(VolumeRef { role: one.reserved_for().to_string(), name: one.volume_id()?.to_owned() })
+    volumes.filter_map(|volume| {
+        Some(VolumeRef { role: volume.reserved_for().to_string(), name: volume.volume_id()?.to_owned() })
     })
 }
 
@@ -336,10 +337,12 @@ pub(super) fn on_written(state: &mut State, call: Option<CallId>) {
     work.gates.retain(|_, write| *write > finished);
     work.held.retain(|link, messages| {
         let due = messages.partition_point(|(write, _)| *write <= finished);
-        let due = messages.drain(..due).filter(|_| state.agents.on_link(*link).is_some());
-        state
-            .effects
-            .extend(due.map(|(_, message)| Effect::ToAgent { link: *link, message: Box::new(message) }));
+        let is_connected = state.agents.on_link(*link).is_some();
+        for (_, message) in messages.drain(..due) {
+            if is_connected {
+                state.effects.push(Effect::ToAgent { link: *link, message: Box::new(message) });
+            }
+        }
         !messages.is_empty()
     });
 }

@@ -29,11 +29,10 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
             } else {
                 conflict(copy, copies).or_else(|| split_file(copy, copies))
             };
+            let Some(problem) = problem else { continue };
             let directory = copy.path.rsplit_once('/').unwrap_or_default().0;
-            problems.extend(problem.map(|problem| match copy.is_only_backed_up() {
-                true => problem.owned_by(directory),
-                false => problem.owned_by(directory).on_agent(&copy.agent_id),
-            }));
+            let problem = problem.owned_by(directory);
+            problems.push(if copy.is_only_backed_up() { problem } else { problem.on_agent(&copy.agent_id) });
         }
     }
     let away = state.volumes.unlisted.iter().filter(|(agent, _)| !state.agents.is_connected(agent));
@@ -50,8 +49,11 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
     let grants: &Grants = (*state.policy.grants).as_ref();
     // A stack's path is at least a top-level one.
     let narrow: Vec<&Grant> = grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
+    if narrow.is_empty() {
+        return Vec::new();
+    }
     let describe = |copies: &[VolumeRecord]| {
-        let volume: VolumePath = copies.first().filter(|_| !narrow.is_empty())?.path.parse().ok()?;
+        let volume: VolumePath = copies.first()?.path.parse().ok()?;
         state.stacks.get(volume.stack_name()).filter(|stack| stack.owns(&volume))?;
         let stack = Path::of(volume.directory());
         let (user, grant) = copies.iter().flat_map(|copy| &copy.workloads).find_map(|user| {
@@ -132,7 +134,7 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
 
 /// A project's file that containers on two agents have changed. On one host they would have shared it.
 fn split_file(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
-    let first = copies.iter().find(|one| !one.is_lost())?;
+    let first = copies.iter().find(|other| !other.is_lost())?;
     if first.agent_id == copy.agent_id || !is_project_volume(&copy.path) {
         return None;
     }

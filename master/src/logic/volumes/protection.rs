@@ -111,9 +111,9 @@ pub(super) fn set_share(state: &mut State, team: String, limit: ShareLimit) -> R
 /// Keeps a team from filling the registry.
 fn check_room(state: &State, path: &Path, kind: &str) -> Result<(), String> {
     let team = path.top_level();
-    let own =
+    let team_entries =
         state.volumes.entries_of(kind).filter(|entry| entry.owner().is_some_and(|owner| team.covers(&owner)));
-    if state.policy.grants.team_id(&team).is_some() && own.count() >= MAX_TEAM_RECORDS {
+    if state.policy.grants.team_id(&team).is_some() && team_entries.count() >= MAX_TEAM_RECORDS {
         return Err(format!("{team} has {MAX_TEAM_RECORDS} {kind}s; remove some"));
     }
     Ok(())
@@ -171,8 +171,11 @@ pub(super) fn set_coverage(
     }
     let former = former_key(&text);
     remove(state, |entry| entry.key() == former);
+    if author.is_admin {
+        return Ok(());
+    }
+    let Some((schedule, since)) = before else { return Ok(()) };
     let after = state.volumes.schedule_at(&text);
-    let Some((schedule, since)) = before.filter(|_| !author.is_admin) else { return Ok(()) };
     if after.is_none_or(|(after, _)| after.is_weaker_than(&schedule)) {
         let author = author.name.to_owned();
         let (due, left_secs) = delay(state);

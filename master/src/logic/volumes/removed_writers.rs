@@ -67,7 +67,9 @@ fn volumes_in_use(state: &State, agent: &AgentId) -> BTreeSet<VolumeRef> {
     }
     let saved = table.statuses().filter(|status| !is_registered && status.copy == agent.as_str());
     all.extend(
-        saved.filter(|one| !one.history.was_idle && !one.history.is_replaced).map(|one| one.volume.clone()),
+        saved
+            .filter(|status| !status.history.was_idle && !status.history.is_replaced)
+            .map(|status| status.volume.clone()),
     );
     all
 }
@@ -111,8 +113,8 @@ pub(super) fn on_stopped(state: &mut State, name: &str) {
 
 /// Lets the traffic of a server pass again, which runs without its former agent. It stays a problem.
 pub(super) fn on_server_alive(state: &mut State, address: IpAddr) {
-    let own = state.volumes.removed_writers().filter(|writer| writer.address == Some(address));
-    for writer in Vec::from_iter(own.cloned()) {
+    let writers = state.volumes.removed_writers().filter(|writer| writer.address == Some(address));
+    for writer in Vec::from_iter(writers.cloned()) {
         put(state, BackupEntry::RemovedWriter(RemovedWriter { address: None, ..writer }));
     }
 }

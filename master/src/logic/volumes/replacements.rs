@@ -24,10 +24,10 @@ pub(super) fn is_replaced(copies: &[VolumeRecord], id: &str) -> bool {
 /// Notes the replaced copies in an agent's report.
 pub(super) fn note_outdated(state: &mut State, agent: &AgentId, held: &[&HeldVolume]) {
     if !held.is_empty() {
-        state
-            .volumes
-            .outdated
-            .insert(agent.clone(), held.iter().map(|one| (one.path.clone(), one.id.clone())).collect());
+        state.volumes.outdated.insert(
+            agent.clone(),
+            held.iter().map(|volume| (volume.path.clone(), volume.id.clone())).collect(),
+        );
     } else if state.volumes.outdated.contains(agent) {
         state.volumes.outdated.remove(agent);
     }
@@ -37,27 +37,33 @@ pub(super) fn note_outdated(state: &mut State, agent: &AgentId, held: &[&HeldVol
 /// agents. It can be repeated.
 pub(in crate::logic) fn replace(state: &mut State, call: CallId, all: &[Replacement]) {
     let running = state.volumes.operations().filter(|operation| operation.is_running());
-    let mut rivals = running.filter(|operation| all.iter().any(|one| operation.concerns(&one.path)));
+    let mut rivals =
+        running.filter(|operation| all.iter().any(|replacement| operation.concerns(&replacement.path)));
     let rival = rivals.next().map_or(Ok(()), |operation| Err(format!("the volume waits for {operation}")));
     drop(rivals);
-    if let Err(why) = rival.and_then(|()| all.iter().try_for_each(|one| check(state, one))) {
+    if let Err(why) = rival.and_then(|()| all.iter().try_for_each(|replacement| check(state, replacement))) {
         return state.answer(call, Err(CallError::Conflict(why)));
     }
-    for one in all {
-        apply(state, one);
+    for replacement in all {
+        apply(state, replacement);
     }
     write(state, Some(call));
 }
 
-pub(super) fn apply(state: &mut State, one: &Replacement) {
-    tracing::info!(volume = one.path, old = one.old, new = one.new, "replacing a copy of a named volume");
+pub(super) fn apply(state: &mut State, replacement: &Replacement) {
+    tracing::info!(
+        volume = replacement.path,
+        old = replacement.old,
+        new = replacement.new,
+        "replacing a copy of a named volume"
+    );
     let mut holder = None;
-    state.change_volume(&one.path, |copies| holder = hand_over(copies, one));
-    super::backups::on_replaced(state, one);
+    state.change_volume(&replacement.path, |copies| holder = hand_over(copies, replacement));
+    super::backups::on_replaced(state, replacement);
     // Any other agent reports the copy when it returns.
     if let Some(agent) = holder.filter(|agent| is_up(state, agent.as_str())) {
         let mut outdated = state.volumes.outdated.get(&agent).map(|known| known.to_vec()).unwrap_or_default();
-        outdated.push((one.path.clone(), one.old.clone()));
+        outdated.push((replacement.path.clone(), replacement.old.clone()));
         state.volumes.outdated.insert(agent, outdated);
     }
 }
@@ -68,10 +74,10 @@ pub(super) fn adopt_claims(state: &mut State, agent: &AgentId, held: &HeldVolume
     let claimed = held.replaces.iter().take(MAX_REPLACED).filter(|id| is_volume_id(id) && **id != held.id);
     for old in claimed {
         let copies = state.volumes.map.copies(&held.path);
-        let own = copies.iter().position(|copy| copy.id == held.id && copy.agent_id == agent.as_str());
+        let index = copies.iter().position(|copy| copy.id == held.id && copy.agent_id == agent.as_str());
         let is_news =
-            |own: &usize| !copies[*own].replaces.contains(old) && !copies[*own].contests.contains(old);
-        let Some(own) = own.filter(is_news) else { continue };
+            |index: &usize| !copies[*index].replaces.contains(old) && !copies[*index].contests.contains(old);
+        let Some(index) = index.filter(is_news) else { continue };
         let is_unused = copies.iter().filter(|copy| copy.id == *old).map(|copy| copy.may_be_replaced).min();
         match is_unused {
             Some(true) => {
@@ -80,8 +86,10 @@ pub(super) fn adopt_claims(state: &mut State, agent: &AgentId, held: &HeldVolume
                     &Replacement { path: held.path.clone(), old: old.clone(), new: held.id.clone() },
                 );
             }
-            Some(false) => state.change_volume(&held.path, |copies| remember(&mut copies[own].contests, old)),
-            None => state.change_volume(&held.path, |copies| remember(&mut copies[own].replaces, old)),
+            Some(false) => {
+                state.change_volume(&held.path, |copies| remember(&mut copies[index].contests, old));
+            }
+            None => state.change_volume(&held.path, |copies| remember(&mut copies[index].replaces, old)),
         }
     }
 }

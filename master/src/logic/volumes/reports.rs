@@ -54,12 +54,15 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         origin: if is_first { Origin::Adopted } else { Origin::Created },
         deleted: report.deleted.iter().collect(),
     };
-    let (outdated, current): (Vec<&HeldVolume>, Vec<&HeldVolume>) =
-        report.volumes.iter().partition(|one| is_replaced(state.volumes.map.copies(&one.path), &one.id));
+    let (outdated, current): (Vec<&HeldVolume>, Vec<&HeldVolume>) = report
+        .volumes
+        .iter()
+        .partition(|volume| is_replaced(state.volumes.map.copies(&volume.path), &volume.id));
     note_outdated(state, &agent, &outdated);
-    let held: BTreeMap<&String, &HeldVolume> = current.into_iter().map(|one| (&one.path, one)).collect();
+    let held: BTreeMap<&String, &HeldVolume> =
+        current.into_iter().map(|volume| (&volume.path, volume)).collect();
     let mut paths = state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default();
-    paths.extend(report.volumes.iter().map(|one| one.path.clone()));
+    paths.extend(report.volumes.iter().map(|volume| volume.path.clone()));
     let last_restored = state.volume_work.last_restored;
     for path in &paths {
         let held = held.get(path).copied();
@@ -68,7 +71,8 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         if let Some(held) = held {
             adopt_claims(state, &agent, held);
         }
-        let is_being_replaced = state.volumes.operations().any(|one| one.is_running() && one.concerns(path));
+        let is_being_replaced =
+            state.volumes.operations().any(|operation| operation.is_running() && operation.concerns(path));
         state.change_volume(path, |copies| drop_recreated(copies, last_restored, is_being_replaced));
     }
     if follows_restore {
@@ -195,10 +199,10 @@ fn adopt_workloads(state: &mut State, agent: &AgentId, is_first: bool) {
             let is_outdated = |copy: &VolumeRecord| {
                 is_first && copy.containers == 0 && copy.number <= state.volume_work.last_restored
             };
-            let own = || copies.iter().filter(|copy| demand.has_used(copy) && !is_outdated(copy));
+            let used_copies = || copies.iter().filter(|copy| demand.has_used(copy) && !is_outdated(copy));
             // Containers are counted by path, so they may still mount a copy whose disk was detached.
-            let is_stand_in = own().any(|copy| copy.agent_id == agent.as_str());
-            let successors = own().filter(|copy| copy.origin == Origin::Created).count();
+            let is_stand_in = used_copies().any(|copy| copy.agent_id == agent.as_str());
+            let successors = used_copies().filter(|copy| copy.origin == Origin::Created).count();
             if !is_stand_in && successors < demand.terms.copies.unwrap_or(1) {
                 state.change_volume(path, |copies| demand.bind(copies, index));
             }

@@ -112,8 +112,11 @@ fn unlisted_host(state: &State) -> Option<String> {
     if state.volume_work.returning_until.is_some() {
         return Some("an agent that is still reconnecting".to_owned());
     }
+    if !state.volume_work.is_adopting {
+        return None;
+    }
     // A stream of new agents must not keep volumes from being created, so only returning ones count.
-    let (agent, _) = table.awaited.iter().next().filter(|_| state.volume_work.is_adopting)?;
+    let (agent, _) = table.awaited.iter().next()?;
     let row = state.agents.get(agent).filter(|row| row.link.is_some() && row.reregistered.is_some())?;
     (!table.inventories.contains(agent)).then(|| row.facts.info.hostname.clone())
 }
@@ -132,11 +135,11 @@ fn updates<'a>(
     let rights = state.policy.rights(state.subject_of(framework));
     let sees_all = rights.may(Action::ViewApp, &Object::cluster());
     // Tasks may also mount the volumes of the directories above their path.
-    let own: BTreeSet<Path> = framework.paths().collect();
+    let framework_paths: BTreeSet<Path> = framework.paths().collect();
     let sees = |directory: &str| {
         sees_all || {
             let directory = Path::of(directory);
-            let is_above = own.iter().any(|path| directory.covers(path));
+            let is_above = framework_paths.iter().any(|path| directory.covers(path));
             is_above && (wanted.is_some() || !directory.is_root())
                 || rights.may(Action::ViewApp, &Object::at(directory))
         }

@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Whether a client can mount a stack's volume that only the stack's service has used.
-    fn may_mount(&self, who: &str, own: &str, stack: &str) -> bool {
+    fn may_mount(&self, who: &str, directory: &str, stack: &str) -> bool {
         let record = VolumeRecord {
             path: format!("{stack}/data"),
             workloads: [format!("{stack}/web-1")].into(),
@@ -74,7 +74,7 @@ impl Cluster {
         };
         let volume = NamedVolume::new(&record.path[1..]).unwrap();
         let map = VolumeMap::of([record], MapContext::default());
-        let workload = format!("{own}/x");
+        let workload = format!("{directory}/x");
         let Ok(path) = volume.path(&workload, model::named_volumes::home(&workload, "shop", false)) else {
             return false;
         };

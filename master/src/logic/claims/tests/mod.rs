@@ -294,7 +294,12 @@ fn sharing_a_host_name_requires_edit_rights_on_both_paths() {
     cluster.step(Event::Watch { stream: StreamId(99), caller: caller("ops") });
     let action = OperatorAction::Claims(serde_json::from_value(release("/shop")).unwrap());
     let effects = cluster.step(Event::Operator { call: CallId(1), caller: caller("ops"), action });
-    let is_demotion = |effect: &Effect| matches!(effect, Effect::ToOperators(OperatorEvent::EndpointChanged(_, _, Some(one))) if !one.unowned.is_empty());
+    let is_demotion = |effect: &Effect| match effect {
+        Effect::ToOperators(OperatorEvent::EndpointChanged(_, _, Some(standing))) => {
+            !standing.unowned.is_empty()
+        }
+        _ => false,
+    };
     assert_eq!(effects.iter().filter(|effect| is_demotion(effect)).count(), 1);
     // The order in which a new leader learns of the tasks makes no difference.
     let cluster = cluster.fail_over(cluster.registry.clone());

@@ -180,9 +180,10 @@ impl Tracker {
 /// Handles an agent's message, which has passed [`check_tracker_message`].
 pub(in crate::logic) fn on_message(state: &mut State, link: LinkId, message: to_tracker::Body) {
     let sharing = state.settings.image_sharing;
-    let Some(agent) = state.agents.on_link(link).filter(|_| sharing != ImageSharing::Off).cloned() else {
+    if sharing == ImageSharing::Off {
         return;
-    };
+    }
+    let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let source = match message {
         to_tracker::Body::Peer(announced) => {
             if let Some(row) = state.agents.get(&agent) {

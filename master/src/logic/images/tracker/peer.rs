@@ -35,16 +35,16 @@ impl Peer {
 
     /// Whether the child can reach and verify this agent, and the connection is safe enough for the image.
     pub(super) fn can_serve(&self, child: &Peer, is_private: bool) -> bool {
-        let own = &self.announced;
+        let parent = &self.announced;
         let other = &child.announced;
-        let is_loopback = !own.loopback_address.is_empty();
-        if is_loopback && own.host_id != other.host_id {
+        let is_loopback = !parent.loopback_address.is_empty();
+        if is_loopback && parent.host_id != other.host_id {
             return false;
         }
-        if own.uses_tls {
+        if parent.uses_tls {
             return other.uses_tls;
         }
-        !is_private || is_loopback || own.insecure && other.insecure
+        !is_private || is_loopback || parent.insecure && other.insecure
     }
 
     pub(super) fn as_parent(&self, repository: &str, digest: &str) -> link::ImageParent {

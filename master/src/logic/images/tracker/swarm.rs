@@ -53,13 +53,15 @@ struct Candidate {
 type Zone = Option<Arc<str>>;
 
 impl Node {
-    /// Its entries in the ranking: for all zones, and for its own.
-    fn entries(&self, link: LinkId) -> impl Iterator<Item = (Zone, Candidate)> + use<> {
+    /// The node's entries in the ranking: one for all zones, and one for its own zone.
+    fn entries(&self, link: LinkId) -> Vec<(Zone, Candidate)> {
+        if !self.peer.is_serving() {
+            return Vec::new();
+        }
         let load = self.children.saturating_sub(FANOUT - 1);
         let candidate = Candidate { load, stage: self.stage, order: self.order, link };
-        let is_serving = self.peer.is_serving();
         let zones = [None].into_iter().chain(self.peer.zone.clone().map(Some));
-        zones.filter(move |_| is_serving).map(move |zone| (zone, candidate))
+        zones.map(|zone| (zone, candidate)).collect()
     }
 }
 

@@ -94,7 +94,7 @@ impl Isolation {
 
 /// Handles the service's report of masters, ZooKeeper servers and gateways.
 pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServers) {
-    state.networks.hosts.set_own(servers.own.clone());
+    state.networks.hosts.set_local_addresses(servers.local_addresses.clone());
     // A master that is down for a moment still has its host.
     servers.hosts.extend(state.networks.isolation.servers.take().into_iter().flat_map(|before| before.hosts));
     state.networks.isolation.servers = Some(servers);
@@ -245,9 +245,9 @@ impl Active {
 
     fn changes_for(&self, teams: &BTreeSet<String>) -> link::Isolation {
         let mut message = self.changes.get(table::ALL_TEAMS).cloned().unwrap_or_default();
-        for own in teams.iter().filter_map(|team| self.changes.get(team)) {
-            message.opened.extend_from_slice(&own.opened);
-            message.closed.extend_from_slice(&own.closed);
+        for team_changes in teams.iter().filter_map(|team| self.changes.get(team)) {
+            message.opened.extend_from_slice(&team_changes.opened);
+            message.closed.extend_from_slice(&team_changes.closed);
         }
         message
     }

@@ -20,7 +20,7 @@ pub struct ClusterServers {
     /// Addresses of masters and ZooKeeper servers.
     pub hosts: BTreeSet<Ipv4Addr>,
     /// Addresses of this master's host.
-    pub own: BTreeSet<Ipv4Addr>,
+    pub local_addresses: BTreeSet<Ipv4Addr>,
     pub gateways: Vec<GatewayPorts>,
 }
 
@@ -84,8 +84,10 @@ fn of_servers(state: &State, servers: &ClusterServers) -> BTreeSet<Entry> {
 
 /// All known addresses of the host that has this one.
 fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -> BTreeSet<Ipv4Addr> {
-    if address.is_loopback() || ipv4(address).is_some_and(|address| servers.own.contains(&address)) {
-        return servers.own.clone();
+    if address.is_loopback()
+        || ipv4(address).is_some_and(|address| servers.local_addresses.contains(&address))
+    {
+        return servers.local_addresses.clone();
     }
     let Some(address) = ipv4(address) else { return BTreeSet::new() };
     let stated = state.networks.needs.values().filter_map(|needs| needs.message.isolation.as_ref());
@@ -123,7 +125,10 @@ fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
     let mut mappings = mappings_of(state, task).peekable();
     mappings.peek()?;
     let endpoint = task.endpoint(&state.agents, state.agents.unreachable());
-    let address = ipv4(endpoint.host).filter(|_| endpoint.status != EndpointStatus::Down)?.to_bits();
+    if endpoint.status == EndpointStatus::Down {
+        return None;
+    }
+    let address = ipv4(endpoint.host)?.to_bits();
     let team = team_of(state, key)?;
     let entries = mappings.filter_map(|mapping| {
         let port = u16::try_from(mapping.host_port).ok()?;
@@ -138,9 +143,10 @@ fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
     let kept = address_in(&state.vips.addresses, Some(range), &port.name)?;
     let address = ipv4(kept.address)?;
     let row = state.vips.ports.get(port)?;
-    let teams: BTreeSet<String> = match row.is_shared(kept) {
-        true => [ALL_TEAMS.to_owned()].into(),
-        false => row.admitted(kept).filter_map(|key| team_of(state, key)).collect(),
+    let teams: BTreeSet<String> = if row.is_shared(kept) {
+        [ALL_TEAMS.to_owned()].into()
+    } else {
+        row.admitted(kept).filter_map(|key| team_of(state, key)).collect()
     };
     let open = teams.into_iter().map(|team| {
         Entry::Open(OpenPort {

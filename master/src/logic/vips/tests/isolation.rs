@@ -23,7 +23,7 @@ impl Cluster {
     fn announce(&mut self, addresses: BTreeSet<Ipv4Addr>, sender: Option<IpAddr>) {
         let ingress = IngressPorts { host: MASTER, addresses, ports: [443].into() };
         let gateways = vec![GatewayPorts { ingress, sender }];
-        let servers = ClusterServers { hosts: [MASTER].into(), own: [MASTER].into(), gateways };
+        let servers = ClusterServers { hosts: [MASTER].into(), local_addresses: [MASTER].into(), gateways };
         self.step(Event::ClusterServers(Box::new(servers)));
     }
 
@@ -51,9 +51,11 @@ impl Cluster {
             };
             let mut words: Vec<String> = message.blocked.iter().map(|bits| host("block", bits)).collect();
             words.extend(message.unblocked.iter().map(|bits| host("unblock", bits)));
-            words.extend(message.opened.iter().map(|one| port("open", one)));
-            words.extend(message.closed.iter().map(|one| port("close", one)));
-            words.extend(message.replaces_ports.then(|| "close others".to_owned()));
+            words.extend(message.opened.iter().map(|opened| port("open", opened)));
+            words.extend(message.closed.iter().map(|closed| port("close", closed)));
+            if message.replaces_ports {
+                words.push("close others".to_owned());
+            }
             format!("{}: {}", link.0, words.join(", "))
         };
         take(&mut self.isolation).into_iter().map(describe).collect()
@@ -63,11 +65,11 @@ impl Cluster {
 /// A task in an overlay network whose VIP leads to `port` of the host. It maps port 31000.
 fn in_overlay(team: &str, port: u32, labels: &[(&str, &str)]) -> v1::Task {
     let mut task = task(team, "t1", port, "/web:80");
-    let own = &mut task.discovery.as_mut().unwrap().ports.as_mut().unwrap().ports[0];
+    let discovery_port = &mut task.discovery.as_mut().unwrap().ports.as_mut().unwrap().ports[0];
     let labels = [("network-scope", "host")].iter().chain(labels);
     let labels =
         labels.map(|(key, value)| v1::Label { key: (*key).to_owned(), value: Some((*value).to_owned()) });
-    own.labels.as_mut().unwrap().labels.extend(labels);
+    discovery_port.labels.as_mut().unwrap().labels.extend(labels);
     let port_mappings = vec![PortMapping { host_port: 31_000, container_port: 80, protocol: None }];
     let network_infos =
         vec![v1::NetworkInfo { name: Some(team.to_owned()), port_mappings, ..Default::default() }];

@@ -23,7 +23,7 @@ fn new_leader_removes_no_instance_until_it_has_recovered() {
     cluster.step(Event::NetworkNeeds { link: LinkId(101), needs });
     let first = cluster.services.pop().unwrap();
     assert!(!first.replaces);
-    assert_eq!(first.instances.iter().map(|one| one.ports.len()).collect::<Vec<_>>(), [1, 0]);
+    assert_eq!(first.instances.iter().map(|instance| instance.ports.len()).collect::<Vec<_>>(), [1, 0]);
     cluster.status(101, "own", TaskFinished, None);
     assert_eq!(cluster.services.pop().unwrap().removed, ["marathon/own"]);
     cluster.pass(RECOVERY_PAUSE);

@@ -117,10 +117,12 @@ fn check_named(state: &State, plan: &Plan, part: &Part) -> Result<bool, String> 
 fn check_persistent(state: &State, plan: &Plan, part: &Part) -> Result<bool, String> {
     let Part { volume, source, old, .. } = part;
     let Some(old) = old else { return Ok(false) };
-    let row = state.agents.get(old.agent_id.as_str()).filter(|_| is_up(state, &old.agent_id));
-    let row = row.ok_or_else(|| silence(state, &old.agent_id, &volume.name))?;
-    let is_there = row.total.volumes().any(|one| {
-        one.volume_id() == Some(volume.name.as_str()) && one.reserved_for().as_str() == volume.role
+    let row = match state.agents.get(old.agent_id.as_str()) {
+        Some(row) if is_up(state, &old.agent_id) => row,
+        _ => return Err(silence(state, &old.agent_id, &volume.name)),
+    };
+    let is_there = row.total.volumes().any(|resource| {
+        resource.volume_id() == Some(volume.name.as_str()) && resource.reserved_for().as_str() == volume.role
     });
     if !is_there || old.id != volume.name || old.agent_id == plan.agent_id || *source != Source::OldCopy {
         return Err(format!("{volume} is not on another agent"));

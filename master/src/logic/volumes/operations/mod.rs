@@ -138,7 +138,7 @@ pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), S
             state.volume_work.operations.remove(&other.plan.id);
             remove(
                 state,
-                |entry| matches!(entry, BackupEntry::Operation(one) if one.plan.id == other.plan.id),
+                |entry| matches!(entry, BackupEntry::Operation(stored) if stored.plan.id == other.plan.id),
             );
         }
     }
@@ -175,7 +175,9 @@ fn enter(state: &mut State, operation: Operation, phase: Phase) {
 fn fail(state: &mut State, mut operation: Operation, mut cause: String) {
     let phase = operation.phase;
     let old = operation.plan.parts.iter().find_map(|part| part.old.as_ref());
-    if let Some(old) = old.filter(|_| matches!(phase, Phase::Stop | Phase::Seal) && !operation.plan.is_move())
+    if let Some(old) = old
+        && matches!(phase, Phase::Stop | Phase::Seal)
+        && !operation.plan.is_move()
     {
         cause +=
             &format!(". If its disk has failed, run `tepui agents remove {} --force` first", old.agent_id);
@@ -188,31 +190,33 @@ fn fail(state: &mut State, mut operation: Operation, mut cause: String) {
 /// Handles the result of an order, unless another one has taken its place.
 pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepResult) {
     let is_current = state.volumes.orders.get(&order.operation).is_some_and(|current| **current == *order);
-    let Some(mut operation) = state.volumes.operation(&order.operation).filter(|_| is_current).cloned()
-    else {
+    if !is_current {
         return;
-    };
+    }
+    let Some(mut operation) = state.volumes.operation(&order.operation).cloned() else { return };
     let (index, _) = orders::steps(&operation)[order.step];
     let volume = operation.plan.parts[index].volume.clone();
-    let own = &mut operation.states[index];
+    let part_state = &mut operation.states[index];
     match (order.phase, result) {
         // Agents report the seals and copies that these steps leave behind.
         (Phase::Undo | Phase::Retire, _) => {}
         (Phase::Copy, StepResult::TooOld) if matches!(order.work, Work::Pipe { .. }) => {
-            own.is_copied_whole = true;
+            part_state.is_copied_whole = true;
         }
         (_, StepResult::TooOld) => {
             return fail(state, operation, "an agent is too old to copy volumes; upgrade it".to_owned());
         }
         (_, StepResult::Failed(why)) => return fail(state, operation, format!("{volume}: {why}")),
-        (Phase::Seal, StepResult::Done { outcome, .. }) => own.seal = outcome,
+        (Phase::Seal, StepResult::Done { outcome, .. }) => part_state.seal = outcome,
         // A tar stream doesn't name the seal under which it was read.
-        (Phase::CopyRest, StepResult::Done { run, .. }) if own.is_copied_whole => own.staged = run,
-        (Phase::CopyRest | Phase::Verify, StepResult::Done { outcome, .. }) if outcome != own.seal => {
+        (Phase::CopyRest, StepResult::Done { run, .. }) if part_state.is_copied_whole => {
+            part_state.staged = run;
+        }
+        (Phase::CopyRest | Phase::Verify, StepResult::Done { outcome, .. }) if outcome != part_state.seal => {
             return fail(state, operation, format!("another command has opened {volume} meanwhile"));
         }
-        (Phase::Copy | Phase::CopyRest, StepResult::Done { run, .. }) => own.staged = run,
-        (Phase::Install, StepResult::Done { outcome, .. }) => own.installed = outcome,
+        (Phase::Copy | Phase::CopyRest, StepResult::Done { run, .. }) => part_state.staged = run,
+        (Phase::Install, StepResult::Done { outcome, .. }) => part_state.installed = outcome,
         (_, StepResult::Done { .. }) => {}
     }
     operation.step += 1;
@@ -288,10 +292,12 @@ fn await_agents(state: &mut State, operation: &Operation, agents: &[&str]) -> Op
         return None;
     };
     let is_late = state.now.since(*watch.away_since.get_or_insert(state.now.instant)) > AGENT_TIMEOUT;
-    Some(match state.agents.is_member(&away) {
-        false => Next::Fail(format!("the agent {away} has left the cluster")),
-        true if is_late => Next::Fail(format!("{} doesn't respond", state.agents.display_name(&away))),
-        true => Next::Wait,
+    Some(if !state.agents.is_member(&away) {
+        Next::Fail(format!("the agent {away} has left the cluster"))
+    } else if is_late {
+        Next::Fail(format!("{} doesn't respond", state.agents.display_name(&away)))
+    } else {
+        Next::Wait
     })
 }
 
@@ -332,7 +338,8 @@ fn is_skipped(state: &State, path: &str, work: &Work) -> bool {
 
 fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let parts = || operation.plan.parts.iter().zip(&operation.states);
-    let sources = parts().filter(|(_, own)| own.needs_seal).filter_map(|(part, _)| part.old.as_ref());
+    let sources =
+        parts().filter(|(_, part_state)| part_state.needs_seal).filter_map(|(part, _)| part.old.as_ref());
     let agents: Vec<&str> =
         sources.map(|old| old.agent_id.as_str()).chain([operation.plan.agent_id.as_str()]).collect();
     if let Some(next) = await_agents(state, operation, &agents) {
@@ -373,28 +380,29 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let plan = &operation.plan;
     let parts = || plan.parts.iter().zip(&operation.states);
     let named = || parts().filter(|(part, _)| part.successor.is_none());
-    let all: Vec<Replacement> = parts().filter_map(|(part, own)| orders::replacement(part, own)).collect();
-    let unreported = named().find(|(part, own)| {
+    let all: Vec<Replacement> =
+        parts().filter_map(|(part, part_state)| orders::replacement(part, part_state)).collect();
+    let unreported = named().find(|(part, part_state)| {
         let copies = state.volumes.map.copies(&part.volume.name);
-        !copies.iter().any(|copy| copy.id == own.installed && copy.state == Presence::Present)
+        !copies.iter().any(|copy| copy.id == part_state.installed && copy.state == Presence::Present)
     });
     let checked = match unreported {
         Some((part, _)) => {
             Err(format!("{} has not reported the new copy of {}", operation.host, part.volume))
         }
-        None => all.iter().try_for_each(|one| replacements::check(state, one)),
+        None => all.iter().try_for_each(|replacement| replacements::check(state, replacement)),
     };
     if let Err(why) = checked {
         return if elapsed > REPORT_TIMEOUT { Next::Fail(why) } else { Next::Wait };
     }
-    for one in &all {
-        replacements::apply(state, one);
+    for replacement in &all {
+        replacements::apply(state, replacement);
     }
-    for (part, own) in named().filter(|(part, _)| part.source != Source::OldCopy) {
+    for (part, part_state) in named().filter(|(part, _)| part.source != Source::OldCopy) {
         state.change_volume(&part.volume.name, |copies| {
             copies
                 .iter_mut()
-                .filter(|copy| copy.id == own.installed)
+                .filter(|copy| copy.id == part_state.installed)
                 .for_each(|copy| copy.is_restored = true);
         });
     }
@@ -440,7 +448,9 @@ pub(super) fn arrivals(state: &State) -> Vec<Arrival> {
         .volumes
         .operations()
         .filter(|operation| (Phase::Fill..=Phase::Start).contains(&operation.phase));
-    all.map(arrival).filter(|one| one.handover.is_some() || one.is_final && !one.paths.is_empty()).collect()
+    all.map(arrival)
+        .filter(|arrival| arrival.handover.is_some() || arrival.is_final && !arrival.paths.is_empty())
+        .collect()
 }
 
 /// The operations that were undone, since their commands may be gone.

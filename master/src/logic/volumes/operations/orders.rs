@@ -91,8 +91,10 @@ pub(super) fn steps(operation: &Operation) -> Vec<(usize, Work)> {
     let items = operation.plan.parts.iter().zip(&operation.states);
     let mut all = Vec::new();
     for (index, (part, state)) in items.enumerate() {
-        let own = Item { operation, part, state }.steps();
-        all.extend(own.into_iter().enumerate().filter_map(|(round, work)| Some((round, index, work?))));
+        let part_steps = Item { operation, part, state }.steps();
+        all.extend(
+            part_steps.into_iter().enumerate().filter_map(|(round, work)| Some((round, index, work?))),
+        );
     }
     // All volumes are opened again before any staged data is deleted.
     all.sort_unstable_by_key(|(round, index, _)| (*round, *index));
@@ -122,7 +124,10 @@ impl Item<'_> {
 
     /// `None` unless the old copy is one that gets sealed.
     fn at_source(&self, purpose: &str, step: Step) -> Option<Work> {
-        let old = self.part.old.as_ref().filter(|_| self.state.needs_seal)?;
+        if !self.state.needs_seal {
+            return None;
+        }
+        let old = self.part.old.as_ref()?;
         Some(Work::Run(self.job(&old.agent_id, purpose), step))
     }
 

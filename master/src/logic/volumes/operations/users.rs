@@ -29,9 +29,10 @@ fn users_of(state: &State, agent: &str, volume: &str) -> Vec<User> {
             || super::super::persistent_volumes(state, task).any(|id| id.name == volume);
         let mut labels = framework.info.labels.iter().flat_map(|all| &all.labels);
         let is_replaceable = labels.any(|label| label.key == MOVES_TASKS_LABEL && label.value() == "true");
-        let name = match is_replaceable {
-            true => task.object(&framework.info).path.to_string(),
-            false => task.info.name.clone(),
+        let name = if is_replaceable {
+            task.object(&framework.info).path.to_string()
+        } else {
+            task.info.name.clone()
         };
         is_user.then(|| User { task: task.clone(), name, is_replaceable })
     };
