@@ -71,8 +71,8 @@ pub fn of_master(
     })
 }
 
-/// Adds a console to a Marathon. `own` is Marathon's own address, once it is known.
-pub fn with_console(config: marathon::Config, own: watch::Receiver<Option<Leader>>) -> marathon::Config {
+/// Adds a console to a Marathon. `address` is Marathon's own address, once it is known.
+pub fn with_console(config: marathon::Config, address: watch::Receiver<Option<Leader>>) -> marathon::Config {
     let service = &config.service;
     let Some(client) = client(service.http.tls.as_ref()) else { return config };
     let leader = leading_master(&service.master, service.zk_session_timeout);
@@ -84,7 +84,7 @@ pub fn with_console(config: marathon::Config, own: watch::Receiver<Option<Leader
         cluster: String::new(),
         // Requests to masters use the scheduler's TLS, but the credentials of the user who views the pages.
         master: Server::new(leader, service.client.without_login()),
-        marathon: Some(Server::new(own, client)),
+        marathon: Some(Server::new(address, client)),
         chronos: None,
     });
     config.with_console(pages)

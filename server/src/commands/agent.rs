@@ -187,11 +187,14 @@ async fn serve_joined(
 
 /// This is only logged, since an agent's problems reach `tepui status` through a master.
 fn warn_of_blocked_masters(member: &Membership) {
+    if !member.external.is_empty() {
+        return;
+    }
     let ports = member.view.settings.ports;
-    let own = if let IpAddr::V4(own) = member.address { Some(own) } else { None };
-    for server in member.view.addresses().into_iter().filter(|_| member.external.is_empty()) {
+    let local_address = if let IpAddr::V4(address) = member.address { Some(address) } else { None };
+    for server in member.view.addresses() {
         if let Some(problem) =
-            network::blocked_master(SocketAddr::new(server, ports.cluster), ports.master, own)
+            network::blocked_master(SocketAddr::new(server, ports.cluster), ports.master, local_address)
         {
             tracing::warn!("{}", problem.details());
         }

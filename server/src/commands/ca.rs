@@ -196,9 +196,9 @@ fn report(flags: &Flags, value: &Value, text: &str) -> CommandResult {
 
 fn token(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let names = Names::try_from(all_values(matches, "names")).map_err(|why| usage(why.to_string()))?;
-    let own: TokenFlags = flags.typed();
-    let valid = duration(&own.valid, 1, 30 * DAY)?;
-    let authority = Authority::open(&path(&own.work_dir)?).map_err(failed)?;
+    let token_flags: TokenFlags = flags.typed();
+    let valid = duration(&token_flags.valid, 1, 30 * DAY)?;
+    let authority = Authority::open(&path(&token_flags.work_dir)?).map_err(failed)?;
     let token = authority.create_token(names, valid).map_err(failed)?.reveal();
     if io::stdout().is_terminal() {
         let valid = format_duration(valid);

@@ -32,11 +32,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
     raise_open_files();
-    let mut own: chronos::Flags = flags.typed();
-    if invocation.legacy == Some(Legacy::Chronos) && !own.service().names_store() {
-        own.zk.set(scheduler::default_store(own.master.text(), "chronos"));
+    let mut chronos_flags: chronos::Flags = flags.typed();
+    if invocation.legacy == Some(Legacy::Chronos) && !chronos_flags.service().names_store() {
+        chronos_flags.zk.set(scheduler::default_store(chronos_flags.master.text(), "chronos"));
     }
     let (client, principal) = login::client(&flags)?;
-    let config = Config::from_flags(&own, client, principal)?;
+    let config = Config::from_flags(&chronos_flags, client, principal)?;
     process::run(|| Ok(process::Config { chronos: Some(config), ..process::Config::default() }))
 }

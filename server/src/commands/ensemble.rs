@@ -19,22 +19,22 @@ use crate::process;
 
 model::flags! {
     pub struct StatusFlags {
-        own: ensemble::StatusFlags,
+        command: ensemble::StatusFlags,
         json: connection::JsonFlag,
     }
 
     pub struct BackupFlags {
-        own: ensemble::BackupFlags,
+        command: ensemble::BackupFlags,
         json: connection::JsonFlag,
     }
 
     pub struct RestoreFlags {
-        own: ensemble::RestoreFlags,
+        command: ensemble::RestoreFlags,
         json: connection::JsonFlag,
     }
 
     pub struct ReplaceFlags {
-        own: ensemble::ReplaceFlags,
+        command: ensemble::ReplaceFlags,
         json: connection::JsonFlag,
     }
 }

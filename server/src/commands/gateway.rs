@@ -30,12 +30,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     provide_tls();
     raise_open_files();
     command_line::process::forbid_core_files();
-    let own: gateway::Flags = flags.typed();
-    let config = Config::from_flags(&own, Connection::new(&flags).http()?)?;
-    gateway::sockets::close_obsolete(&own.ingress);
+    let gateway_flags: gateway::Flags = flags.typed();
+    let config = Config::from_flags(&gateway_flags, Connection::new(&flags).http()?)?;
+    gateway::sockets::close_obsolete(&gateway_flags.ingress);
     process::run(|| {
         Ok(process::Config {
-            gateway: Some(console::with_gateway_console(config, &own)?),
+            gateway: Some(console::with_gateway_console(config, &gateway_flags)?),
             ..process::Config::default()
         })
     })

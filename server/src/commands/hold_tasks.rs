@@ -12,7 +12,7 @@ pub fn describe(command: Command) -> Command {
 
 /// Runs until SIGTERM, and then until the last container has exited.
 pub fn run(_: &Invocation, _: &ArgMatches) -> CommandResult {
-    let held = own_cgroup().and_then(|own| Layout::host()?.hold_containers(&own, notify_systemd));
+    let held = own_cgroup().and_then(|cgroup| Layout::host()?.hold_containers(&cgroup, notify_systemd));
     held.map_err(failed)?;
     Ok(std::process::ExitCode::SUCCESS)
 }

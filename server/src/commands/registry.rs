@@ -78,12 +78,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
-    let own: LocationFlags = flags.typed();
-    let work_dir = own.work_dir.path();
-    match (own.zk.text(), work_dir) {
+    let location: LocationFlags = flags.typed();
+    let work_dir = location.work_dir.path();
+    match (location.zk.text(), work_dir) {
         (Some(zk), None) => {
             // The text may contain a password.
-            let url: ZooKeeperUrl = zk.parse().map_err(|why: BadUrl| own.zk.invalid_value("zk://…", why))?;
+            let url: ZooKeeperUrl =
+                zk.parse().map_err(|why: BadUrl| location.zk.invalid_value("zk://…", why))?;
             Ok(RegistryLocation::Ensemble(url))
         }
         (None, Some(directory)) => Ok(RegistryLocation::File(directory)),

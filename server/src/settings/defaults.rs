@@ -55,9 +55,9 @@ pub(super) fn find(defaults: &[(&str, &'static str)], flag: &Flag) -> Option<&'s
 pub fn apply(defaults: Defaults, table: &[Flag], values: &mut FlagValues) {
     for flag in table {
         let given = values.given(flag.name);
-        let server = find(&SERVER, flag).filter(|_| given.is_none_or(str::is_empty));
+        let server = if given.is_none_or(str::is_empty) { find(&SERVER, flag) } else { None };
         let production =
-            find(&PRODUCTION, flag).filter(|_| defaults == Defaults::Production && given.is_none());
+            if defaults == Defaults::Production && given.is_none() { find(&PRODUCTION, flag) } else { None };
         if let Some(value) = server.or(production) {
             let value =
                 if flag.name == "host_access" { narrow_host_access(value, values) } else { value.to_owned() };

@@ -29,8 +29,9 @@ impl Part {
 
     /// What sets a flag that the server doesn't accept.
     fn source_of(&self, name: &str) -> Option<&'static str> {
-        let found = self.derived.iter().chain(DERIVED).find(|Derived(names, _)| has(names, name));
-        found.map(|Derived(_, source)| *source).filter(|_| !self.accepts(name))
+        let Derived(_, source) =
+            self.derived.iter().chain(DERIVED).find(|Derived(names, _)| has(names, name))?;
+        if self.accepts(name) { None } else { Some(*source) }
     }
 
     fn prefixed(&self, name: &str) -> String {
@@ -53,7 +54,7 @@ impl Part {
     pub fn values(&self, server: &FlagValues, defaults: Defaults) -> FlagValues {
         let mut values = FlagValues::defaults((self.table)());
         for Flag { name, .. } in self.accepted_flags() {
-            let shared = server.given(name).filter(|_| has(SHARED, name));
+            let shared = if has(SHARED, name) { server.given(name) } else { None };
             if let Some(value) = server.given(&self.server_name(name)).or(shared) {
                 values.set(name, value);
             }
@@ -70,12 +71,12 @@ impl Part {
 
     /// The server's declaration of an accepted flag. It is built once, so its texts are leaked.
     fn declare(&self, flag: &Flag) -> ComponentFlag {
-        let own = || std::iter::once(flag.name).chain(flag.aliases.iter().copied());
+        let component_names = || std::iter::once(flag.name).chain(flag.aliases.iter().copied());
         let mut names: Vec<&'static str> = Vec::new();
         if self.server_name(flag.name) == flag.name {
-            names.extend(own());
+            names.extend(component_names());
         }
-        names.extend(own().map(|name| &*self.prefixed(name).leak()));
+        names.extend(component_names().map(|name| &*self.prefixed(name).leak()));
         let name = names.remove(0);
         let mut flag = with_server_default(flag);
         if has(SHARED, flag.name) {

@@ -57,14 +57,14 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let own: AdoptFlags = flags.typed();
+    let adopt_flags: AdoptFlags = flags.typed();
     let as_json = flags.json()?;
-    let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
+    let host = HostOptions { ip: adopt_flags.ip.get()?, ..HostOptions::default() };
     let mut sources = Vec::new();
     for (component, flag) in [
-        (Component::Master, &own.master_state),
-        (Component::Marathon, &own.marathon_state),
-        (Component::Chronos, &own.chronos_state),
+        (Component::Master, &adopt_flags.master_state),
+        (Component::Marathon, &adopt_flags.marathon_state),
+        (Component::Chronos, &adopt_flags.chronos_state),
     ] {
         // A forgotten scheduler would leave its tasks unmanaged.
         let missing = || {
@@ -77,7 +77,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     command_line::process::forbid_core_files();
     run_async(Box::pin(async {
-        let layout = Layout::new(own.work_dir.non_empty());
+        let layout = Layout::new(adopt_flags.work_dir.non_empty());
         let root = layout.root().display();
         ensure!(
             cluster::state_entries(&layout).is_empty(),
@@ -85,13 +85,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         );
         let is_default = layout.root() == Path::new(cluster::SERVER_DIR);
         let usual = Some(PathBuf::from(AGENT_DIR)).filter(|dir| is_default && dir.join("meta").is_dir());
-        let agent_dir = own.agent_dir.path().or(usual);
+        let agent_dir = adopt_flags.agent_dir.path().or(usual);
         if let Some(dir) = &agent_dir {
             ensure!(dir.join("meta").is_dir(), "{} is not the --work_dir of an agent", dir.display());
             ensure!(!layout.agent().exists(), "{root} already has an agent; give another --work_dir");
         }
         let staging = Staging::begin(&layout).await?;
-        let member = prepare(&staging.layout(), &host, &sources, &own).await?;
+        let member = prepare(&staging.layout(), &host, &sources, &adopt_flags).await?;
         let summary =
             stopped::read(&member, &ZooKeeperFlags::default(), stopped::Damage::Refuse).await?.summary()?;
         let member = staging.commit(member)?;

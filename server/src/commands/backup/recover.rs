@@ -44,11 +44,11 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let own: RecoverFlags = flags.typed();
+    let recover_flags: RecoverFlags = flags.typed();
     let as_json = flags.json()?;
-    let layout = Layout::new(own.work_dir.path().unwrap_or_else(server_dir));
-    let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
-    let damage = if own.skip_damaged.get()? { Damage::Skip } else { Damage::Refuse };
+    let layout = Layout::new(recover_flags.work_dir.path().unwrap_or_else(server_dir));
+    let host = HostOptions { ip: recover_flags.ip.get()?, ..HostOptions::default() };
+    let damage = if recover_flags.skip_damaged.get()? { Damage::Skip } else { Damage::Refuse };
     let former = match Membership::read(&layout).map_err(ClusterError::into_lost_state) {
         Err(ClusterError::StateLost { .. }) => None,
         read => read.map_err(not_opened)?.filter(Membership::is_server),
@@ -60,7 +60,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             format!("{} has no server; give its --work_dir, or restore a backup", layout.root().display())
         })?;
         require_stopped(&former).await?;
-        let snapshot = stopped::read(&former, &own.stopped, damage).await?;
+        let snapshot = stopped::read(&former, &recover_flags.stopped, damage).await?;
         let summary = snapshot.summary()?;
         let member = restore(&snapshot, &layout, &host).await?;
         let mut json = summary.to_json();

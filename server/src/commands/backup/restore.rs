@@ -57,22 +57,24 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let own: RestoreFlags = flags.typed();
+    let restore_flags: RestoreFlags = flags.typed();
     let as_json = flags.json()?;
-    let dry_run = own.dry_run.get()?;
-    let may_replace = own.replace.get()?;
-    let layout = Layout::new(own.work_dir.path().unwrap_or_else(server_dir));
-    let host = HostOptions { ip: own.ip.get()?, ..HostOptions::default() };
+    let dry_run = restore_flags.dry_run.get()?;
+    let may_replace = restore_flags.replace.get()?;
+    let layout = Layout::new(restore_flags.work_dir.path().unwrap_or_else(server_dir));
+    let host = HostOptions { ip: restore_flags.ip.get()?, ..HostOptions::default() };
     let path = file_of(matches);
     command_line::process::forbid_core_files();
-    let target = read_target(&own, path)?;
+    let target = read_target(&restore_flags, path)?;
     let name = || target.as_ref().map_or_else(|| path.display().to_string(), Target::shown);
     let archive = match &target {
-        Some(target) => super::target::download(target, own.cluster.text().unwrap_or_default().trim()),
+        Some(target) => {
+            super::target::download(target, restore_flags.cluster.text().unwrap_or_default().trim())
+        }
         None => Archive::open(path).with_context(name),
     };
     let archive = archive.map_err(failed)?;
-    let passphrase = Passphrase::obtain(&own.passphrase, Purpose::Decrypt)?;
+    let passphrase = Passphrase::obtain(&restore_flags.passphrase, Purpose::Decrypt)?;
     run_async(async {
         let mut snapshot =
             Snapshot::decode(&archive.decrypt(&passphrase).with_context(name)?).with_context(name)?;
@@ -102,12 +104,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 /// `None` if the argument is a backup file.
-fn read_target(own: &RestoreFlags, argument: &Path) -> Result<Option<Target>, CommandError> {
+fn read_target(flags: &RestoreFlags, argument: &Path) -> Result<Option<Target>, CommandError> {
     let url = argument.to_string_lossy();
-    let Some(file) = own.target_passphrase_file.path() else {
+    let Some(file) = flags.target_passphrase_file.path() else {
         let why = "this is for a backup target, which needs --target_passphrase_file";
-        own.env_file.refuse(why)?;
-        own.cluster.refuse(why)?;
+        flags.env_file.refuse(why)?;
+        flags.cluster.refuse(why)?;
         let is_target = url.starts_with("s3:") || url.starts_with("rest:") || argument.is_dir();
         return if is_target {
             Err(usage("a backup target needs --target_passphrase_file"))
@@ -116,8 +118,8 @@ fn read_target(own: &RestoreFlags, argument: &Path) -> Result<Option<Target>, Co
         };
     };
     let passphrase =
-        Passphrase::read(&file, Purpose::Decrypt).map_err(|why| own.target_passphrase_file.invalid(why))?;
-    commands::volume::read_target(&url, &passphrase, &own.env_file).map(Some)
+        Passphrase::read(&file, Purpose::Decrypt).map_err(|why| flags.target_passphrase_file.invalid(why))?;
+    commands::volume::read_target(&url, &passphrase, &flags.env_file).map(Some)
 }
 
 /// The command that starts this server.
@@ -150,9 +152,9 @@ pub(super) async fn restore(
 ) -> anyhow::Result<Membership> {
     let staging = Staging::begin(layout).await?;
     // A host with several addresses keeps the one that its agents know.
-    let own = Membership::read(layout).ok().flatten().map(|member| member.address);
-    let own = own.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
-    let host = HostOptions { ip: host.ip.or(own), ..host.clone() };
+    let known_address = Membership::read(layout).ok().flatten().map(|member| member.address);
+    let known_address = known_address.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
+    let host = HostOptions { ip: host.ip.or(known_address), ..host.clone() };
     let member = write_all(snapshot, &staging.layout(), &host).await?;
     // This only adds to what the host has.
     image_registry::restore(&layout.image_registry(&member.view.id), snapshot.images.clone())

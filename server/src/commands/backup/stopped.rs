@@ -95,10 +95,10 @@ pub(super) async fn read(
             Box::pin(read_zookeeper(url.trim_start_matches("zk://"), &keys)).await?
         }
         Storage::ZooKeeper { ensemble: Ensemble::Own { members } } => {
-            let own = members.iter().find(|member| member.address == *address);
-            let own =
-                own.context("this server is a spare without a copy of the state; run this on another one")?;
-            Box::pin(read_member(&layout.ensemble().join(own.id.to_string()), &keys, flags)).await?
+            let local_member = members.iter().find(|member| member.address == *address);
+            let local_member = local_member
+                .context("this server is a spare without a copy of the state; run this on another one")?;
+            Box::pin(read_member(&layout.ensemble().join(local_member.id.to_string()), &keys, flags)).await?
         }
     };
     let millis = jiff::Timestamp::now().as_millisecond();

@@ -177,13 +177,13 @@ fn choose(mut all: Vec<Saved>, cluster: &str) -> anyhow::Result<Saved> {
     let mut latest = BTreeMap::new();
     latest.extend(
         all.into_iter()
-            .filter(|one| one.hostname.starts_with(cluster))
-            .map(|one| (one.hostname.clone(), one)),
+            .filter(|saved| saved.hostname.starts_with(cluster))
+            .map(|saved| (saved.hostname.clone(), saved)),
     );
     if latest.len() > 1 {
         let lines = latest
             .values()
-            .map(|one| format!("\n  --cluster={} (last saved {:.19})", one.hostname, one.time));
+            .map(|saved| format!("\n  --cluster={} (last saved {:.19})", saved.hostname, saved.time));
         bail!("the target has the state of several clusters; choose one:{}", String::from_iter(lines));
     }
     latest.into_values().next().context("the target has no backup of such a cluster")

@@ -73,12 +73,12 @@ fn schedule_ignores_backups_with_future_timestamps() {
 fn backup_series_includes_only_this_clusters_scheduled_backups() {
     let dir = tempfile::tempdir().unwrap();
     let series = |prefix: &str| Series { dir: dir.path().to_owned(), prefix: prefix.to_owned() };
-    let own = series("tepui-a-");
-    let others = [series("tepui-b-").path(5), own.path(6).with_extension("backup.old")];
-    for path in [own.path(1_800_000_000), own.path(7)].into_iter().chain(others) {
+    let backups = series("tepui-a-");
+    let others = [series("tepui-b-").path(5), backups.path(6).with_extension("backup.old")];
+    for path in [backups.path(1_800_000_000), backups.path(7)].into_iter().chain(others) {
         fs::write(path, "").unwrap();
     }
-    assert_eq!(own.list().unwrap(), [7, 1_800_000_000]);
+    assert_eq!(backups.list().unwrap(), [7, 1_800_000_000]);
 }
 
 #[test]

@@ -142,11 +142,11 @@ impl Cluster {
         let ingress = Arc::new(OnceLock::new());
         let host_addresses = add_addresses(plans);
         start_on_free(&mut running, work, [Port::new(&flags.marathon_port, MARATHON_PORT)], |[port]| {
-            let mut own = marathon_flags(work, &leader, port, has_public_agents);
+            let mut scheduler_flags = marathon_flags(work, &leader, port, has_public_agents);
             if host_addresses.is_some() {
-                own.default_network_name.set(dcos_network::NAME);
+                scheduler_flags.default_network_name.set(dcos_network::NAME);
             }
-            let mut config = marathon::Config::from_flags(&own, HttpClient::new(), None)?;
+            let mut config = marathon::Config::from_flags(&scheduler_flags, HttpClient::new(), None)?;
             config.settings.random_ports = Some(RANDOM_PORTS);
             config.service.open_store = Some(sources.marathon.clone());
             config.gateway = ingress.clone();
@@ -157,11 +157,11 @@ impl Cluster {
         let marathon = running.marathon.as_ref().expect("it has just started").address();
         marathon_address.send_replace(console::own_address(marathon));
         start_on_free(&mut running, work, [Port::new(&flags.chronos_port, CHRONOS_PORT)], |[port]| {
-            let mut own = chronos::Flags::default();
-            own.master.set(&leader);
-            own.http_port.set(port);
-            own.work_dir.set(work.join("chronos").display());
-            let mut config = chronos::Config::from_flags(&own, HttpClient::new(), None)?;
+            let mut chronos_flags = chronos::Flags::default();
+            chronos_flags.master.set(&leader);
+            chronos_flags.http_port.set(port);
+            chronos_flags.work_dir.set(work.join("chronos").display());
+            let mut config = chronos::Config::from_flags(&chronos_flags, HttpClient::new(), None)?;
             config.service.open_store = Some(sources.chronos.clone());
             Ok(Config { chronos: Some(config), ..Config::default() })
         })
@@ -290,7 +290,7 @@ async fn start_master(
     start_on_free(running, work, [Port::new(&flags.port, MASTER_PORT)], |[port]| {
         let mut part = MasterPart::new(master::Config::from_flags(&master_values(flags, work, port))?);
         let client = HttpClient::new();
-        let schedulers = schedulers.map(|one| Some(Server::new(one.subscribe(), client.clone())));
+        let schedulers = schedulers.map(|address| Some(Server::new(address.subscribe(), client.clone())));
         part.config.image_registry = Some(registry.routes());
         part.config.secret_history = Some(history.clone());
         part.config.console =
@@ -332,10 +332,10 @@ async fn start_agent(
     let default_runtime_dir = !flags.runtime_dir.is_given();
     for candidate in &candidates {
         let mut config = {
-            let mut own = agent_flags(flags, work, *candidate, plan, host);
-            own.dns.set(dns);
-            own.vxlan_port.set(plan.vxlan_port(leader.port));
-            agent::Config::from_flags(&own.values())?
+            let mut plan_flags = agent_flags(flags, work, *candidate, plan, host);
+            plan_flags.dns.set(dns);
+            plan_flags.vxlan_port.set(plan.vxlan_port(leader.port));
+            agent::Config::from_flags(&plan_flags.values())?
         };
         if config.devices.offers_gpus && plan.shares_host() {
             return Err(flags
@@ -375,42 +375,43 @@ async fn start_agent(
 }
 
 fn master_values(flags: &DevFlags, work: &Path, port: u16) -> FlagValues {
-    let mut own = master::Flags::default();
-    own.cluster.set_from(&flags.cluster);
+    let mut master_flags = master::Flags::default();
+    master_flags.cluster.set_from(&flags.cluster);
     // The only agent may have GPUs, and must still run everything.
-    own.filter_gpu_resources.set(false);
+    master_flags.filter_gpu_resources.set(false);
     // Marathon takes offers in its first seconds to learn the agents. What it declines waits for the next batch.
-    own.allocation_interval.set("50ms");
+    master_flags.allocation_interval.set("50ms");
     // Clusters on one host must not have the same VIPs.
     let number = port.wrapping_sub(MASTER_PORT) / 2 % 256;
-    own.virtual_addresses.set(format!("11.{number}.0.0/16"));
-    own.port.set(port);
-    own.work_dir.set(work.join("master").to_string_lossy());
-    own.values()
+    master_flags.virtual_addresses.set(format!("11.{number}.0.0/16"));
+    master_flags.port.set(port);
+    master_flags.work_dir.set(work.join("master").to_string_lossy());
+    master_flags.values()
 }
 
 fn marathon_flags(work: &Path, leader: &HostPort, port: u16, has_public_agents: bool) -> marathon::Flags {
-    let mut own = marathon::Flags::default();
-    own.master.set(leader);
-    own.http_port.set(port);
-    own.work_dir.set(work.join("marathon").display());
+    let mut flags = marathon::Flags::default();
+    flags.master.set(leader);
+    flags.http_port.set(port);
+    flags.work_dir.set(work.join("marathon").display());
     // Changes are made one after another here, mostly without a load balancer.
-    own.drain_delay.set("1secs");
-    own.gpu_scheduling_behavior.set("unrestricted");
+    flags.drain_delay.set("1secs");
+    flags.gpu_scheduling_behavior.set("unrestricted");
     if has_public_agents {
         // DC/OS: apps run on normal agents unless they request the public role.
-        own.mesos_role.set(PUBLIC_ROLE);
-        own.default_accepted_resource_roles.set("*");
+        flags.mesos_role.set(PUBLIC_ROLE);
+        flags.default_accepted_resource_roles.set("*");
     }
-    own
+    flags
 }
 
 fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host: &Resources) -> agent::Flags {
-    let mut own = agent::Flags::from(&flags.tasks.values());
-    own.resources.set(plan.resources(flags.tasks.resources.text().unwrap_or_default(), host));
+    let mut agent_flags = agent::Flags::from(&flags.tasks.values());
+    agent_flags.resources.set(plan.resources(flags.tasks.resources.text().unwrap_or_default(), host));
     if plan.is_public {
-        own.default_role.set(PUBLIC_ROLE);
-        own.attributes
+        agent_flags.default_role.set(PUBLIC_ROLE);
+        agent_flags
+            .attributes
             .set(format!("{PUBLIC_ATTRIBUTE}\n{}", flags.tasks.attributes.text().unwrap_or_default()));
     }
     let suffix = plan.suffix();
@@ -418,19 +419,19 @@ fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host:
     // The directory contains sockets, whose paths are limited to 107 bytes; below --work_dir they could get too long.
     let runtime_dir =
         flags.runtime_dir.text().map_or_else(|| format!("/run/tepui/dev-{port}"), str::to_owned);
-    own.cgroups_root.set(format!("{}{suffix}", root.trim_end_matches('/')));
-    own.runtime_dir.set(format!("{}{suffix}", runtime_dir.trim_end_matches('/')));
-    own.ip.set(plan.ip());
-    own.port.set(port);
+    agent_flags.cgroups_root.set(format!("{}{suffix}", root.trim_end_matches('/')));
+    agent_flags.runtime_dir.set(format!("{}{suffix}", runtime_dir.trim_end_matches('/')));
+    agent_flags.ip.set(plan.ip());
+    agent_flags.port.set(port);
     let work_dir = work.join(plan.name());
-    own.work_dir.set(work_dir.to_string_lossy());
+    agent_flags.work_dir.set(work_dir.to_string_lossy());
     // All agents share one image store, so that each image is pulled only once.
-    own.docker_store_dir.set(work.join("agent/images").to_string_lossy());
-    own.registration_backoff_factor.set("10ms");
+    agent_flags.docker_store_dir.set(work.join("agent/images").to_string_lossy());
+    agent_flags.registration_backoff_factor.set("10ms");
     // Users who run tasks here already have access to the whole machine.
-    own.host_path_volume_dirs.set("/");
-    own.fetcher_local_dirs.set("/");
-    own
+    agent_flags.host_path_volume_dirs.set("/");
+    agent_flags.fetcher_local_dirs.set("/");
+    agent_flags
 }
 
 #[cfg(test)]

@@ -39,11 +39,11 @@ pub async fn start_dns(
 ) -> Result<DnsAddresses, CommandError> {
     let ports = [Port::new(&flags.dns_port, DNS_PORT), Port::new(&flags.dns_http_port, DNS_HTTP_PORT)];
     let [port, http] = start_on_free(running, work, ports, |[port, http]| {
-        let mut own = dns::Flags::default();
-        own.master.set(leader);
-        own.port.set(port);
-        own.http_port.set(http);
-        let config = dns::Config::from_flags(&own, HttpClient::new())?;
+        let mut dns_flags = dns::Flags::default();
+        dns_flags.master.set(leader);
+        dns_flags.port.set(port);
+        dns_flags.http_port.set(http);
+        let config = dns::Config::from_flags(&dns_flags, HttpClient::new())?;
         Ok(Config { dns: Some(DnsPart { config, master: None }), ..Config::default() })
     })
     .await?;
@@ -76,27 +76,31 @@ pub async fn start_gateway(
     let ingress = Port { file: "visitors_port", ..Port::new(&flags.ingress_port, INGRESS_PORT) };
     let ports = [Port::new(&flags.gateway_port, GATEWAY_PORT), ingress];
     start_on_free(running, work, ports, |[port, ingress]| {
-        let mut own = gateway::Flags::default();
-        own.master.set(servers.master);
-        own.marathon.set(servers.marathon);
-        own.chronos.set(servers.chronos);
-        own.http_port.set(port);
-        own.ingress.ingress_http_port.set(ingress);
-        own.ingress.ingress_drain_timeout.set("2secs");
-        own.ingress.ingress_address.set(Ipv4Addr::LOCALHOST);
+        let mut gateway_flags = gateway::Flags::default();
+        gateway_flags.master.set(servers.master);
+        gateway_flags.marathon.set(servers.marathon);
+        gateway_flags.chronos.set(servers.chronos);
+        gateway_flags.http_port.set(port);
+        gateway_flags.ingress.ingress_http_port.set(ingress);
+        gateway_flags.ingress.ingress_drain_timeout.set("2secs");
+        gateway_flags.ingress.ingress_address.set(Ipv4Addr::LOCALHOST);
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.
-        let others = [(&mut own.dns, Some(servers.dns)), (&mut own.ensemble, servers.ensemble)];
+        let others =
+            [(&mut gateway_flags.dns, Some(servers.dns)), (&mut gateway_flags.ensemble, servers.ensemble)];
         for (flag, address) in others {
             if let Some(address) = address.filter(|address| address.port() > 0) {
                 flag.set(address);
             }
         }
-        own.cluster.set_from(&flags.cluster);
-        let mut config = gateway::Config::from_flags(&own, HttpClient::new())?;
+        gateway_flags.cluster.set_from(&flags.cluster);
+        let mut config = gateway::Config::from_flags(&gateway_flags, HttpClient::new())?;
         if let Some(host) = servers.host {
             config.serve_containers_at(host.into());
         }
-        Ok(Config { gateway: Some(console::with_gateway_console(config, &own)?), ..Config::default() })
+        Ok(Config {
+            gateway: Some(console::with_gateway_console(config, &gateway_flags)?),
+            ..Config::default()
+        })
     })
     .await
     .map(drop)
@@ -116,13 +120,13 @@ pub async fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Running, Co
     let is_free = |port: &&u16| TcpListener::bind((Ipv4Addr::LOCALHOST, **port)).is_ok();
     let start = async {
         let free = candidates.iter().find(is_free).context("its port is in use")?;
-        let mut own = ensemble::Flags::default();
-        own.client_port.set(free);
-        own.http_port.set("0");
-        own.data_dir.set(work.join("ensemble").to_string_lossy());
-        own.heap_size.set(HEAP_SIZE);
-        own.zookeeper_log_level.set("warn");
-        let ensemble = Some(ensemble::Config::from_flags(&own)?);
+        let mut ensemble_flags = ensemble::Flags::default();
+        ensemble_flags.client_port.set(free);
+        ensemble_flags.http_port.set("0");
+        ensemble_flags.data_dir.set(work.join("ensemble").to_string_lossy());
+        ensemble_flags.heap_size.set(HEAP_SIZE);
+        ensemble_flags.zookeeper_log_level.set("warn");
+        let ensemble = Some(ensemble::Config::from_flags(&ensemble_flags)?);
         running.start(Box::new(Config { ensemble, ..Config::default() })).await?;
         port.save(work, *free);
         anyhow::Ok(())

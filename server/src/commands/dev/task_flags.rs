@@ -22,13 +22,13 @@ impl Member for TaskFlags {
     }
 
     fn read(_: &'static str, _: Option<&'static str>, values: &FlagValues) -> agent::Flags {
-        let mut own = FlagValues::default();
+        let mut agent_values = FlagValues::default();
         for flag in table() {
             if let Some(value) = values.given(flag.name) {
-                own.set(flag.name, value);
+                agent_values.set(flag.name, value);
             }
         }
-        agent::Flags::from(&own)
+        agent::Flags::from(&agent_values)
     }
 
     fn write(flags: &agent::Flags, values: &mut FlagValues) {

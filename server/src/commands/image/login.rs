@@ -183,9 +183,10 @@ fn ask_user(registry: &str) -> Result<String, CommandError> {
 
 fn ask_password(registry: &str, user: &str) -> Result<String, CommandError> {
     let user = user.trim();
-    let typed = match io::stdin().is_terminal() {
-        true => read_hidden(&format!("Password or token of {} (not shown):", visible(user)), "--from_file")?,
-        false => read_up_to("-", MAX_BYTES as u64 + 1).map_err(failed)?,
+    let typed = if io::stdin().is_terminal() {
+        read_hidden(&format!("Password or token of {} (not shown):", visible(user)), "--from_file")?
+    } else {
+        read_up_to("-", MAX_BYTES as u64 + 1).map_err(failed)?
     };
     let typed = String::from_utf8(typed).ok().context("the password is not UTF-8").map_err(failed)?;
     let password = typed.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);

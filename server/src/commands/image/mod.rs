@@ -170,9 +170,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 async fn pull(store: &ImageStore, name: &ImageName, flags: &Flags) -> Result<(), CommandError> {
-    let own: PullFlags = flags.typed();
+    let pull_flags: PullFlags = flags.typed();
     let as_json = flags.json()?;
-    let options = PullOptions { force: own.force.get()?, ..PullOptions::default() };
+    let options = PullOptions { force: pull_flags.force.get()?, ..PullOptions::default() };
     store.defer_sync();
     let image = store.pull(name, options, progress::display(as_json)).await.map_err(failed)?;
     store.seal().await.map_err(failed)?;

@@ -28,10 +28,10 @@ pub const TABLE: FlagSet = FlagSet::of::<PruneFlags>();
 
 /// Prunes the store and prints what was removed.
 pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> {
-    let own: PruneFlags = flags.typed();
-    let all = own.scope.all.get()?;
-    let dry_run = own.scope.dry_run.get()?;
-    let unused_for = if all { Some(Duration::ZERO) } else { own.unused_for.get()? };
+    let prune_flags: PruneFlags = flags.typed();
+    let all = prune_flags.scope.all.get()?;
+    let dry_run = prune_flags.scope.dry_run.get()?;
+    let unused_for = if all { Some(Duration::ZERO) } else { prune_flags.unused_for.get()? };
     let policy = PrunePolicy { unused_for, dry_run, ..PrunePolicy::default() };
     let report = store.prune(policy).await.map_err(failed)?;
     if flags.json()? {

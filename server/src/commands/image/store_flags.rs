@@ -25,24 +25,24 @@ model::flags! {
 
 /// Reads the flags of any `tepui image` command; `pull` has all of them.
 pub fn store_config(flags: &Flags) -> Result<StoreConfig, CommandError> {
-    let own: PullFlags = flags.typed();
-    let work_dir = own.store.work_dir.get()?;
+    let pull_flags: PullFlags = flags.typed();
+    let work_dir = pull_flags.store.work_dir.get()?;
     let default = || default_store(work_dir, Path::new("tepui-dev"));
-    let mut config = StoreConfig::at(own.store.store.get()?.unwrap_or_else(default));
-    if let Some(registry) = own.docker_registry.text() {
+    let mut config = StoreConfig::at(pull_flags.store.store.get()?.unwrap_or_else(default));
+    if let Some(registry) = pull_flags.docker_registry.text() {
         config.default_registry = registry.trim_start_matches("https://").to_owned();
     }
-    let insecure = own.insecure_registries.text().unwrap_or_default().split(',').map(str::trim);
+    let insecure = pull_flags.insecure_registries.text().unwrap_or_default().split(',').map(str::trim);
     config.insecure_registries = insecure.filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    config.registry_ca_file = own.registry_ca_file.get()?;
-    if let Some(mirrors) = own.registry_mirrors.text() {
+    config.registry_ca_file = pull_flags.registry_ca_file.get()?;
+    if let Some(mirrors) = pull_flags.registry_mirrors.text() {
         let parsed = mirrors.parse::<Mirrors>();
-        config.mirrors = parsed.map_err(|error| own.registry_mirrors.invalid(error))?;
+        config.mirrors = parsed.map_err(|error| pull_flags.registry_mirrors.invalid(error))?;
     }
-    config.token_services = token_services(own.registry_token_services.text().unwrap_or_default())?;
-    config.docker_config = credentials(own.docker_config.text())?;
-    let policy = own.image_policy.path().map(|path| ImagePolicy::load(&path)).transpose();
-    config.policy = policy.map_err(|error| own.image_policy.invalid(error))?;
+    config.token_services = token_services(pull_flags.registry_token_services.text().unwrap_or_default())?;
+    config.docker_config = credentials(pull_flags.docker_config.text())?;
+    let policy = pull_flags.image_policy.path().map(|path| ImagePolicy::load(&path)).transpose();
+    config.policy = policy.map_err(|error| pull_flags.image_policy.invalid(error))?;
     Ok(config)
 }
 
@@ -54,9 +54,9 @@ pub async fn find_running(flags: &Flags, config: &mut StoreConfig) -> Result<(),
     if is_named || ImageStore::is_at(&config.root) {
         return Ok(());
     }
-    let of_server = store_of_agent(Path::new(cluster::SERVER_DIR));
-    if ImageStore::is_at(&of_server) {
-        config.root = of_server;
+    let server_store = store_of_agent(Path::new(cluster::SERVER_DIR));
+    if ImageStore::is_at(&server_store) {
+        config.root = server_store;
         return Ok(());
     }
     match &running_agents::stores(flags).await?[..] {
@@ -114,9 +114,9 @@ fn default_store(work_dir: Option<PathBuf>, dev: &Path) -> PathBuf {
 
 /// The image store in the --work_dir of an agent or of `tepui dev`.
 pub fn store_of_agent(work_dir: &Path) -> PathBuf {
-    let of_dev = work_dir.join("agent");
-    if of_dev.is_dir() && !work_dir.join("images").is_dir() {
-        of_dev.join("images")
+    let dev_agent_dir = work_dir.join("agent");
+    if dev_agent_dir.is_dir() && !work_dir.join("images").is_dir() {
+        dev_agent_dir.join("images")
     } else {
         work_dir.join("images")
     }

@@ -27,8 +27,8 @@ pub const TABLE: FlagSet = FlagSet::of::<VerifyFlags>();
 
 /// Verifies the store and prints the problems. The exit code is 1 if a problem remains.
 pub async fn run(store: &ImageStore, flags: &Flags) -> CommandResult {
-    let own: VerifyFlags = flags.typed();
-    let found = store.verify(own.repair.get()?).await.map_err(failed)?;
+    let verify_flags: VerifyFlags = flags.typed();
+    let found = store.verify(verify_flags.repair.get()?).await.map_err(failed)?;
     if flags.json()? {
         print::json(&document(&found)).map_err(failed)?;
     } else {

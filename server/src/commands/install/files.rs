@@ -82,9 +82,9 @@ fn is_fit_for_service(binary: &Path) -> bool {
 impl Installation {
     /// Returns the path at which the service finds this program.
     pub(super) fn add_binary(&mut self) -> anyhow::Result<PathBuf> {
-        let own = std::env::current_exe().context("failed to find the path of this program")?;
-        if is_fit_for_service(&own) {
-            return Ok(own);
+        let current_exe = std::env::current_exe().context("failed to find the path of this program")?;
+        if is_fit_for_service(&current_exe) {
+            return Ok(current_exe);
         }
         for dir in Path::new(BINARY_COPY).ancestors().skip(1) {
             ensure!(
@@ -97,7 +97,7 @@ impl Installation {
         self.changes.write(BINARY_COPY.into(), program, 0o755);
         self.notes.push(format!(
             "copied {} to {BINARY_COPY} for the service; repeat --install to upgrade it",
-            own.display()
+            current_exe.display()
         ));
         Ok(BINARY_COPY.into())
     }

@@ -91,8 +91,8 @@ impl Installer {
         let installed = installed_flags(unit, table);
         // The package's `master` is about to be removed.
         for flag in table.rows().filter(|flag| flag.name != "master") {
-            if let Some(value) =
-                installed.given(flag.name).filter(|_| flags.values.given(flag.name).is_none())
+            if flags.values.given(flag.name).is_none()
+                && let Some(value) = installed.given(flag.name)
             {
                 flags.values.set(flag.name, value);
             }

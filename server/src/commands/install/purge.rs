@@ -73,13 +73,16 @@ mod tests {
     #[test]
     fn files_of_mesos_stay_in_a_shared_work_directory() {
         let dir = tempfile::tempdir().unwrap();
-        let of_mesos = ["meta/slaves/M-S0", "slaves/M-S0", "volumes/roles/a/b", "provisioner/containers"];
-        let own = ["tepui-state/meta", "images", "volumes/named"];
-        of_mesos.iter().chain(&own).for_each(|path| fs::create_dir_all(dir.path().join(path)).unwrap());
+        let mesos_paths = ["meta/slaves/M-S0", "slaves/M-S0", "volumes/roles/a/b", "provisioner/containers"];
+        let tepui_paths = ["tepui-state/meta", "images", "volumes/named"];
+        mesos_paths
+            .iter()
+            .chain(&tepui_paths)
+            .for_each(|path| fs::create_dir_all(dir.path().join(path)).unwrap());
         for _ in 0..2 {
             remove_work_dir(dir.path()).unwrap();
-            assert!(of_mesos.iter().all(|path| dir.path().join(path).exists()));
-            assert!(!own.iter().any(|path| dir.path().join(path).exists()));
+            assert!(mesos_paths.iter().all(|path| dir.path().join(path).exists()));
+            assert!(!tepui_paths.iter().any(|path| dir.path().join(path).exists()));
         }
     }
 

@@ -178,7 +178,10 @@ fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
     // The DNS daemons are in the keepers' cgroup, and exit only once their logs are gone.
     let layout = &runtime.host().layout;
     for root in &roots {
-        let remove = || Some(layout.remove_root(root)).filter(|_| !layout.has_keepers_cgroup(root));
+        let remove = || {
+            let result = layout.remove_root(root);
+            if layout.has_keepers_cgroup(root) { None } else { Some(result) }
+        };
         runtime::wait_until(DAEMON_TIMEOUT, remove).transpose()?;
     }
     remove_entries(runtime_dir, CGROUP_ENTRIES)
@@ -186,11 +189,11 @@ fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
 
 /// Whether a keeper, or an agent that starts them, runs in this network namespace.
 fn has_other_containers() -> bool {
-    let own = fs::read_link("/proc/self/ns/net").ok();
+    let namespace = fs::read_link("/proc/self/ns/net").ok();
     fs::read_dir("/proc").into_iter().flatten().flatten().any(|process| {
         let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
         ["tepui-keeper", "tepui-zygote"].contains(&name.trim())
-            && fs::read_link(process.path().join("ns/net")).ok() == own
+            && fs::read_link(process.path().join("ns/net")).ok() == namespace
     })
 }
 

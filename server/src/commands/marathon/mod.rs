@@ -41,12 +41,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
     raise_open_files();
-    let mut own: marathon::Flags = flags.typed();
-    if invocation.legacy == Some(Legacy::Marathon) && !own.service().names_store() {
-        own.zk.set(scheduler::default_store(own.master.text(), "marathon"));
+    let mut marathon_flags: marathon::Flags = flags.typed();
+    if invocation.legacy == Some(Legacy::Marathon) && !marathon_flags.service().names_store() {
+        marathon_flags.zk.set(scheduler::default_store(marathon_flags.master.text(), "marathon"));
     }
     let (client, principal) = login::client(&flags)?;
-    let config = Config::from_flags(&own, client, principal)?;
+    let config = Config::from_flags(&marathon_flags, client, principal)?;
     process::run(|| {
         Ok(process::Config {
             marathon: Some(MarathonPart { config, has_console: true }),

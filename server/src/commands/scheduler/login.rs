@@ -26,18 +26,19 @@ model::flags! {
 
 /// The HTTP client for masters, and the principal of its credentials.
 pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandError> {
-    let own: LoginFlags = flags.typed();
+    let login_flags: LoginFlags = flags.typed();
     let connection::ConnectionFlags { credential, token_file, .. } = flags.typed();
-    let secret_file = &own.mesos_authentication_secret_file;
-    let secret_flag = &own.mesos_authentication_secret;
-    let principal = own.mesos_authentication_principal.non_empty().map(str::to_owned);
+    let secret_file = &login_flags.mesos_authentication_secret_file;
+    let secret_flag = &login_flags.mesos_authentication_secret;
+    let principal = login_flags.mesos_authentication_principal.non_empty().map(str::to_owned);
     let login = match (secret_file.path(), secret_flag.non_empty()) {
         (None, None) => {
             let login = Connection::new(flags).credential()?;
-            if own.mesos_authentication.get()? && login.is_none() && token_file.non_empty().is_none() {
+            if login_flags.mesos_authentication.get()? && login.is_none() && token_file.non_empty().is_none()
+            {
                 let why = "there is no secret to authenticate with; give --mesos_authentication_principal and \
                            --mesos_authentication_secret_file";
-                return Err(own.mesos_authentication.invalid_value("true", why).into());
+                return Err(login_flags.mesos_authentication.invalid_value("true", why).into());
             }
             let principal = login.map(|login| login.principal().to_owned()).or(principal);
             return Ok((Connection::new(flags).http()?, principal));

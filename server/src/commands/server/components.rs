@@ -131,42 +131,46 @@ impl<'a> Components<'a> {
     fn master(&self, records: Records<'_>) -> Result<MasterPart, BadFlag> {
         let layout = self.handle.layout();
         let gpus = self.flags_of::<marathon::Flags>(&MARATHON).gpu_scheduling_behavior;
-        let mut own: master::Flags = self.flags_of(&MASTER);
-        own.filter_gpu_resources.set(gpus.text().trim().eq_ignore_ascii_case("restricted"));
-        own.ip.set(self.handle.address());
-        own.port.set(self.handle.ports().master);
-        own.hostname.set(self.handle.address());
-        own.work_dir.set(layout.store(Component::Master.name()).display());
-        own.zk.set(records.url(Component::Master).unwrap_or_default());
-        own.tls.server.client.ssl_dir.set(layout.tls().display());
-        own.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
-        own.secrets_key_file.set(layout.key(KeyFile::Secrets).display());
-        own.authenticate_http_readonly.set(true);
-        own.authenticate_http_readwrite.set(true);
-        own.authenticate_http_frameworks.set(true);
-        let mut config = master::Config::from_flags(&own.values())?;
+        let mut flags: master::Flags = self.flags_of(&MASTER);
+        flags.filter_gpu_resources.set(gpus.text().trim().eq_ignore_ascii_case("restricted"));
+        flags.ip.set(self.handle.address());
+        flags.port.set(self.handle.ports().master);
+        flags.hostname.set(self.handle.address());
+        flags.work_dir.set(layout.store(Component::Master.name()).display());
+        flags.zk.set(records.url(Component::Master).unwrap_or_default());
+        flags.tls.server.client.ssl_dir.set(layout.tls().display());
+        flags.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
+        flags.secrets_key_file.set(layout.key(KeyFile::Secrets).display());
+        flags.authenticate_http_readonly.set(true);
+        flags.authenticate_http_readwrite.set(true);
+        flags.authenticate_http_frameworks.set(true);
+        let mut config = master::Config::from_flags(&flags.values())?;
         config.starts_closed = true;
         let ports = self.handle.ports();
-        let of_zookeeper = [ports.zookeeper, ports.zookeeper_quorum, ports.zookeeper_election];
-        let of_apis = [ports.cluster, ports.master, ports.marathon, ports.chronos, ports.gateway];
-        config.settings.server_ports.get_or_insert_default().extend(of_apis.into_iter().chain(of_zookeeper));
+        let zookeeper_ports = [ports.zookeeper, ports.zookeeper_quorum, ports.zookeeper_election];
+        let api_ports = [ports.cluster, ports.master, ports.marathon, ports.chronos, ports.gateway];
+        config
+            .settings
+            .server_ports
+            .get_or_insert_default()
+            .extend(api_ports.into_iter().chain(zookeeper_ports));
         config.backup_target = self.backup_target.clone();
         config.secret_history = Some(self.history.clone());
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
-        config.console = Some(self.console(config.port, own.cluster.text()).merge(self.sso.clone()));
+        config.console = Some(self.console(config.port, flags.cluster.text()).merge(self.sso.clone()));
         Ok(MasterPart::new(config))
     }
 
     fn marathon(&self, records: Records<'_>) -> Result<MarathonPart, BadFlag> {
-        let mut own: marathon::Flags = self.flags_of(&MARATHON);
-        self.secure(&mut own.http);
-        own.http_port.set(self.handle.ports().marathon);
-        own.master.set(self.masters(records));
-        own.zk.set(records.url(Component::Marathon).unwrap_or_default());
-        own.work_dir.set(self.handle.layout().store(Component::Marathon.name()).display());
+        let mut flags: marathon::Flags = self.flags_of(&MARATHON);
+        self.secure(&mut flags.http);
+        flags.http_port.set(self.handle.ports().marathon);
+        flags.master.set(self.masters(records));
+        flags.zk.set(records.url(Component::Marathon).unwrap_or_default());
+        flags.work_dir.set(self.handle.layout().store(Component::Marathon.name()).display());
         let mut config = marathon::Config::from_flags(
-            &own,
+            &flags,
             self.handle.client().clone(),
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
@@ -176,14 +180,14 @@ impl<'a> Components<'a> {
     }
 
     fn chronos(&self, records: Records<'_>) -> Result<chronos::Config, BadFlag> {
-        let mut own: chronos::Flags = self.flags_of(&CHRONOS);
-        self.secure(&mut own.http);
-        own.http_port.set(self.handle.ports().chronos);
-        own.master.set(self.masters(records));
-        own.zk.set(records.url(Component::Chronos).unwrap_or_default());
-        own.work_dir.set(self.handle.layout().store(Component::Chronos.name()).display());
+        let mut flags: chronos::Flags = self.flags_of(&CHRONOS);
+        self.secure(&mut flags.http);
+        flags.http_port.set(self.handle.ports().chronos);
+        flags.master.set(self.masters(records));
+        flags.zk.set(records.url(Component::Chronos).unwrap_or_default());
+        flags.work_dir.set(self.handle.layout().store(Component::Chronos.name()).display());
         let mut config = chronos::Config::from_flags(
-            &own,
+            &flags,
             self.handle.client().clone(),
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
@@ -193,8 +197,8 @@ impl<'a> Components<'a> {
 
     /// The schedulers' `--master`.
     fn masters(&self, records: Records<'_>) -> String {
-        let own = SocketAddr::new(self.handle.address(), self.handle.ports().master);
-        records.url(Component::Master).unwrap_or_else(|| own.to_string())
+        let local_master = SocketAddr::new(self.handle.address(), self.handle.ports().master);
+        records.url(Component::Master).unwrap_or_else(|| local_master.to_string())
     }
 
     fn secure(&self, api: &mut HttpFlags) {
@@ -205,12 +209,12 @@ impl<'a> Components<'a> {
     }
 
     fn dns(&self) -> Result<DnsPart, BadFlag> {
-        let mut own: dns::Flags = self.flags_of(&DNS);
-        own.listener.set(self.handle.address());
-        own.port.set(self.handle.ports().dns);
-        own.http_port.set(self.flags.ports.dns_http_port.get()?);
-        own.state_file.set(self.handle.layout().gateway().join("dns.state").display());
-        let mut config = dns::Config::from_flags(&own, self.handle.client().clone())?;
+        let mut flags: dns::Flags = self.flags_of(&DNS);
+        flags.listener.set(self.handle.address());
+        flags.port.set(self.handle.ports().dns);
+        flags.http_port.set(self.flags.ports.dns_http_port.get()?);
+        flags.state_file.set(self.handle.layout().gateway().join("dns.state").display());
+        let mut config = dns::Config::from_flags(&flags, self.handle.client().clone())?;
         config.is_internal = true;
         config.peers = Some(join::server_addresses(self.handle.view()));
         Ok(DnsPart { config, master: Some(self.handle.detector()) })
@@ -219,18 +223,18 @@ impl<'a> Components<'a> {
     fn gateway(&self) -> Result<gateway::Config, BadFlag> {
         let layout = self.handle.layout();
         let ports = self.handle.ports();
-        let mut own: gateway::Flags = self.flags_of(&GATEWAY);
-        own.ip.set(self.handle.address());
-        own.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http_port.get()?)));
-        own.tls.client.ssl_dir.set(layout.tls().display());
-        own.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
-        if !own.audit.audit_log.is_given() {
-            own.audit.audit_log.set(layout.gateway().join("audit.log").display());
+        let mut flags: gateway::Flags = self.flags_of(&GATEWAY);
+        flags.ip.set(self.handle.address());
+        flags.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http_port.get()?)));
+        flags.tls.client.ssl_dir.set(layout.tls().display());
+        flags.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
+        if !flags.audit.audit_log.is_given() {
+            flags.audit.audit_log.set(layout.gateway().join("audit.log").display());
         }
-        if own.ingress.acme_dir.given().is_none_or(str::is_empty) {
-            own.ingress.acme_dir.set(layout.gateway().join("acme").display());
+        if flags.ingress.acme_dir.given().is_none_or(str::is_empty) {
+            flags.ingress.acme_dir.set(layout.gateway().join("acme").display());
         }
-        let mut config = gateway::Config::from_flags(&own, self.handle.client().clone())?;
+        let mut config = gateway::Config::from_flags(&flags, self.handle.client().clone())?;
         config.port = ports.gateway;
         config.token_key = Some(layout.key(KeyFile::Gateway));
         config.state_file = Some(layout.gateway().join("routes.state"));
@@ -247,7 +251,7 @@ impl<'a> Components<'a> {
             marathon_port: ports.marathon,
             chronos_port: ports.chronos,
         };
-        Ok(config.with_cluster_server(server).with_console(self.console(ports.gateway, own.cluster.text())))
+        Ok(config.with_cluster_server(server).with_console(self.console(ports.gateway, flags.cluster.text())))
     }
 
     fn certificate_store(&self) -> ClusterStore {
@@ -260,14 +264,14 @@ impl<'a> Components<'a> {
     }
 
     fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {
-        let mut own: agent::Flags = self.flags_of(&AGENT);
+        let mut flags: agent::Flags = self.flags_of(&AGENT);
         // A link leads to the directory of a separate agent, whose checkpoints have that path.
         let dir = membership.layout.agent();
         let target = dir.is_symlink().then(|| dir.canonicalize().ok()).flatten();
-        own.work_dir.set(target.unwrap_or(dir).display());
-        own.port.set(self.flags.ports.agent_port.get()?);
+        flags.work_dir.set(target.unwrap_or(dir).display());
+        flags.port.set(self.flags.ports.agent_port.get()?);
         let master = self.handle.detector();
-        let config = join::agent_config(&mut own.values(), membership, self.handle.view(), &*master)?;
+        let config = join::agent_config(&mut flags.values(), membership, self.handle.view(), &*master)?;
         Ok(AgentPart { config, master })
     }
 
@@ -276,7 +280,8 @@ impl<'a> Components<'a> {
         let master = self.handle.detector().leader();
         let client = self.handle.client().without_login();
         let scheduler = |port| Some(Server::new(on_same_host(master.clone(), port), client.clone()));
-        let own = HostPort { host: self.handle.address().to_string(), port: self.handle.ports().cluster };
+        let cluster_address =
+            HostPort { host: self.handle.address().to_string(), port: self.handle.ports().cluster };
         web_console::pages(ConsoleSettings {
             port,
             is_encrypted: true,
@@ -284,7 +289,10 @@ impl<'a> Components<'a> {
             cluster: cluster.unwrap_or_default().to_owned(),
             marathon: scheduler(self.handle.ports().marathon),
             chronos: scheduler(self.handle.ports().chronos),
-            cluster_service: Some(Server::new(watch::channel(Some(own.into())).1, client.clone())),
+            cluster_service: Some(Server::new(
+                watch::channel(Some(cluster_address.into())).1,
+                client.clone(),
+            )),
             master: Server::new(master, client),
         })
     }

@@ -131,9 +131,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         options.ensemble.check(&membership).map_err(failed)?;
         let settings = flags.settings(&membership.view)?;
         let running = installer.as_ref().and_then(|installer| installer.running.as_ref());
-        let mut own = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
-        own.extend(installer.iter().flat_map(Installer::listening_ports));
-        ports::check(&membership, settings.ports, &values.values, &own)?;
+        let mut held_ports = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
+        held_ports.extend(installer.iter().flat_map(Installer::listening_ports));
+        ports::check(&membership, settings.ports, &values.values, &held_ports)?;
         if let Some(installer) = &installer {
             let agent = flags
                 .agent
@@ -147,9 +147,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
     }));
     if served.as_ref().is_err_and(removal::is_removal) && flags.agent.get()? {
-        let mut own = AGENT.values(&values.values, Defaults::default());
-        own.set(agent::Flags::from(&own).work_dir.name(), layout.agent().display().to_string());
-        let config = agent::Config::from_flags(&own)?;
+        let mut agent_values = AGENT.values(&values.values, Defaults::default());
+        agent_values
+            .set(agent::Flags::from(&agent_values).work_dir.name(), layout.agent().display().to_string());
+        let config = agent::Config::from_flags(&agent_values)?;
         let former = Membership::read(&layout).ok().flatten();
         block_on(async {
             Box::pin(removal::stop_tasks(config, former.as_ref())).await;
@@ -309,8 +310,8 @@ fn start_service(
     routes: Router,
 ) -> Result<Service, CommandError> {
     let dir = membership.layout.store(Component::Cluster.name());
-    let own = ServiceFlags::from(&CLUSTER.values(values, defaults));
-    let audit = AuditSettings::from_flags(&own.audit, Some(&dir), "cluster")?;
+    let service_flags = ServiceFlags::from(&CLUSTER.values(values, defaults));
+    let audit = AuditSettings::from_flags(&service_flags.audit, Some(&dir), "cluster")?;
     let gateway = ServiceFlags::from(&GATEWAY.values(values, defaults));
     let gateway = AuditSettings::from_flags(&gateway.audit, Some(&membership.layout.gateway()), "gateway")?;
     let config = ServiceConfig {
@@ -320,7 +321,7 @@ fn start_service(
         names: ServerFlags::from(values).host()?.names,
         routes,
         audit,
-        rate_limits: RateLimits::from_flags(&own.rate_limit)?,
+        rate_limits: RateLimits::from_flags(&service_flags.rate_limit)?,
     };
     Service::start(config).map_err(failed)
 }

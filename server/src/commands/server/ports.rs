@@ -126,8 +126,8 @@ pub(super) fn in_use(member: &Membership, values: &FlagValues) -> Vec<u16> {
     let flags = ServerFlags::from(values);
     let mut ports = member.view.settings.ports;
     let shared = flags.ports.pair(&mut ports).map(|(_, port)| *port);
-    let own = host_ports(member.address, &flags, &ingress_flags(values)).unwrap_or_default();
-    own.iter().map(|(_, address)| address.port()).chain(shared).collect()
+    let local_ports = host_ports(member.address, &flags, &ingress_flags(values)).unwrap_or_default();
+    local_ports.iter().map(|(_, address)| address.port()).chain(shared).collect()
 }
 
 /// The flags of the ports that differ, with their `former` values.
@@ -162,8 +162,8 @@ pub(super) fn check(
         .ports
         .pair(&mut ports)
         .map(|(flag, port)| (flag.name(), SocketAddr::new(member.address, *port)));
-    let own = host_ports(member.address, flags, ingress)?;
-    check_distinct(&[&shared[..], &own].concat())?;
+    let local_ports = host_ports(member.address, flags, ingress)?;
+    check_distinct(&[&shared[..], &local_ports].concat())?;
     let [required @ .., client, quorum, election] = shared;
     let explain =
         |error| if member.view.is_standalone() { failed(error) } else { failed(anyhow!("{error}; {FIXED}")) };
@@ -175,7 +175,7 @@ pub(super) fn check(
         UdpSocket::bind(address)
             .map_err(|cause| explain(PortError { address, flag: flags.ports.dns_port.name(), cause }))?;
     }
-    for (flag, address) in own {
+    for (flag, address) in local_ports {
         check_tcp(address, flag).map_err(failed)?;
     }
     // ZooKeeper starts with the third server, when it is too late to move its ports.

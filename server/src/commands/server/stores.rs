@@ -150,13 +150,13 @@ mod tests {
         let files = Files::open(&layout, true).unwrap();
         stores.set(Source::Files(files.clone()));
         for component in Component::ALL {
-            let mut own = files.share(component);
-            own.lead(1).await.unwrap();
+            let mut store = files.share(component);
+            store.lead(1).await.unwrap();
             let put = || vec![RecordChange::Put { key: component.name().to_owned(), value: Vec::new() }];
-            own.write(put()).await.unwrap();
+            store.write(put()).await.unwrap();
             let read = stores.reader(component).await.unwrap().read().await.unwrap().unwrap();
             assert_eq!(read.records.keys().collect::<Vec<_>>(), [component.name()]);
-            own.write(put()).await.expect("a reader doesn't fence off the component");
+            store.write(put()).await.expect("a reader doesn't fence off the component");
         }
         assert_eq!(Component::Cluster.file(&layout), layout.cluster_store());
         assert_eq!(Component::Cluster.node(), cluster::STORE_NAME);

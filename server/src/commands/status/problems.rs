@@ -148,15 +148,18 @@ pub(super) fn listed_by(facts: &Facts, probe: &Probe) -> Vec<Problem> {
 
 /// A rolling upgrade waits for the status after each host, so agents that are down must count under an earlier master.
 fn of_earlier_version(facts: &Facts, server: &Server, component: Component) -> Vec<Problem> {
-    let agents = facts.agents.iter().flatten().filter(|_| component == Component::Master);
-    let agents = agents.filter_map(|agent| {
-        let subject = Subject::new("agent", &agent.hostname);
-        Some(Problem::critical(ProblemKind::AgentNotReady, subject, agent.problem.as_ref()?, "see its log"))
-    });
+    let mut problems = Vec::new();
+    if component == Component::Master {
+        for agent in facts.agents.iter().flatten() {
+            if let Some(cause) = &agent.problem {
+                let subject = Subject::new("agent", &agent.hostname);
+                problems.push(Problem::critical(ProblemKind::AgentNotReady, subject, cause, "see its log"));
+            }
+        }
+    }
     let cause = "it runs an earlier version, which doesn't list all problems";
-    agents
-        .chain([Problem::warning(ProblemKind::ListIncomplete, subject_of(server), cause, "upgrade it")])
-        .collect()
+    problems.push(Problem::warning(ProblemKind::ListIncomplete, subject_of(server), cause, "upgrade it"));
+    problems
 }
 
 /// The other components depend on the master or on the same storage, so a missing master is reported alone.

@@ -84,18 +84,21 @@ fn host_versions(facts: &Facts) -> Vec<HostVersion> {
 /// Keeps a member's empty list from looking healthy when its sources are down.
 fn unknown_workloads(facts: &Facts) -> Option<Problem> {
     let has_listed = |probe: &Probe| matches!(probe.listing, Listing::Listed(_));
-    let missing =
-        Component::ELECTED.into_iter().find(|one| !facts.leader_of(*one).is_some_and(has_listed))?;
+    let missing = Component::ELECTED
+        .into_iter()
+        .find(|component| !facts.leader_of(*component).is_some_and(has_listed))?;
     let cause = format!("the state of your workloads is unknown, because {} is unavailable", missing.name());
     let remedy = "try again, or ask an administrator to run `tepui status`";
     Some(Problem::critical(ProblemKind::ListIncomplete, Subject::cluster(), cause, remedy))
 }
 
 fn server_status(facts: &Facts, server: &Server, leader: Option<IpAddr>) -> ServerStatus {
-    let state = match facts.is_reachable(server.address) {
-        false => "unreachable",
-        true if leader == Some(server.address) => "leader",
-        true => "standby",
+    let state = if !facts.is_reachable(server.address) {
+        "unreachable"
+    } else if leader == Some(server.address) {
+        "leader"
+    } else {
+        "standby"
     };
     ServerStatus {
         address: server.address,

@@ -105,8 +105,8 @@ impl Runner {
     /// Starts or stops this server's member.
     async fn run_member(&mut self, view: &ClusterView) -> Result<(), EnsembleError> {
         let members = plan::members(&view.storage);
-        let own = members.iter().find(|member| member.address == self.shared.handle.address());
-        let id = own.map(|own| own.id);
+        let local_member = members.iter().find(|member| member.address == self.shared.handle.address());
+        let id = local_member.map(|member| member.id);
         if id == self.member.as_ref().map(|member| member.id) {
             return Ok(());
         }

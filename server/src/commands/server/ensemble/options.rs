@@ -31,8 +31,8 @@ impl Options {
         let zk = flags.zk.trimmed().map(str::parse::<ZooKeeperUrl>).transpose();
         // The value may have a password.
         let zk = zk.map_err(|why| flags.zk.invalid_value("zk://…", why))?;
-        let own = ::ensemble::Flags::from(&member);
-        for flag in [&own.zookeeper_settings, &own.java_options] {
+        let member_flags = ::ensemble::Flags::from(&member);
+        for flag in [&member_flags.zookeeper_settings, &member_flags.java_options] {
             let text = flag.text().unwrap_or_default().to_lowercase();
             let mut names =
                 text.split([';', ' ', '\t', '\n']).filter_map(|setting| setting.split('=').next());
@@ -42,14 +42,14 @@ impl Options {
                 );
             }
         }
-        ::ensemble::Config::from_flags(&own)?;
+        ::ensemble::Config::from_flags(&member_flags)?;
         Ok(Options { zk, member })
     }
 
     /// Checks that the flags fit the cluster, and that a joining server can run a member.
-    pub fn check(&self, own: &Membership) -> Result<(), EnsembleError> {
-        let storage = &own.view.storage;
-        if storage.embedded_server() == Some(own.address) {
+    pub fn check(&self, membership: &Membership) -> Result<(), EnsembleError> {
+        let storage = &membership.view.storage;
+        if storage.embedded_server() == Some(membership.address) {
             return Ok(());
         }
         match (storage.ensemble(), &self.zk, storage.embedded_server()) {
@@ -60,7 +60,9 @@ impl Options {
             (_, Some(_), Some(first)) => Err(EnsembleError::NotFirst(first)),
             (_, Some(_), None) => Err(EnsembleError::OtherEnsemble("its own ensemble".to_owned())),
             // A server that has run before is useful without its member, which reports the missing package.
-            _ if own.view.server(own.address).is_some_and(|server| server.has_started) => Ok(()),
+            _ if membership.view.server(membership.address).is_some_and(|server| server.has_started) => {
+                Ok(())
+            }
             _ => {
                 let ::ensemble::Flags { java, zookeeper, .. } = (&self.member).into();
                 Ok(Installation::find(java.path().as_deref(), zookeeper.path().as_deref()).map(drop)?)

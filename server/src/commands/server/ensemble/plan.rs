@@ -101,7 +101,7 @@ mod tests {
         }
     }
 
-    fn own(ids: [u8; 3], hosts: [u8; 3]) -> Ensemble {
+    fn own_ensemble(ids: [u8; 3], hosts: [u8; 3]) -> Ensemble {
         let member = |(id, host): (u8, u8)| EnsembleMember { id, address: ip(host), server: host.into() };
         Ensemble::Own { members: ids.into_iter().zip(hosts).map(member).collect() }
     }
@@ -115,14 +115,14 @@ mod tests {
         let embedded = Storage::Embedded { server: ip(1) };
         assert_eq!(growth(&view(&[1, 2], embedded.clone()), None), None);
         let mut three = view(&[1, 2, 3], embedded);
-        let first = moving(own([1, 2, 3], [1, 2, 3]));
+        let first = moving(own_ensemble([1, 2, 3], [1, 2, 3]));
         assert_eq!(growth(&three, None), Some(first.clone()));
         three.servers[2].has_started = false;
         assert_eq!(growth(&three, None), None);
 
         assert_eq!(growth(&view(&[1, 2, 3, 4], first.clone()), None), None);
         assert_eq!(growth(&view(&[1, 2], first.clone()), None), None);
-        assert_eq!(growth(&view(&[1, 2, 4], first), None), Some(moving(own([4, 5, 6], [1, 2, 4]))));
+        assert_eq!(growth(&view(&[1, 2, 4], first), None), Some(moving(own_ensemble([4, 5, 6], [1, 2, 4]))));
     }
 
     #[test]
@@ -139,8 +139,8 @@ mod tests {
 
     #[test]
     fn a_live_spare_replaces_a_removed_or_dead_member() {
-        let full = Storage::ZooKeeper { ensemble: own([1, 2, 3], [1, 2, 3]) };
-        let replaced = Some(Storage::ZooKeeper { ensemble: own([4, 2, 3], [4, 2, 3]) });
+        let full = Storage::ZooKeeper { ensemble: own_ensemble([1, 2, 3], [1, 2, 3]) };
+        let replaced = Some(Storage::ZooKeeper { ensemble: own_ensemble([4, 2, 3], [4, 2, 3]) });
         let live = [2, 3, 4].map(ip);
         assert_eq!(replacement(&view(&[1, 2, 3, 4], full.clone()), &live, &[]), None);
         assert_eq!(replacement(&view(&[1, 2, 3, 4], full.clone()), &live, &[ip(1)]), replaced);
