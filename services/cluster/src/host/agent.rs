@@ -34,10 +34,13 @@ pub async fn open_agent(
         Err(ClusterError::Authority(CaError::Content { .. })) if token_text.is_some() => None,
         known => known?,
     };
-    let Some(mut member) = known.filter(|_| layout.tls().join(CERT_FILE).exists()) else {
-        let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
-        let token = JoinToken::read(text)?;
-        return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
+    let mut member = match known {
+        Some(member) if layout.tls().join(CERT_FILE).exists() => member,
+        _ => {
+            let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
+            let token = JoinToken::read(text)?;
+            return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
+        }
     };
     let token = member.spare_token(token_text)?;
     if has_moved(member.address, ip) {
@@ -107,8 +110,8 @@ async fn join_as_agent(
     let former_key = read_key();
     let admission = join(layout, token, address, HostKind::Agent).await;
     // The key of a removed host is replaced. Its agent was marked gone, so it needs a new id too. Volumes stay.
-    let own = layout.root().join(OWN_STATE_DIR);
-    let link = if own.is_dir() { &own } else { layout.root() }.join(AGENT_ID_LINK);
+    let state_dir = layout.root().join(OWN_STATE_DIR);
+    let link = if state_dir.is_dir() { &state_dir } else { layout.root() }.join(AGENT_ID_LINK);
     // Mesos: its link is absolute.
     let is_own_link = link.read_link().is_ok_and(|target| target.is_relative());
     if former_key.is_some() && former_key != read_key() && is_own_link {

@@ -125,11 +125,11 @@ impl Poller {
 
     fn endpoints(&self) -> Vec<HostPort> {
         let view = self.view.current();
-        let mut own = view.endpoints(view.settings.ports.cluster);
+        let mut servers = view.endpoints(view.settings.ports.cluster);
         // Spreads the agents over the servers.
-        let offset = self.key.bytes().map(usize::from).sum::<usize>() % own.len().max(1);
-        own.rotate_left(offset);
-        [ServerAddress::endpoints(&self.member.external, view.settings.ports.cluster), own].concat()
+        let offset = self.key.bytes().map(usize::from).sum::<usize>() % servers.len().max(1);
+        servers.rotate_left(offset);
+        [ServerAddress::endpoints(&self.member.external, view.settings.ports.cluster), servers].concat()
     }
 
     /// Where this host reaches the leading master. An external address leads only to the master of its own server.

@@ -51,7 +51,7 @@ fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, C
     }
     let only = || {
         let all = own_addresses();
-        all.first().filter(|_| all.len() == 1).map(|address| IpAddr::V4(*address))
+        if all.len() == 1 { all.first().copied().map(IpAddr::V4) } else { None }
     };
     let routed = servers.iter().chain([&ANYWHERE]).find_map(|target| source_for(*target));
     routed.or_else(only).ok_or(ClusterError::NoAddress)

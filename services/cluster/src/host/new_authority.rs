@@ -33,7 +33,7 @@ pub(super) async fn follow(mut member: Membership, mut view: watch::Receiver<Clu
 
 fn is_certificate_outdated(member: &Membership) -> bool {
     member.view.keys.authorities.first().is_some_and(|ca| {
-        let own = files::read(&member.layout.tls().join(CERT_FILE)).unwrap_or_default();
-        authority::certified_key(ca, &own, member.address, now()).is_none()
+        let certificate = files::read(&member.layout.tls().join(CERT_FILE)).unwrap_or_default();
+        authority::certified_key(ca, &certificate, member.address, now()).is_none()
     })
 }

@@ -47,8 +47,8 @@ impl State {
     pub(super) fn free_address_for_swap(&mut self, new: &Applicant, now: u64) {
         let is_agent = |host: &&Host| host.info.kind == HostKind::Agent;
         if self.host(new.address).as_ref().is_some_and(is_agent)
-            && let Some(own) = self.host_with_key(&new.key).filter(is_agent)
-            && let Ok(address) = own.info.address.parse()
+            && let Some(applicant) = self.host_with_key(&new.key).filter(is_agent)
+            && let Ok(address) = applicant.info.address.parse()
         {
             self.free_address(address, now);
         }
@@ -61,14 +61,14 @@ impl State {
         if holder.is_some_and(|host| host.key == key) || self.is_revoked(&key) {
             return;
         }
-        let own = self.host_with_key(&key);
+        let key_owner = self.host_with_key(&key);
         let is_outdated = |host: &Host| {
             host.info.kind == HostKind::Agent
                 && host.info.joined < self.view.generation
                 && host.info.joined <= issued
         };
-        if holder.is_none_or(is_outdated) && own.is_none_or(is_outdated) {
-            let name = own.map_or_else(|| address.to_string(), |host| host.info.name.clone());
+        if holder.is_none_or(is_outdated) && key_owner.is_none_or(is_outdated) {
+            let name = key_owner.map_or_else(|| address.to_string(), |host| host.info.name.clone());
             self.free_address(address, now);
             self.add_host(Applicant { address, name, kind: HostKind::Agent, key }, None, now);
         }

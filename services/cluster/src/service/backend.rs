@@ -147,9 +147,12 @@ impl Term<'_> {
                 pending = calls.recv() => pending,
                 () = stopped(stop.clone()) => None,
             };
-            let Some(PendingCall { call, reply }) = pending.filter(|_| self.lease.holds()) else {
+            let Some(PendingCall { call, reply }) = pending else {
                 return Ok(());
             };
+            if !self.lease.holds() {
+                return Ok(());
+            }
             let result = state.apply(call, now());
             self.commit(&mut state).await?;
             // The caller may have given up.

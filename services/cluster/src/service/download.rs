@@ -60,11 +60,11 @@ async fn binary(
     client: ConnectionHandle,
     uri: Uri,
 ) -> Result<Response, ErrorResponse> {
-    let own = format!("Linux-{ARCH}");
+    let server_platform = format!("Linux-{ARCH}");
     let query = Query::parse(uri.query().unwrap_or_default());
-    if query.get("platform").is_some_and(|platform| platform != own) {
+    if query.get("platform").is_some_and(|platform| platform != server_platform) {
         let why = format!(
-            "The server has only the binary for {own}. Build tepui for your platform: see docs/start/install.md#client-only"
+            "The server has only the binary for {server_platform}. Build tepui for your platform: see docs/start/install.md#client-only"
         );
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, &why));
     }

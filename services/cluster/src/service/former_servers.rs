@@ -36,7 +36,9 @@ pub(super) async fn watch(handle: Handle) -> ClusterError {
         let mut running = BTreeSet::new();
         while let Some(found) = probes.join_next().await {
             if let Ok(Some(former)) = found {
-                running.extend((!former.is_fenced).then_some(former.address));
+                if !former.is_fenced {
+                    running.insert(former.address);
+                }
                 watched.extend(former.peers);
             }
         }
@@ -63,12 +65,12 @@ struct FormerServer {
 }
 
 async fn probe(handle: Handle, address: IpAddr) -> Option<FormerServer> {
-    let own = handle.0.view.current();
+    let view = handle.0.view.current();
     let theirs = handle.poll(address).await?.view;
-    if theirs.id != own.id || theirs.generation >= own.generation {
+    if theirs.id != view.id || theirs.generation >= view.generation {
         return None;
     }
-    let request = HttpRequest { timeout: PROBE_TIMEOUT, ..json_request(FENCE_PATH, &own) };
+    let request = HttpRequest { timeout: PROBE_TIMEOUT, ..json_request(FENCE_PATH, &view) };
     let to = host_port(address, handle.ports().cluster);
     let is_fenced = exchange::<bool>(handle.client(), &to, &request).await.unwrap_or(false);
     Some(FormerServer { address, peers: theirs.addresses(), is_fenced })
@@ -83,9 +85,9 @@ pub(super) async fn fence(
     if !matches!(client.tls_peer(), TlsPeer::Certified(certificate) if certificate.is_server()) {
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call").into());
     }
-    let own = handle.0.view.current();
+    let view = handle.0.view.current();
     let is_replaced =
-        restored.id == own.id && (own.generation + 1..=handle.0.started).contains(&restored.generation);
+        restored.id == view.id && (view.generation + 1..=handle.0.started).contains(&restored.generation);
     audit::set_is_change(is_replaced);
     if is_replaced {
         tracing::error!(servers = ?restored.addresses(), "the cluster was restored on another host; if that was a trial, stop it and run `tepui recover` here");

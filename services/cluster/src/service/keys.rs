@@ -122,7 +122,7 @@ async fn renew_login(
     let id = guard.authenticator().token_id(&headers);
     let token = id.as_ref().and_then(|id| record.tokens.get(id));
     let is_ci = token.is_some_and(|token| token.kind == IssuedKind::Ci);
-    let claims = guard.authenticator().token_claims(&headers).filter(|_| !is_ci);
+    let claims = if is_ci { None } else { guard.authenticator().token_claims(&headers) };
     let mut claims = claims.ok_or_else(|| Reason::Invalid.because("only a login can be renewed"))?;
     let key = token_key(&handle)?;
     claims.insert(KEY_CLAIM.to_owned(), key.id().into());
@@ -159,7 +159,7 @@ pub(super) async fn follow_rotations(handle: Handle, names: Vec<String>) -> Clus
             view.keys
                 .rotations
                 .iter()
-                .filter_map(|one| stall(one, &view).or_else(|| outdated_tokens(&handle, one))),
+                .filter_map(|rotation| stall(rotation, &view).or_else(|| outdated_tokens(&handle, rotation))),
         );
         for Rotation { key, .. } in view.keys.rotations {
             if let Err(error) = Box::pin(step(&handle, &names, key)).await {
@@ -236,8 +236,10 @@ fn write_authority(
     phase: Phase,
 ) -> Result<(), ClusterError> {
     member.write_authorities()?;
-    let Some(certificate) = member.view.keys.authorities.first().filter(|_| phase != Phase::Distributing)
-    else {
+    if phase == Phase::Distributing {
+        return Ok(());
+    }
+    let Some(certificate) = member.view.keys.authorities.first() else {
         return Ok(());
     };
     Keys::replace_ca_key(&member.layout, key)?;

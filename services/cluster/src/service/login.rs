@@ -64,7 +64,7 @@ async fn redeem_untracked(handle: &Handle, redemption: &Redemption) -> Result<Si
     let record = handle.policy().await?.grants;
     let limit = record.check_invitation(invitation, now());
     let limit = limit.map_err(|lapse| super::token_api::lapsed(&lapse))?;
-    if let Some(grant) = record.grant_of_invitation(invitation).filter(|_| !is_repeated) {
+    if !is_repeated && let Some(grant) = record.grant_of_invitation(invitation) {
         require_success(&ask_master(handle, &json_request("/access", &json!({ "grant": grant }))).await?)?;
     }
     let scope = TokenScope { groups: Vec::new(), limits: limit.map(|limit| vec![limit]) };

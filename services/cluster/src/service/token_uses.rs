@@ -96,9 +96,9 @@ pub(super) async fn list(
         *last = other.max(*last);
     }
     let policy = handle.policy().await?;
-    let own = guard.authenticator().token_id(&headers);
+    let caller_token = guard.authenticator().token_id(&headers);
     all.retain(|id, _| {
-        own.as_ref() == Some(id)
+        caller_token.as_ref() == Some(id)
             || policy.grants.tokens.get(id).is_some_and(|token| policy.manages_token(&subject, token))
     });
     Ok(Json(all))

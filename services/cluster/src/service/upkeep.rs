@@ -118,7 +118,9 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
         let ca = ca.and_then(|pem| authority::validity(&pem));
         serving::problems::set("expiry of the CA", ca.and_then(|ca| expiring_ca(ca.until, authority::now())));
         let until = authority::current_validity(&dir).map(|validity| validity.until);
-        if let Some(certificate_until) = until.filter(|_| until != reported) {
+        if until != reported
+            && let Some(certificate_until) = until
+        {
             match handle.call(Call::ServerStarted { number, certificate_until }).await {
                 Ok(true) => reported = until,
                 Ok(false) => return removed(),

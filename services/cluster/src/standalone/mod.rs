@@ -130,10 +130,10 @@ impl Authority {
 
     /// Creates a single-use token for a certificate with these names.
     pub fn create_token(&self, names: Names, valid: Duration) -> Result<JoinToken, ClusterError> {
-        let own = &self.address.host;
-        if names.contains(own) {
+        let host = &self.address.host;
+        if names.contains(host) {
             let why = format!(
-                "{own} is the authority's own address; its host has a certificate and needs no token"
+                "{host} is the authority's own address; its host has a certificate and needs no token"
             );
             return Err(Reason::Conflict.because(why).into());
         }

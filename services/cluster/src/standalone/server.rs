@@ -128,9 +128,8 @@ async fn keep_own_renewed(service: Arc<Service>) {
     loop {
         tokio::time::sleep(member::check_interval(service.lifetime())).await;
         let service = service.clone();
-        let renew = move || match member::is_due(&service.config.ssl_dir) {
-            true => service.write_own_certificate(),
-            false => Ok(()),
+        let renew = move || {
+            if member::is_due(&service.config.ssl_dir) { service.write_own_certificate() } else { Ok(()) }
         };
         if let Ok(Err(error)) = spawn_blocking(renew).await {
             tracing::error!("failed to renew the certificate of this host: {}", error_chain(&error));

@@ -75,7 +75,10 @@ impl Model {
             return Some(Role::Admin);
         }
         let Jwt { name, limit, maker, is_revoked, .. } = self.jwts[jwt];
-        let granted = self.roles.get(&(name, team)).copied().filter(|_| !is_revoked);
+        if is_revoked {
+            return None;
+        }
+        let granted = self.roles.get(&(name, team)).copied();
         let limit = limit.map_or(Some(Role::Admin), |(role, at)| (at == team).then_some(role));
         granted.min(limit).min(maker.map_or(Some(Role::Admin), |maker| self.role(maker, team)))
     }
