@@ -27,8 +27,8 @@ fn with_commas(digits: &str) -> String {
 }
 
 /// A count with its noun in singular or plural: `counted(1, "app", "apps")`.
-pub fn counted(value: usize, one: &str, many: &str) -> String {
-    format!("{} {}", count(value), if value == 1 { one } else { many })
+pub fn counted(value: usize, singular: &str, plural: &str) -> String {
+    format!("{} {}", count(value), if value == 1 { singular } else { plural })
 }
 
 /// Formats memory or disk, given in MB.

@@ -7,7 +7,7 @@ const INTERNAL_PREFIXES: [&str; 3] = ["tepui.", "TEPUI_", "com.docker.compose."]
 
 /// Names and values of labels.
 pub struct Labels {
-    pub own: Vec<(String, String)>,
+    pub custom: Vec<(String, String)>,
     /// These are folded away.
     pub internal: Vec<(String, String)>,
 }
@@ -19,7 +19,7 @@ impl Labels {
             all.iter_mut().for_each(|(_, value)| passwords.mask_text(value));
         }
         let is_internal = |name: &str| INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-        let (internal, own) = all.into_iter().partition(|(name, _)| is_internal(name));
-        Labels { own, internal }
+        let (internal, custom) = all.into_iter().partition(|(name, _)| is_internal(name));
+        Labels { custom, internal }
     }
 }

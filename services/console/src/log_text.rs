@@ -147,7 +147,8 @@ impl Reader {
             }
         }
         let is_unfinished = parser.state != ParserState::Ground && !text.ends_with('\n');
-        let start = text.rfind(|c| matches!(c, '\x1b' | '\u{80}'..='\u{9f}')).filter(|_| is_unfinished);
+        let start =
+            if is_unfinished { text.rfind(|c| matches!(c, '\x1b' | '\u{80}'..='\u{9f}')) } else { None };
         self.unfinished = text[start.unwrap_or(text.len())..].chars().take(MAX_UNFINISHED).collect();
         Line { level: level(&line.text()), ..line }
     }

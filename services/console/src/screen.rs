@@ -203,10 +203,10 @@ fn runs(cells: &[Cell]) -> Vec<Run> {
 fn run(cell: &Cell) -> Run {
     let pen = cell.pen();
     let [mut ink, mut paper] =
-        [pen.foreground(), pen.background()].map(|own| own.map(colour).unwrap_or_default());
+        [pen.foreground(), pen.background()].map(|pen_colour| pen_colour.map(colour).unwrap_or_default());
     if pen.is_inverse() {
         // Cells without a colour of their own have the default colours of the page.
-        let or = |colour: String, own: &str| if colour.is_empty() { own.to_owned() } else { colour };
+        let or = |colour: String, default: &str| if colour.is_empty() { default.to_owned() } else { colour };
         (ink, paper) = (or(paper, "var(--term)"), or(ink, "var(--term-ink)"));
     }
     let letters = [

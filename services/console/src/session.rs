@@ -117,8 +117,8 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
 impl PageRequest {
     /// Whether the server that hosts the console accepts these credentials.
     pub fn is_known_by(&self, logins: &SessionCredentials) -> bool {
-        let own = if self.console.settings.begins_with_apps { &logins.marathon } else { &logins.master };
-        self.guard.knows(own.as_deref())
+        let login = if self.console.settings.begins_with_apps { &logins.marathon } else { &logins.master };
+        self.guard.knows(login.as_deref())
     }
 
     /// The logins for a token that the server that hosts the console accepts.

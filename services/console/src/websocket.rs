@@ -45,10 +45,10 @@ impl<S: Sync> FromRequestParts<S> for WebSocketRequest {
         };
         let is_request =
             has(UPGRADE, "websocket") && has(CONNECTION, "upgrade") && has(SEC_WEBSOCKET_VERSION, "13");
-        let key = parts.headers.get(SEC_WEBSOCKET_KEY).cloned().filter(|_| is_request);
+        let key = parts.headers.get(SEC_WEBSOCKET_KEY).cloned();
         let revocation = parts.extensions.remove().unwrap_or_default();
         match (key, parts.extensions.remove::<OnUpgrade>()) {
-            (Some(key), Some(upgrade)) => Ok(WebSocketRequest { key, upgrade, revocation }),
+            (Some(key), Some(upgrade)) if is_request => Ok(WebSocketRequest { key, upgrade, revocation }),
             _ => Err(ErrorResponse::new(StatusCode::UPGRADE_REQUIRED, "This path is for WebSockets")),
         }
     }

@@ -77,8 +77,8 @@ impl Input {
     pub fn choices(&self) -> Vec<(&str, &str)> {
         let Kind::Choice(known) = self.kind else { return Vec::new() };
         let is_known = known.iter().any(|(value, _)| *value == self.value);
-        let own = (!is_known).then_some((self.value.as_str(), self.value.as_str()));
-        known.iter().copied().chain(own).collect()
+        let custom = (!is_known).then_some((self.value.as_str(), self.value.as_str()));
+        known.iter().copied().chain(custom).collect()
     }
 }
 

@@ -64,7 +64,10 @@ pub fn read(job: &JobDefinition) -> Values {
 }
 
 fn variables(job: &JobDefinition) -> impl Iterator<Item = (&str, &Value)> {
-    job.env.items().iter().map(|one| (one.name.as_str(), one.value.get().unwrap_or(&Value::Null)))
+    job.env
+        .items()
+        .iter()
+        .map(|variable| (variable.name.as_str(), variable.value.get().unwrap_or(&Value::Null)))
 }
 
 /// Applies the form's changes to a job. Adds an error message for each invalid input.

@@ -111,9 +111,9 @@ fn is_same(a: &Value, b: &Value) -> bool {
         (Value::Array(a), Value::Array(b)) => {
             a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b))
         }
-        (Value::Object(of_a), Value::Object(of_b)) => {
-            let only_in_b = of_b.keys().filter(|key| !of_a.contains_key(*key));
-            of_a.keys().chain(only_in_b).all(|key| is_same(&a[key], &b[key]))
+        (Value::Object(a_fields), Value::Object(b_fields)) => {
+            let only_in_b = b_fields.keys().filter(|key| !a_fields.contains_key(*key));
+            a_fields.keys().chain(only_in_b).all(|key| is_same(&a[key], &b[key]))
         }
         _ => a == b,
     }
@@ -129,7 +129,7 @@ mod tests {
     fn check([opened, edited, current, expected]: [Value; 4], fields: &[&str]) {
         let (merged, conflicts) = Versions { opened: &opened, edited: &edited, current: &current }.merge();
         assert_eq!(merged, expected);
-        assert_eq!(conflicts.iter().map(|one| one.field.as_str()).collect::<Vec<_>>(), fields);
+        assert_eq!(conflicts.iter().map(|conflict| conflict.field.as_str()).collect::<Vec<_>>(), fields);
     }
 
     #[test]

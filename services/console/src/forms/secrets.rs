@@ -29,13 +29,13 @@ pub const SECTION: Section = Section {
 };
 
 fn show(uses: impl Iterator<Item = SecretUse>, values: &mut Values) {
-    for (row, one) in uses.enumerate() {
-        let (kind, target) = match one.target {
+    for (row, secret) in uses.enumerate() {
+        let (kind, target) = match secret.target {
             SecretTarget::Variable(name) => (VARIABLE, name),
             SecretTarget::File(path) => (FILE, path),
             SecretTarget::PullConfig => (PULL_CONFIG, String::new()),
         };
-        values.set(format!("secrets.{row}.source"), one.source);
+        values.set(format!("secrets.{row}.source"), secret.source);
         values.set(format!("secrets.{row}.kind"), kind);
         values.set(format!("secrets.{row}.target"), target);
     }
@@ -77,7 +77,7 @@ fn references(app: &AppDefinition) -> Vec<(String, SecretUse)> {
     let env =
         env.map(|(name, value)| (SecretName::from_json(value).secret, SecretTarget::Variable(name.clone())));
     let files = app.container.volumes().iter();
-    let files = files.map(|one| (one.secret.clone(), SecretTarget::File(one.container_path.text())));
+    let files = files.map(|volume| (volume.secret.clone(), SecretTarget::File(volume.container_path.text())));
     let pull = app.docker().and_then(|docker| docker.pull_config.get());
     let pull = pull.map(|config| (config.secret.clone(), SecretTarget::PullConfig));
     let all = env.chain(files).chain(pull).filter_map(|(name, target)| {
@@ -89,7 +89,7 @@ fn references(app: &AppDefinition) -> Vec<(String, SecretUse)> {
 }
 
 pub fn read_app(app: &AppDefinition, values: &mut Values) {
-    show(references(app).into_iter().map(|(_, one)| one), values);
+    show(references(app).into_iter().map(|(_, secret)| secret), values);
 }
 
 /// Rewrites an app's references. Entries of `secrets` keep their names, and files their other fields.
@@ -100,21 +100,23 @@ pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), Strin
         app.secrets.edit().remove(name);
         match &known.target {
             SecretTarget::Variable(variable) => drop(app.env.edit().remove(variable)),
-            SecretTarget::File(_) if uses.iter().any(|one| one.target == known.target) => {}
-            SecretTarget::File(path) => app.container.edit().volumes.edit().retain(|one| !is_file(one, path)),
+            SecretTarget::File(_) if uses.iter().any(|secret| secret.target == known.target) => {}
+            SecretTarget::File(path) => {
+                app.container.edit().volumes.edit().retain(|volume| !is_file(volume, path));
+            }
             SecretTarget::PullConfig => app.container.edit().docker.edit().pull_config.clear(),
         }
     }
-    for one in &uses {
-        let same_source = old.iter().filter(|(_, known)| known.source == one.source);
+    for secret in &uses {
+        let same_source = old.iter().filter(|(_, known)| known.source == secret.source);
         let known =
-            same_source.min_by_key(|(_, known)| known.target != one.target).map(|(name, _)| name.clone());
+            same_source.min_by_key(|(_, known)| known.target != secret.target).map(|(name, _)| name.clone());
         let secrets = app.secrets.edit();
         let is_free = |name: &String| !secrets.contains_key(name) && old.iter().all(|(used, _)| used != name);
         let name =
             known.or_else(|| (0..usize::MAX).map(|n| format!("secret{n}")).find(is_free)).unwrap_or_default();
-        secrets.insert(name.clone(), SecretSource::new(&one.source));
-        add_reference(app, &one.target, &name)?;
+        secrets.insert(name.clone(), SecretSource::new(&secret.source));
+        add_reference(app, &secret.target, &name)?;
     }
     Ok(())
 }
@@ -133,7 +135,7 @@ fn add_reference(app: &mut AppDefinition, target: &SecretTarget, name: &str) -> 
         }
         SecretTarget::File(path) => {
             let volumes = app.container.edit().volumes.edit();
-            match volumes.iter_mut().find(|one| is_file(one, path)) {
+            match volumes.iter_mut().find(|volume| is_file(volume, path)) {
                 Some(file) => file.secret = name.into(),
                 None => volumes.push(Volume::secret_file(path, name)),
             }
@@ -153,11 +155,11 @@ pub fn read_job(job: &JobDefinition, values: &mut Values) {
 
 pub fn write_job(job: &mut JobDefinition, typed: &Typed<'_>) -> Result<(), String> {
     let Some(uses) = changed(typed)? else { return Ok(()) };
-    let entries = uses.iter().map(|one| {
+    let entries = uses.iter().map(|secret| {
         // A file keeps its mode.
-        let known = job.secrets.items().iter().find(|entry| entry.target() == one.target);
+        let known = job.secrets.items().iter().find(|entry| entry.target() == secret.target);
         let mut entry = known.cloned().unwrap_or_default();
-        entry.overwrite(&JobSecret::new(one));
+        entry.overwrite(&JobSecret::new(secret));
         entry
     });
     job.secrets = entries.collect();

@@ -190,7 +190,7 @@ pub fn read_env(text: &str, old: Vec<(String, Value)>) -> Result<Vec<(String, Va
         env_text([(name.as_str(), value)].into_iter()).is_empty()
             && !env.iter().any(|(typed, _)| typed == name)
     };
-    let hidden: Vec<_> = old.iter().filter(|one| is_hidden(one)).cloned().collect();
+    let hidden: Vec<_> = old.iter().filter(|variable| is_hidden(variable)).cloned().collect();
     env.extend(hidden);
     Ok(env)
 }

@@ -53,15 +53,15 @@ pub struct AgentPage {
 pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let master = request.master();
     let offset = request.parameter("offset").unwrap_or_default();
-    let of_agent = link("/overview/agents", &[("agent_id", &id)]);
-    let of_tasks = link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]);
+    let agent_path = link("/overview/agents", &[("agent_id", &id)]);
+    let tasks_path = link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]);
     let containers = format!("/agent/{}/containers", encode(&id));
-    let of_reservations = link(RESERVATIONS, &[("agent_id", &id)]);
+    let reservations_path = link(RESERVATIONS, &[("agent_id", &id)]);
     let volumes = format!("/agent/{}/volumes", encode(&id));
     let (reserved, agent, tasks, containers, volumes) = tokio::join!(
-        master.get::<Reservations>(&of_reservations),
-        master.get::<Agents>(&of_agent),
-        master.get::<Tasks>(&of_tasks),
+        master.get::<Reservations>(&reservations_path),
+        master.get::<Agents>(&agent_path),
+        master.get::<Tasks>(&tasks_path),
         master.get_within::<Vec<ExecutorUsage>>(&containers, STATISTICS_TIMEOUT),
         master.get_within::<NamedVolumes>(&volumes, STATISTICS_TIMEOUT),
     );
@@ -69,7 +69,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     match found.and_then(|agent| Ok((agent, tasks?))) {
         Ok((agent, tasks)) => {
             let frame =
-                Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {of_agent}")).await;
+                Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {agent_path}")).await;
             // Older masters and agents have no such lists.
             let volumes = volumes.unwrap_or_default().volumes;
             let reserved = reserved.unwrap_or_default();

@@ -124,10 +124,10 @@ impl<'a> AgentsPage<'a> {
 }
 
 fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column {
-    let own = if filter.sort.is_empty() { "hostname" } else { filter.sort.as_str() };
-    let is_own = own == key;
+    let sort_key = if filter.sort.is_empty() { "hostname" } else { filter.sort.as_str() };
+    let is_sorted = sort_key == key;
     let descends = filter.order == "desc";
-    let next = if is_own && !descends { "desc" } else { "" };
+    let next = if is_sorted && !descends { "desc" } else { "" };
     Column {
         class: match key {
             "address" => "p2",
@@ -138,7 +138,7 @@ fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column
         },
         name,
         href: filter.link("/ui/agents", &filter.state, key, next, ""),
-        sorted: match (is_own, descends) {
+        sorted: match (is_sorted, descends) {
             (false, _) => "",
             (true, false) => "ascending",
             (true, true) => "descending",
@@ -180,7 +180,8 @@ pub fn registered(agent: &Agent, time: fn(f64, f64) -> Time, now: f64) -> Time {
 }
 
 fn attributes(agent: &Agent) -> String {
-    let attribute = |one: &Named| [&*one.name, one.value.as_deref().unwrap_or_default()].join(" ");
+    let attribute =
+        |attribute: &Named| [&*attribute.name, attribute.value.as_deref().unwrap_or_default()].join(" ");
     agent.attributes.iter().map(attribute).collect::<Vec<_>>().join(", ")
 }
 

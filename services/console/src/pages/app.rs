@@ -219,11 +219,15 @@ impl AppPage {
 /// Masks the changes of all versions. Returns the current and the earlier passwords.
 fn mask_versions(definition: &Value, versions: &mut VersionHistory) -> Passwords {
     let mut passwords = Passwords::of(definition);
-    versions.changes.iter().flat_map(|one| &one.changes).for_each(|change| passwords.add_change(change));
+    versions
+        .changes
+        .iter()
+        .flat_map(|version| &version.changes)
+        .for_each(|change| passwords.add_change(change));
     versions
         .changes
         .iter_mut()
-        .flat_map(|one| &mut one.changes)
+        .flat_map(|version| &mut version.changes)
         .for_each(|change| passwords.mask_change(change));
     passwords
 }
@@ -252,16 +256,17 @@ fn main_task(instance: &Instance) -> &str {
     instance.containers.first().map_or(&instance.id, |first| &first.id)
 }
 
-fn instance_status(one: &Instance) -> Status {
-    let results = &one.health_check_results;
+fn instance_status(instance: &Instance) -> Status {
+    let results = &instance.health_check_results;
     let cause = results
         .iter()
-        .find_map(|health| health.last_failure_cause.clone().filter(|_| health.alive != Some(true)));
+        .filter(|health| health.alive != Some(true))
+        .find_map(|health| health.last_failure_cause.clone());
     match cause {
-        Some(cause) if one.state == "TASK_RUNNING" => {
+        Some(cause) if instance.state == "TASK_RUNNING" => {
             Status::new(Look::Bad, format!("Unhealthy: {}", plain(&cause)))
         }
-        _ => Status::of_task(&one.state, one.is_healthy()),
+        _ => Status::of_task(&instance.state, instance.is_healthy()),
     }
 }
 

@@ -171,10 +171,13 @@ impl Source<'_> {
         let searching = async {
             match files::search(request, task, file, &search).await {
                 // Only the response to an unknown route has no message.
-                Err(RequestError::Refused(StatusCode::NOT_FOUND, why)) if why.is_empty() => match is_stored {
-                    true => Ok(None),
-                    false => files::search_end(request, task, file, &search).await.map(Some),
-                },
+                Err(RequestError::Refused(StatusCode::NOT_FOUND, why)) if why.is_empty() => {
+                    if is_stored {
+                        Ok(None)
+                    } else {
+                        files::search_end(request, task, file, &search).await.map(Some)
+                    }
+                }
                 Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => Ok(Some(Matches::default())),
                 found => found.map(Some),
             }
@@ -213,9 +216,9 @@ fn prefix(millis: Option<i64>, label: &str, has_date: bool) -> String {
 pub fn locate(framework: &str, app: &App, id: &str, agent: &str) -> Task {
     // The tasks `web.instance-UUID.CONTAINER` of a pod run in the executor `instance-web.UUID`.
     let instance = id.rsplit_once('.').and_then(|(instance, _)| instance.rsplit_once(".instance-"));
-    let executor_id = match instance.filter(|_| app.pod.is_some()) {
-        Some((pod, uuid)) => format!("instance-{pod}.{uuid}"),
-        None => id.to_owned(),
+    let executor_id = match instance {
+        Some((pod, uuid)) if app.pod.is_some() => format!("instance-{pod}.{uuid}"),
+        _ => id.to_owned(),
     };
     Task {
         id: id.to_owned(),
@@ -248,15 +251,15 @@ pub async fn read_task(request: &PageRequest, task: &Task) -> MergedLog {
 
 /// The tasks whose output belongs to an app's log, each with its label.
 pub fn tasks_of(framework: &str, app: &App, details: &AppDetails) -> Vec<(String, Task)> {
-    let mut started: Vec<_> = app.tasks.iter().filter(|one| !one.started_at.is_empty()).collect();
+    let mut started: Vec<_> = app.tasks.iter().filter(|instance| !instance.started_at.is_empty()).collect();
     started.sort_by(|a, b| b.started_at.cmp(&a.started_at));
     let mut tasks = Vec::new();
     if let Some(ended) = details.ended_to_show(!started.is_empty()) {
         tasks.extend(ended.tasks.iter().map(|id| locate(framework, app, id, &ended.agent_id)));
     }
     for instance in started {
-        let own = instance.containers.is_empty().then_some(&instance.id);
-        let ids = instance.containers.iter().map(|container| &container.id).chain(own);
+        let single_task = instance.containers.is_empty().then_some(&instance.id);
+        let ids = instance.containers.iter().map(|container| &container.id).chain(single_task);
         tasks.extend(ids.map(|id| locate(framework, app, id, &instance.slave_id)));
     }
     tasks.into_iter().map(|task| (label(app, &task), task)).collect()
@@ -281,8 +284,8 @@ pub async fn read_tasks(request: &PageRequest, mut tasks: Vec<(String, Task)>, c
 
 /// The short id of a task's instance, in a pod with the name of the container.
 fn label(app: &App, task: &Task) -> String {
-    match task.id.rsplit_once('.').filter(|_| app.pod.is_some()) {
-        Some((_, container)) => format!("{} {container}", short_id(&task.id)),
-        None => short_id(&task.id),
+    match task.id.rsplit_once('.') {
+        Some((_, container)) if app.pod.is_some() => format!("{} {container}", short_id(&task.id)),
+        _ => short_id(&task.id),
     }
 }

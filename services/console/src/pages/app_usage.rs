@@ -83,9 +83,10 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
     }
     let executors = answers.iter().flatten().flat_map(|history| &history.executors);
     // The prefix of `/web` also matches the executors of `/web.v2`.
-    let own =
-        executors.filter(|one| one.executor_id.strip_prefix(&prefix).is_some_and(|rest| !rest.contains('.')));
-    let points: Vec<&UsagePoint> = own.flat_map(|one| &one.points).collect();
+    let app_executors = executors.filter(|executor| {
+        executor.executor_id.strip_prefix(&prefix).is_some_and(|rest| !rest.contains('.'))
+    });
+    let points: Vec<&UsagePoint> = app_executors.flat_map(|executor| &executor.points).collect();
     Usage { charts: charts(app, &points), notes }
 }
 

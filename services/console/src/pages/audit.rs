@@ -102,10 +102,10 @@ impl AuditPage {
             link("/ui/audit", &[&kept[..], &[("state", state), ("offset", &offset)]].concat())
         };
         let state = value("state");
-        let chip = |(own, text): (&str, &str)| Chip {
+        let chip = |(chip_state, text): (&str, &str)| Chip {
             text: text.to_owned(),
-            href: to(own, 0),
-            is_current: own == state,
+            href: to(chip_state, 0),
+            is_current: chip_state == state,
         };
         let field = |[name, label, hint]: [&'static str; 3]| Field {
             name,

@@ -102,9 +102,9 @@ impl Target {
             Subject::App => ("Apps", "/ui/apps"),
             Subject::Job => ("Jobs", "/ui/jobs"),
         };
-        let own =
+        let subject_crumb =
             self.name.as_ref().map(|name| (name.trim_start_matches('/').to_owned(), self.page_of(name)));
-        [(list.to_owned(), all.to_owned())].into_iter().chain(own).collect()
+        [(list.to_owned(), all.to_owned())].into_iter().chain(subject_crumb).collect()
     }
 
     /// Whether the user may only view the deployed definition.
@@ -213,9 +213,10 @@ impl Target {
 
     /// A definition in the form, unless JSON is wanted or it is a pod.
     fn tab(&self, definition: &Value, is_json: bool) -> Tab {
-        match is_json || is_pod(definition) {
-            true => Tab::Json(format!("{definition:#}")),
-            false => Tab::Form(self.subject.inputs(definition, None, self.name.is_none())),
+        if is_json || is_pod(definition) {
+            Tab::Json(format!("{definition:#}"))
+        } else {
+            Tab::Form(self.subject.inputs(definition, None, self.name.is_none()))
         }
     }
 
@@ -232,11 +233,12 @@ impl Target {
         let is_typed = typed.is_some();
         let Refusal { errors, sign_in } = typed.unwrap_or_default();
         let status = if errors.is_empty() { StatusCode::OK } else { StatusCode::UNPROCESSABLE_ENTITY };
+        let stack = if self.name.is_some() { base["labels"][STACK_LABEL].as_str() } else { None };
         let template = EditPage {
             // The page must not refresh while a user types.
             frame: Frame { is_live: false, ..frame },
             crumbs: self.crumbs(),
-            stack: base["labels"][STACK_LABEL].as_str().filter(|_| self.name.is_some()).map(str::to_owned),
+            stack: stack.map(str::to_owned),
             errors,
             sign_in,
             base: base.to_string(),
@@ -385,8 +387,10 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
 /// Replaces the host or bridge network that the form implies with the network of the app's workload policy.
 async fn use_team_network(request: &PageRequest, definition: &mut Value) {
     let mut app = AppDefinition::from_json(definition);
-    let is_named = !app.networks.names().is_empty();
-    let Some(marathon) = request.marathon().ok().filter(|_| !is_named) else { return };
+    if !app.networks.names().is_empty() {
+        return;
+    }
+    let Ok(marathon) = request.marathon() else { return };
     let path = format!("/v2/info?policyOf={}", encode(app.id.as_str()));
     // Saving the app reports a failure.
     let info: Value = marathon.get(&path).await.unwrap_or_default();

@@ -38,7 +38,7 @@ pub struct FrameworkPage {
 
 pub async fn show(request: PageRequest) -> Response {
     if let Some(id) = request.parameter("id") {
-        return one(&request, id).await;
+        return show_framework(&request, id).await;
     }
     match request.master().get("/overview/frameworks").await {
         Ok(all) => {
@@ -50,7 +50,7 @@ pub async fn show(request: PageRequest) -> Response {
     }
 }
 
-async fn one(request: &PageRequest, id: &str) -> Response {
+async fn show_framework(request: &PageRequest, id: &str) -> Response {
     let state = request.parameter("state").unwrap_or_default();
     let offset = request.parameter("offset").unwrap_or_default();
     let path = link("/overview/tasks", &[("framework_id", id), ("state", state), ("offset", offset)]);

@@ -68,8 +68,8 @@ impl<'a> JobsPage<'a> {
             ("running", "Running", counts.running),
             ("disabled", "Switched off", counts.disabled),
         ];
-        let (begin, end) = jobs.chain.iter().fold((f64::MAX, 0.0_f64), |(begin, end), one| {
-            (begin.min(one.starts), end.max(one.starts + one.takes))
+        let (begin, end) = jobs.chain.iter().fold((f64::MAX, 0.0_f64), |(begin, end), job| {
+            (begin.min(job.starts), end.max(job.starts + job.takes))
         });
         // Jobs that have never run count with a duration of zero.
         let length = (end - begin).max(60.0);
@@ -92,7 +92,7 @@ impl<'a> JobsPage<'a> {
             jobs,
             now,
             pager: Pager::new(jobs.offset, jobs.jobs.len(), jobs.found, &in_state(wanted)),
-            chain: jobs.chain.iter().map(|one| span(one, begin, length)).collect(),
+            chain: jobs.chain.iter().map(|job| span(job, begin, length)).collect(),
             clocks: [0.0, 0.5, 1.0].map(|part| time::clock(begin + part * length)[..precision].to_owned()),
         }
     }
@@ -135,20 +135,20 @@ pub fn starts(schedule: &str, time_zone: &str, parents: &[String]) -> String {
     if time_zone.is_empty() { text } else { format!("{text} ({time_zone})") }
 }
 
-fn span(one: &ChainedJob, begin: f64, length: f64) -> Span {
-    let from = one.starts;
-    let to = from + one.takes;
+fn span(job: &ChainedJob, begin: f64, length: f64) -> Span {
+    let from = job.starts;
+    let to = from + job.takes;
     Span {
-        name: one.name.clone(),
-        href: job_link(&one.name),
-        after: if one.parents.is_empty() {
+        name: job.name.clone(),
+        href: job_link(&job.name),
+        after: if job.parents.is_empty() {
             time::clock(from)[..5].to_owned()
         } else {
-            one.parents.join(", ")
+            job.parents.join(", ")
         },
         from: width(share(from - begin, length)),
         // Short spans get a minimum width to be visible.
-        width: width(share(one.takes, length).max(0.01)),
+        width: width(share(job.takes, length).max(0.01)),
         text: format!("about {} to {}", &time::clock(from)[..5], &time::clock(to)[..5]),
     }
 }

@@ -116,7 +116,7 @@ mod tests {
                 matches
             });
             let page = LogPage::new(&results.collect::<Vec<_>>(), true);
-            pages.push(page.lines.iter().map(|one| one.line.text()).collect());
+            pages.push(page.lines.iter().map(|entry| entry.line.text()).collect());
             ends = page.older;
         }
         pages

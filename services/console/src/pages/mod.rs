@@ -186,12 +186,12 @@ pub fn short_id(id: &str) -> String {
 
 /// The name of a task. For an app or a pod it is that in `tepui ps`: `shop_web.2c2ab1f6`, then a pod's container.
 pub fn task_name(task: &Task) -> String {
-    let of_instance =
+    let instance_name =
         task.id.rsplit_once('.').and_then(|(start, end)| match start.rsplit_once(".instance-") {
             Some((pod, uuid)) => parse_uuid(uuid).map(|_| format!("{pod}.{uuid:.8}.{end}")),
             None => parse_uuid(end).map(|_| format!("{start}.{end:.8}")),
         });
-    of_instance
+    instance_name
         .unwrap_or_else(|| if task.name.is_empty() { task.id.clone() } else { task.short_name().to_owned() })
 }
 

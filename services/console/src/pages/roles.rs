@@ -92,10 +92,10 @@ mod tests {
         let explanation =
             json!({"notes": [evil], "agents": [{"agent_id": "S2", "message": "nothing is free"}]});
         let explanation = from_value(explanation).unwrap();
-        let one = RolePage { frame: frame(), role: &list.roles[0], explanation }.render().unwrap();
+        let role_page = RolePage { frame: frame(), role: &list.roles[0], explanation }.render().unwrap();
         for text in ["2 GiB disk", "And 30 more.", "/ui/agent/S2", "nothing is free", "/ui/frameworks?id=F"] {
-            assert!(one.contains(text), "{text}: {one}");
+            assert!(role_page.contains(text), "{text}: {role_page}");
         }
-        assert!(!all.contains(evil) && !one.contains(evil));
+        assert!(!all.contains(evil) && !role_page.contains(evil));
     }
 }

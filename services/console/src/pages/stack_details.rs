@@ -41,8 +41,9 @@ impl Details {
         for app in apps {
             let instances = app.tasks.iter().map(Some).chain([None]);
             for port in instances.flat_map(|instance| ports_of(app, instance)).collect::<BTreeSet<_>>() {
-                let serving = app.tasks.iter().filter(|one| ports_of(app, Some(one)).contains(&port));
-                let hosts = serving.map(|one| one.host.as_str()).collect::<Vec<_>>().join(", ");
+                let serving =
+                    app.tasks.iter().filter(|instance| ports_of(app, Some(instance)).contains(&port));
+                let hosts = serving.map(|instance| instance.host.as_str()).collect::<Vec<_>>().join(", ");
                 let hosts = match port.address {
                     None => "every agent".to_owned(),
                     Some(address) if address.is_unspecified() || hosts.is_empty() => hosts,
@@ -77,20 +78,25 @@ pub async fn log(request: &PageRequest, apps: &[WithJson<App>], rows: &Apps, job
     let is_fine = |app: &App| rows.apps.iter().all(|row| row.id != app.id || row.headline.is_empty());
     let mut apps: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
     apps.sort_by_cached_key(|app| is_fine(app));
-    let mut of_apps = Vec::new();
+    let mut app_requests = Vec::new();
     for (index, app) in apps.into_iter().enumerate() {
         let has_ended = index < MAX_TASKS && (app.tasks.is_empty() || !is_fine(app));
-        of_apps.push(app_tasks(request, rows.framework_id.as_deref().unwrap_or_default(), app, has_ended));
+        app_requests.push(app_tasks(
+            request,
+            rows.framework_id.as_deref().unwrap_or_default(),
+            app,
+            has_ended,
+        ));
     }
     let mut shown: Vec<_> = jobs.jobs.iter().collect();
     shown.sort_by_key(|job| job.failures == 0);
     shown.truncate(MAX_TASKS);
     let failed = shown.partition_point(|job| job.failures > 0);
     let chronos = jobs.framework_id.as_deref().unwrap_or_default();
-    let of_jobs: Vec<_> = shown.iter().map(|job| last_run(request, chronos, &job.name)).collect();
-    let (of_apps, of_jobs) = tokio::join!(join_all(of_apps), join_all(of_jobs));
-    let mut services: Vec<Vec<(String, Task)>> = of_jobs.into_iter().map(Vec::from_iter).collect();
-    services.splice(failed..failed, of_apps);
+    let job_requests: Vec<_> = shown.iter().map(|job| last_run(request, chronos, &job.name)).collect();
+    let (tasks_by_app, last_runs) = tokio::join!(join_all(app_requests), join_all(job_requests));
+    let mut services: Vec<Vec<(String, Task)>> = last_runs.into_iter().map(Vec::from_iter).collect();
+    services.splice(failed..failed, tasks_by_app);
     // One task of each service, before the second of any.
     let mut tasks: Vec<_> = services.into_iter().flat_map(|tasks| tasks.into_iter().enumerate()).collect();
     tasks.sort_by_key(|(rank, _)| *rank);

@@ -59,7 +59,9 @@ impl Members {
             app_state::read(request, &filter),
             jobs::read(request, &filter),
         );
-        if let Some(why) = jobs.as_ref().err().filter(|_| frame.has_jobs) {
+        if frame.has_jobs
+            && let Err(why) = &jobs
+        {
             frame.add_missing("The jobs can't be shown", why);
         }
         // A scheduler of an earlier version ignores the filter, and counts no stacks.

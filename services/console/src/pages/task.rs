@@ -198,22 +198,22 @@ impl TaskPage {
 /// Breadcrumbs of a task: its app or job if this console shows them, or else its framework.
 fn breadcrumbs([apps, jobs]: &[String; 2], task: &Task) -> (NavItem, [(String, String); 2]) {
     let is_of = |framework: &String| !framework.is_empty() && *framework == task.framework_id;
-    let app = app_of(&task.id).filter(|_| is_of(apps));
-    let job = task.name.strip_prefix("ChronosTask:").filter(|_| is_of(jobs));
-    let (place, all, href, one) = match (app, job) {
-        (Some(app), _) => {
-            let one = (app.trim_start_matches('/').to_owned(), app_link(&app));
-            (NavItem::Apps, "Apps", "/ui/apps", one)
-        }
-        (None, Some(job)) => (NavItem::Jobs, "Jobs", "/ui/jobs", (job.to_owned(), job_link(job))),
-        (None, None) => {
-            let id = &task.framework_id;
-            let name = task.framework.as_ref().unwrap_or(id);
-            let one = (name.clone(), framework_link(id));
-            (NavItem::Frameworks, "Frameworks", "/ui/frameworks", one)
-        }
+    let (place, all, href, owner) = if is_of(apps)
+        && let Some(app) = app_of(&task.id)
+    {
+        let owner = (app.trim_start_matches('/').to_owned(), app_link(&app));
+        (NavItem::Apps, "Apps", "/ui/apps", owner)
+    } else if is_of(jobs)
+        && let Some(job) = task.name.strip_prefix("ChronosTask:")
+    {
+        (NavItem::Jobs, "Jobs", "/ui/jobs", (job.to_owned(), job_link(job)))
+    } else {
+        let id = &task.framework_id;
+        let name = task.framework.as_ref().unwrap_or(id);
+        let owner = (name.clone(), framework_link(id));
+        (NavItem::Frameworks, "Frameworks", "/ui/frameworks", owner)
     };
-    (place, [(all.to_owned(), href.to_owned()), one])
+    (place, [(all.to_owned(), href.to_owned()), owner])
 }
 
 /// The task's addresses. Only its agent knows the names of their networks.
@@ -344,8 +344,8 @@ mod tests {
             (task("C", "ct:1:0:night:", "ChronosTask:night"), NavItem::Jobs, "night", "/ui/job/night"),
             (task("F", "shop_web.1-2", "ChronosTask:a"), NavItem::Frameworks, "F", "/ui/frameworks?id=F"),
         ] {
-            let (found, [_, one]) = breadcrumbs(&known, &task);
-            assert_eq!((found, &*one.0, &*one.1), (place, name, href));
+            let (found, [_, owner]) = breadcrumbs(&known, &task);
+            assert_eq!((found, &*owner.0, &*owner.1), (place, name, href));
         }
         assert_eq!(breadcrumbs(&Default::default(), &task("", "a.b", "")).0, NavItem::Frameworks);
     }

@@ -80,59 +80,59 @@ fn users_of(volume: &ListedVolume) -> String {
 fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64) -> Vec<Row> {
     let outage =
         |agent: &str| if list.down.contains(agent) { "its agent doesn't respond" } else { "" }.to_owned();
-    let named = list.volumes.iter().map(|one| Row {
-        name: one.record.path.clone(),
-        copy: one.record.id.clone(),
-        link: agent_link(&one.record.agent_id),
-        host: one.record.host.clone(),
-        size: one.record.bytes.map(|bytes| amounts::bytes(bytes as f64)).unwrap_or_default(),
-        users: users_of(one),
-        problem: match &one.record {
+    let named = list.volumes.iter().map(|volume| Row {
+        name: volume.record.path.clone(),
+        copy: volume.record.id.clone(),
+        link: agent_link(&volume.record.agent_id),
+        host: volume.record.host.clone(),
+        size: volume.record.bytes.map(|bytes| amounts::bytes(bytes as f64)).unwrap_or_default(),
+        users: users_of(volume),
+        problem: match &volume.record {
             record if record.is_lost() => record.loss(),
             record if record.is_sealed => "it is being moved".to_owned(),
             record => outage(&record.agent_id),
         },
         ..Row::default()
     });
-    let mut of_apps = BTreeMap::new();
+    let mut app_volumes = BTreeMap::new();
     for app in &known.apps {
-        for one in &app.volumes {
-            let users = match one.state {
+        for volume in &app.volumes {
+            let users = match volume.state {
                 VolumeState::InUse => app.id.clone(),
                 VolumeState::Replaced | VolumeState::Lost => format!("none: a replaced volume of {}", app.id),
                 _ => format!("{} (not running)", app.id),
             };
-            of_apps.insert(one.persistence_id.as_str(), (one, users));
+            app_volumes.insert(volume.persistence_id.as_str(), (volume, users));
         }
     }
-    let persistent = reserved.reservations.iter().filter_map(|one| {
-        let size = one.amounts.strip_prefix("disk:").and_then(|size| size.parse::<f64>().ok());
+    let persistent = reserved.reservations.iter().filter_map(|reservation| {
+        let size = reservation.amounts.strip_prefix("disk:").and_then(|size| size.parse::<f64>().ok());
         Some(Row {
-            name: one.volume.clone()?,
-            copy: one.agent.clone(),
-            link: agent_link(&one.agent),
-            host: one.hostname.clone(),
+            name: reservation.volume.clone()?,
+            copy: reservation.agent.clone(),
+            link: agent_link(&reservation.agent),
+            host: reservation.hostname.clone(),
             size: size.map(|size| format!("{} reserved", amounts::megabytes(size))).unwrap_or_default(),
-            users: of_apps
-                .remove(one.volume.as_deref()?)
-                .map_or_else(|| one.used_by.join(", "), |(_, users)| users),
-            problem: outage(&one.agent),
+            users: app_volumes
+                .remove(reservation.volume.as_deref()?)
+                .map_or_else(|| reservation.used_by.join(", "), |(_, users)| users),
+            problem: outage(&reservation.agent),
             ..Row::default()
         })
     });
     let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
     let mut histories: BTreeMap<(String, String), &History> =
-        statuses.map(|one| ((one.volume.name.clone(), one.copy.clone()), &one.history)).collect();
+        statuses.map(|status| ((status.volume.name.clone(), status.copy.clone()), &status.history)).collect();
     let mut rows: Vec<Row> = named.chain(persistent).collect();
     // The master doesn't know the reservations of a lost agent.
-    let lost = of_apps.into_values().filter(|(one, _)| list.down.contains(&one.agent_id));
-    rows.extend(lost.map(|(one, users)| Row {
-        name: one.persistence_id.clone(),
-        copy: one.agent_id.clone(),
-        link: agent_link(&one.agent_id),
-        host: one.host.clone(),
+    let lost = app_volumes.into_values().filter(|(volume, _)| list.down.contains(&volume.agent_id));
+    rows.extend(lost.map(|(volume, users)| Row {
+        name: volume.persistence_id.clone(),
+        copy: volume.agent_id.clone(),
+        link: agent_link(&volume.agent_id),
+        host: volume.host.clone(),
         users,
-        problem: outage(&one.agent_id),
+        problem: outage(&volume.agent_id),
         ..Row::default()
     }));
     for row in &mut rows {

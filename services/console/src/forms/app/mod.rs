@@ -112,10 +112,13 @@ pub fn read(app: &AppDefinition) -> Values {
     secrets::read_app(app, &mut values);
     if let Some(check) = app.health_checks.items().first() {
         let protocol = check.protocol.as_str();
-        let command = check.command.get().filter(|_| protocol == "COMMAND");
+        let target = match check.command.get() {
+            Some(command) if protocol == "COMMAND" => &command.value,
+            _ => &check.path,
+        };
         // Marathon: HTTP is the default.
         values.set("check", if protocol.is_empty() { "HTTP" } else { protocol });
-        values.set("target", command.map_or(&check.path, |command| &command.value).text());
+        values.set("target", target.text());
         values.set("interval", check.interval.text());
         values.set("grace", check.grace_period.text());
     }

@@ -115,7 +115,8 @@ pub async fn show(request: PageRequest) -> Response {
         Err(why) => {
             // The console also works without a master. Marathon knows since when there is none.
             let problem = problem.map(|problem| format!("Marathon: {problem}"));
-            let critical = problems.iter().filter(|one| one.is_critical()).map(|one| format!("{one}."));
+            let critical =
+                problems.iter().filter(|problem| problem.is_critical()).map(|problem| format!("{problem}."));
             let problem = problem.or_else(|| critical.reduce(|all, next| format!("{all} {next}")));
             let why = problem.map_or(why, |why| RequestError::Refused(StatusCode::SERVICE_UNAVAILABLE, why));
             error_page(&request, NavItem::Cluster, "cluster", &why)
