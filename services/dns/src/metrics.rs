@@ -27,7 +27,7 @@ pub(crate) struct Counters {
     /// Whether the server is subscribed to a master.
     pub is_connected: Arc<AtomicBool>,
     /// Queries for the cluster's domain.
-    pub own: QueryCounters,
+    pub authoritative: QueryCounters,
     pub forwarded: QueryCounters,
 }
 
@@ -44,7 +44,7 @@ impl Counters {
         Counters {
             started: Instant::now(),
             is_connected: Arc::default(),
-            own: QueryCounters::default(),
+            authoritative: QueryCounters::default(),
             forwarded: QueryCounters::default(),
         }
     }
@@ -58,7 +58,7 @@ impl Counters {
         all.gauge("dns/uptime_secs", self.started.elapsed().as_secs_f64());
         all.gauge_count("tepui/master/connected", usize::from(self.is_connected.load(Ordering::Relaxed)));
         all.gauge_count("dns/names", directory.zone().iter().count());
-        self.own.add_to(&mut all, "dns/queries");
+        self.authoritative.add_to(&mut all, "dns/queries");
         self.forwarded.add_to(&mut all, "dns/forwarded_queries");
         all
     }

@@ -58,7 +58,7 @@ struct RecordRow {
 pub(super) fn transfer(directory: &Directory, config: &Value) -> serde_json::Result<Vec<u8>> {
     let mut nodes: Vec<_> = directory.zone().iter().collect();
     nodes.sort_unstable_by_key(|(name, _)| *name);
-    let names = |of_type: fn(&Node) -> &[(Data, u32)]| Names { nodes: &nodes, of_type };
+    let names = |select_records: fn(&Node) -> &[(Data, u32)]| Names { nodes: &nodes, select_records };
     serde_json::to_vec(&Transfer {
         ttl: &config["TTL"],
         serial: directory.serial(),
@@ -86,7 +86,7 @@ struct Transfer<'a> {
 /// Names with their records of one type.
 struct Names<'a> {
     nodes: &'a [(&'a str, &'a Node)],
-    of_type: fn(&Node) -> &[(Data, u32)],
+    select_records: fn(&Node) -> &[(Data, u32)],
 }
 
 impl Serialize for Names<'_> {
@@ -94,7 +94,7 @@ impl Serialize for Names<'_> {
         let texts = |records: &[(Data, u32)]| -> Vec<String> {
             records.iter().map(|(data, _)| described(data).1).collect()
         };
-        let names = self.nodes.iter().map(|(name, node)| (*name, (self.of_type)(node)));
+        let names = self.nodes.iter().map(|(name, node)| (*name, (self.select_records)(node)));
         let names = names.filter(|(_, records)| !records.is_empty());
         serializer.collect_map(names.map(|(name, records)| (name, texts(records))))
     }

@@ -105,8 +105,9 @@ impl Directory {
     /// Builds a zone with the records of all rows and of this server.
     pub(super) fn whole_zone(&self) -> Zone {
         let (best, others): (Vec<Row>, Vec<Row>) = self.rows().partition(|row| self.rank(row) == 0);
-        let own = records::of_name_server(&self.rules);
-        let mut zone = Zone::new(best.iter().flat_map(|row| self.records(row)).chain(own).collect());
+        let server_records = records::of_name_server(&self.rules);
+        let mut zone =
+            Zone::new(best.iter().flat_map(|row| self.records(row)).chain(server_records).collect());
         for row in others {
             self.records(&row).into_iter().for_each(|record| zone.of_rank(self.rank(&row)).add(record));
         }
@@ -161,8 +162,10 @@ impl Directory {
             }
             Row::Task(key) => {
                 let task = tables.task(key).filter(|task| self.rank_of(task).is_some())?;
-                let owns_names = Standing::read(&task.labels).owns_all(Kind::Dns);
-                let framework = self.named_framework(&key.0).filter(|_| owns_names)?;
+                if !Standing::read(&task.labels).owns_all(Kind::Dns) {
+                    return None;
+                }
+                let framework = self.named_framework(&key.0)?;
                 records::of_task(&self.rules, &key.1, task, &framework.name, tables.endpoint(task).host)
             }
         })

@@ -173,7 +173,7 @@ impl Zone {
     /// A zone of these records.
     pub fn new(mut records: Vec<Record>) -> Zone {
         // Sorted, so that each record of a name is appended at the end.
-        records.sort_unstable_by(|one, other| one.data.cmp(&other.data));
+        records.sort_unstable_by(|record, other| record.data.cmp(&other.data));
         let mut zone = Zone::default();
         records.into_iter().for_each(|record| zone.add(record));
         zone
@@ -183,10 +183,12 @@ impl Zone {
     /// below it.
     pub fn get(&self, name: &str) -> Option<&Node> {
         let key: &dyn HashedName = &(hash_of(name), name);
-        let own = self.nodes.get(key).map(|node| &**node);
+        let found = self.nodes.get(key).map(|node| &**node);
         match &self.fallback {
-            Some(fallback) if own.is_none_or(|node| node.records.is_empty()) => fallback.get(name).or(own),
-            _ => own,
+            Some(fallback) if found.is_none_or(|node| node.records.is_empty()) => {
+                fallback.get(name).or(found)
+            }
+            _ => found,
         }
     }
 

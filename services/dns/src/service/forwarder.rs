@@ -33,33 +33,33 @@ const RESOLV_CONF_TTL: Duration = Duration::from_secs(5);
 pub(super) struct Forwarder {
     resolvers: Resolvers,
     /// Address of this server itself.
-    own: SocketAddr,
+    listener: SocketAddr,
     /// As in [`crate::Config`].
     pub(super) peers: Option<watch::Receiver<Vec<IpAddr>>>,
     sets_truncated: bool,
-    of_host: Mutex<(Option<Instant>, Arc<[SocketAddr]>)>,
+    host_servers: Mutex<(Option<Instant>, Arc<[SocketAddr]>)>,
     /// Whether an outside name was refused. Until then, a host without any name server may be offline on purpose.
     has_refused: AtomicBool,
     queries: Arc<Semaphore>,
 }
 
 impl Forwarder {
-    pub(super) fn new(mut resolvers: Resolvers, own: SocketAddr, sets_truncated: bool) -> Forwarder {
-        let of_zones = resolvers.zones.iter_mut().map(|(_, servers)| servers);
-        for servers in resolvers.others.iter_mut().chain(of_zones) {
-            if servers.iter().any(|server| is_self(own, *server)) {
-                tracing::warn!(%own, "--resolvers or --zone_resolvers lists this server itself; ignoring that entry");
-                servers.retain(|server| !is_self(own, *server));
+    pub(super) fn new(mut resolvers: Resolvers, listener: SocketAddr, sets_truncated: bool) -> Forwarder {
+        let zone_servers = resolvers.zones.iter_mut().map(|(_, servers)| servers);
+        for servers in resolvers.others.iter_mut().chain(zone_servers) {
+            if servers.iter().any(|server| is_self(listener, *server)) {
+                tracing::warn!(own = %listener, "--resolvers or --zone_resolvers lists this server itself; ignoring that entry");
+                servers.retain(|server| !is_self(listener, *server));
             }
         }
         let queries = Arc::new(Semaphore::new(MAX_QUERIES));
         Forwarder {
             resolvers,
-            own,
+            listener,
             peers: None,
             has_refused: AtomicBool::new(false),
             sets_truncated,
-            of_host: Mutex::new((None, [].into())),
+            host_servers: Mutex::new((None, [].into())),
             queries,
         }
     }
@@ -93,7 +93,7 @@ impl Forwarder {
         if let Some(servers) = &self.resolvers.others {
             return servers.as_slice().into();
         }
-        let mut known = self.of_host.lock().await;
+        let mut known = self.host_servers.lock().await;
         if known.0.is_none_or(|read_at| read_at.elapsed() >= RESOLV_CONF_TTL) {
             let servers = self.host_resolvers().await.unwrap_or_default().into();
             *known = (Some(Instant::now()), servers);
@@ -104,7 +104,8 @@ impl Forwarder {
     async fn host_resolvers(&self) -> Option<Vec<SocketAddr>> {
         let peers = self.peers.as_ref().map(|peers| peers.borrow().clone()).unwrap_or_default();
         let is_of_cluster = |server: &SocketAddr| {
-            is_self(self.own, *server) || server.port() == self.own.port() && peers.contains(&server.ip())
+            is_self(self.listener, *server)
+                || server.port() == self.listener.port() && peers.contains(&server.ip())
         };
         // The file of systemd-resolved omits servers on other ports, and those for single domains of a link.
         HostResolvers::read().await.choose(is_of_cluster, self.peers.is_some())
@@ -128,11 +129,11 @@ impl Forwarder {
     }
 }
 
-/// Whether a server is this one, which listens at `own`. Forwarding to itself would be an endless loop.
-fn is_self(own: SocketAddr, server: SocketAddr) -> bool {
-    let is_own_address =
-        own.ip() == server.ip() || (own.ip().is_unspecified() && serving::address::is_own(server.ip()));
-    own.port() == server.port() && is_own_address
+/// Whether a server is this one, which listens at `listener`. Forwarding to itself would be an endless loop.
+fn is_self(listener: SocketAddr, server: SocketAddr) -> bool {
+    let is_own_address = listener.ip() == server.ip()
+        || (listener.ip().is_unspecified() && serving::address::is_own(server.ip()));
+    listener.port() == server.port() && is_own_address
 }
 
 /// The first response that is neither SERVFAIL nor REFUSED, or else any response.
@@ -282,26 +283,28 @@ mod tests {
 
     #[tokio::test]
     async fn zones_can_have_their_own_resolvers() {
-        let (other, own) = (server(ResponseCode::NXDomain).await, server(ResponseCode::NoError).await);
+        let (other, consul) = (server(ResponseCode::NXDomain).await, server(ResponseCode::NoError).await);
         for (name, code) in [
             ("a.consul.", ResponseCode::NoError),
             ("A.CONSUL.", ResponseCode::NoError),
             ("aconsul.", ResponseCode::NXDomain),
         ] {
-            let answer = forward(vec![("consul.", vec![own])], vec![other], name).await;
+            let answer = forward(vec![("consul.", vec![consul])], vec![other], name).await;
             assert_eq!(answer.metadata.response_code, code, "{name}");
         }
     }
 
     #[test]
     fn server_never_forwards_to_itself() {
-        let is_self = |own: &str, server: &str| super::is_self(own.parse().unwrap(), server.parse().unwrap());
+        let is_self =
+            |listener: &str, server: &str| super::is_self(listener.parse().unwrap(), server.parse().unwrap());
         assert!(is_self("127.0.0.1:53", "127.0.0.1:53") && is_self("0.0.0.0:53", "127.0.0.53:53"));
         assert!(!is_self("127.0.0.1:8053", "127.0.0.1:53") && !is_self("127.0.0.1:53", "127.0.0.53:53"));
-        let [own, other]: [SocketAddr; 2] = ["127.0.0.1:53", "10.0.0.1:53"].map(|text| text.parse().unwrap());
-        let zones = vec![(Name::from_ascii("consul.").unwrap(), vec![own])];
-        let resolvers = Resolvers { zones, others: Some(vec![own, other]), timeout: LIMIT };
-        let left = Forwarder::new(resolvers, own, true).resolvers;
+        let [listener, other]: [SocketAddr; 2] =
+            ["127.0.0.1:53", "10.0.0.1:53"].map(|text| text.parse().unwrap());
+        let zones = vec![(Name::from_ascii("consul.").unwrap(), vec![listener])];
+        let resolvers = Resolvers { zones, others: Some(vec![listener, other]), timeout: LIMIT };
+        let left = Forwarder::new(resolvers, listener, true).resolvers;
         assert!(left.zones[0].1.is_empty() && left.others == Some(vec![other]), "{left:?}");
     }
 }

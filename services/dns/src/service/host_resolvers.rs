@@ -33,7 +33,7 @@ impl HostResolvers {
         let is_stub = |server: &SocketAddr| STUBS.iter().any(|stub| server.ip() == *stub);
         let loops = |server: &SocketAddr| is_of_cluster(server) || skips_stub && is_stub(server);
         let mut usable =
-            self.0.iter().map(|all| all.iter().copied().filter(|one| !loops(one)).collect::<Vec<_>>());
+            self.0.iter().map(|all| all.iter().copied().filter(|server| !loops(server)).collect::<Vec<_>>());
         usable.find(|servers| !servers.is_empty()).or_else(|| host.is_empty().then(Vec::new))
     }
 }
@@ -44,19 +44,19 @@ mod tests {
 
     #[test]
     fn resolvers_that_query_the_cluster_are_skipped() {
-        let [stub, own, router] =
+        let [stub, cluster, router] =
             [[127, 0, 0, 53], [10, 0, 0, 1], [10, 0, 0, 254]].map(|ip| SocketAddr::from((ip, 53)));
         for (host, resolved, skips_stub, expected) in [
             (stub, vec![router], false, Some(stub)),
             (stub, vec![router], true, Some(router)),
             (stub, vec![], true, Some(stub)),
-            (stub, vec![own, router], false, Some(router)),
-            (own, vec![router], false, Some(router)),
-            (stub, vec![own], false, None),
-            (own, vec![], false, None),
+            (stub, vec![cluster, router], false, Some(router)),
+            (cluster, vec![router], false, Some(router)),
+            (stub, vec![cluster], false, None),
+            (cluster, vec![], false, None),
         ] {
-            let chosen =
-                HostResolvers([vec![host], resolved, Vec::new()]).choose(|one| *one == own, skips_stub);
+            let chosen = HostResolvers([vec![host], resolved, Vec::new()])
+                .choose(|server| *server == cluster, skips_stub);
             assert_eq!(chosen, expected.map(|server| vec![server]));
         }
     }

@@ -69,15 +69,18 @@ impl NameServer {
     }
 
     fn follow(masters: Masters, config: Config) -> Result<NameServer, DnsError> {
-        let own = sockets::own_addresses();
-        let bind =
-            |address| sockets::open(address, &own).map_err(|source| DnsError::Listen { address, source });
+        let local_addresses = sockets::own_addresses();
+        let bind = |address| {
+            sockets::open(address, &local_addresses).map_err(|source| DnsError::Listen { address, source })
+        };
         let sockets = config.listener.map(bind).transpose()?;
         let mut rules = config.rules.clone();
         rules.own_addresses = match config.listener {
             Some(listener) if !listener.ip().is_unspecified() => vec![listener.ip()],
-            Some(SocketAddr::V4(_)) => own.into_iter().filter(|address| address.is_ipv4()).collect(),
-            _ => own,
+            Some(SocketAddr::V4(_)) => {
+                local_addresses.into_iter().filter(|address| address.is_ipv4()).collect()
+            }
+            _ => local_addresses,
         };
         let state = State::new(rules);
         let (publisher, directory) = watch::channel(state.directory().clone());

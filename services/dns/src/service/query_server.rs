@@ -80,7 +80,7 @@ impl QueryServer {
             }
             let reply = match self.responder.respond_to_any(&directory, query, false, random) {
                 Outcome::Reply(reply) => {
-                    self.counters.own.count(Some(&reply));
+                    self.counters.authoritative.count(Some(&reply));
                     Some(reply)
                 }
                 Outcome::Forward(name) => self.forward(socket, query, name, client),
@@ -91,7 +91,7 @@ impl QueryServer {
                 reply.is_some()
             });
         }
-        self.counters.own.add_successes(plain_count);
+        self.counters.authoritative.add_successes(plain_count);
     }
 
     async fn exchange(&self, name: &Name, query: &[u8], by_tcp: bool) -> Option<Vec<u8>> {
@@ -156,7 +156,7 @@ impl QueryServer {
             let outcome = self.responder.respond(&self.directory.borrow(), &query, true, &mut random);
             let reply = match outcome {
                 Outcome::Reply(reply) => {
-                    self.counters.own.count(Some(&reply));
+                    self.counters.authoritative.count(Some(&reply));
                     Some(reply)
                 }
                 Outcome::Forward(name) => self.exchange(&name, &query, true).await,

@@ -22,8 +22,8 @@ pub(super) struct Sockets {
     pub udp: Vec<UdpSocket>,
 }
 
-/// Binds UDP and TCP within a tokio runtime. `own` are the addresses of this host.
-pub(super) fn open(address: SocketAddr, own: &[IpAddr]) -> io::Result<Sockets> {
+/// Binds UDP and TCP within a tokio runtime.
+pub(super) fn open(address: SocketAddr, local_addresses: &[IpAddr]) -> io::Result<Sockets> {
     let mut tries = if address.port() == 0 { MAX_TRIES } else { 1 };
     loop {
         tries -= 1;
@@ -31,7 +31,7 @@ pub(super) fn open(address: SocketAddr, own: &[IpAddr]) -> io::Result<Sockets> {
         // theirs.
         let tcp = serving::server::listen(address.ip(), address.port())?;
         let address = tcp.local_addr()?;
-        match all_udp(address, own) {
+        match all_udp(address, local_addresses) {
             Ok(udp) => return Ok(Sockets { address, tcp, udp }),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries > 0 => {}
             Err(error) => return Err(error),
@@ -39,14 +39,14 @@ pub(super) fn open(address: SocketAddr, own: &[IpAddr]) -> io::Result<Sockets> {
     }
 }
 
-fn all_udp(address: SocketAddr, own: &[IpAddr]) -> io::Result<Vec<UdpSocket>> {
+fn all_udp(address: SocketAddr, local_addresses: &[IpAddr]) -> io::Result<Vec<UdpSocket>> {
     let workers = available_parallelism().map_or(1, usize::from).min(MAX_WORKERS);
     let mut sockets = (0..workers).map(|_| udp(address)).collect::<io::Result<Vec<_>>>()?;
     // Clients accept a response only from the address that they queried. A socket bound to all addresses responds from
     // the address that the kernel's route to the client has, which is another one for a container on this host. So each
     // address has its own socket.
     if address.ip().is_unspecified() {
-        for ip in own.iter().filter(|ip| ip.is_ipv4() || address.is_ipv6()) {
+        for ip in local_addresses.iter().filter(|ip| ip.is_ipv4() || address.is_ipv6()) {
             // An address that has been removed since is skipped.
             sockets.extend((0..workers).filter_map(|_| udp((*ip, address.port()).into()).ok()));
         }

@@ -23,9 +23,9 @@ const ZONES: [&str; 4] = ["l4lb", "dclb", "mesos", "dcos"];
 
 /// The zones of all these names.
 pub(super) fn zones() -> impl Iterator<Item = Name> {
-    let of_root =
+    let zones_under =
         |root: &'static str| ZONES.into_iter().filter_map(move |zone| name_of(&format!("{zone}.{root}")));
-    ROOTS.into_iter().flat_map(of_root)
+    ROOTS.into_iter().flat_map(zones_under)
 }
 
 /// The records of a name, which must be in lower case and end with a dot.

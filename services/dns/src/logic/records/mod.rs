@@ -77,7 +77,9 @@ pub(super) fn of_framework(rules: &Rules, framework: &Framework, addresses: &[Ip
         return Vec::new();
     }
     addresses.iter().for_each(|address| all.address(&name, *address));
-    if let Some(port) = framework.port.filter(|_| !addresses.is_empty()) {
+    if !addresses.is_empty()
+        && let Some(port) = framework.port
+    {
         let target = all.name(&name);
         all.service(&format!("_framework._tcp.{name}"), &target, port);
     }

@@ -179,8 +179,8 @@ fn first_ip_source_with_addresses_wins() {
     ] {
         let ip_sources = sources.split(' ').map(|name| IpSource::named(name).unwrap()).collect();
         let found = lines(&of(&Rules { ip_sources, ..rules() }, &task, "marathon"));
-        let own = found.iter().filter_map(|line| line.strip_prefix("web.marathon.mesos. "));
-        assert_eq!(own.collect::<Vec<_>>(), expected, "{sources}");
+        let task_records = found.iter().filter_map(|line| line.strip_prefix("web.marathon.mesos. "));
+        assert_eq!(task_records.collect::<Vec<_>>(), expected, "{sources}");
     }
     assert_eq!(IpSource::named("rkt"), None);
 }

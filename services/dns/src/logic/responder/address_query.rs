@@ -55,8 +55,10 @@ impl Responder {
     ) -> bool {
         let mut name = [0; MAX_NAME];
         let Some(query) = AddressQuery::read(packet, &mut name) else { return false };
-        let node = self.plain_node(directory, query.name).filter(|_| directory.is_known());
-        let (records, record_size) = match node {
+        if !directory.is_known() {
+            return false;
+        }
+        let (records, record_size) = match self.plain_node(directory, query.name) {
             Some(node) if query.kind == A => (node.a(), 16),
             Some(node) => (node.aaaa(), 28),
             None => return false,
@@ -143,7 +145,10 @@ fn read_name<'a>(mut packet: &'a [u8], text: &'a mut [u8; MAX_NAME]) -> Option<(
             return Some((core::str::from_utf8(text.get(..length)?).ok()?, rest));
         }
         // Larger numbers are pointers to other names.
-        let (label, rest) = rest.split_at_checked((*size).into()).filter(|_| *size < 64)?;
+        if *size >= 64 {
+            return None;
+        }
+        let (label, rest) = rest.split_at_checked((*size).into())?;
         let is_plain = |byte: &u8| byte.is_ascii_graphic() && *byte != b'.';
         if label == b"*" || !label.iter().all(is_plain) {
             return None;

@@ -85,7 +85,7 @@ impl Responder {
     pub fn with_forwarded<'a>(mut self, domains: impl Iterator<Item = &'a Name>) -> Responder {
         let mut domains = domains.filter(|domain| !domain.is_root());
         let are_forwarded = domains
-            .any(|domain| self.dcos_zones.iter().any(|own| domain.zone_of(own) || own.zone_of(domain)));
+            .any(|domain| self.dcos_zones.iter().any(|zone| domain.zone_of(zone) || zone.zone_of(domain)));
         if are_forwarded {
             self.dcos_zones.clear();
         }
@@ -94,8 +94,9 @@ impl Responder {
 
     /// Tells agents which queries to send: those for its own zones and the `forwarded` ones, or all.
     pub fn list_zones<'a>(&mut self, forwarded: impl Iterator<Item = &'a Name>, wants_all: bool) {
-        let own = [self.authority.domain.clone()].into_iter().chain(dcos_names::zones());
-        self.listed_zones = own.chain(forwarded.cloned()).chain(wants_all.then(Name::root)).collect();
+        let served_zones = [self.authority.domain.clone()].into_iter().chain(dcos_names::zones());
+        self.listed_zones =
+            served_zones.chain(forwarded.cloned()).chain(wants_all.then(Name::root)).collect();
     }
 
     fn asks_for_zones(&self, query: &Query) -> bool {
@@ -145,10 +146,7 @@ impl Responder {
             edns.set_max_payload(MAX_UDP_SIZE).set_dnssec_ok(request_edns.flags().dnssec_ok);
             edns
         });
-        let limit = match by_tcp {
-            true => u16::MAX,
-            false => request.max_payload().clamp(PLAIN_UDP_SIZE, MAX_UDP_SIZE),
-        };
+        let limit = if by_tcp { u16::MAX } else { request.max_payload().clamp(PLAIN_UDP_SIZE, MAX_UDP_SIZE) };
         response.metadata.response_code = match &request.queries[..] {
             _ if request.version() > 0 => ResponseCode::BADVERS,
             _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
@@ -192,11 +190,14 @@ impl Responder {
             return ResponseCode::Refused;
         }
         response.metadata.authoritative = true;
-        let node = text(name).and_then(|text| match *zone == self.authority.domain {
-            true => directory.zone().get(&text),
-            false => dcos_names::node(directory, &text),
+        let node = text(name).and_then(|text| {
+            if *zone == self.authority.domain {
+                directory.zone().get(&text)
+            } else {
+                dcos_names::node(directory, &text)
+            }
         });
-        let is_wanted = |one: RecordType| kind == one || kind == RecordType::ANY;
+        let is_wanted = |record_type: RecordType| kind == record_type || kind == RecordType::ANY;
         // One more than fits, so that a cut response is detected.
         let max_records = usize::from(limit / MIN_RECORD_SIZE) + 1;
         if let Some(node) = node {
@@ -256,17 +257,17 @@ impl Responder {
     }
 
     fn soa(&self, directory: &Directory, zone: &Name) -> Record {
-        let own = &self.authority;
+        let authority = &self.authority;
         let soa = SOA::new(
-            own.mname.clone(),
-            own.rname.clone(),
+            authority.mname.clone(),
+            authority.rname.clone(),
             directory.serial(),
-            own.refresh,
-            own.retry,
-            own.expire,
-            own.minimum,
+            authority.refresh,
+            authority.retry,
+            authority.expire,
+            authority.minimum,
         );
-        Record::from_rdata(zone.clone(), own.ttl, RData::SOA(soa))
+        Record::from_rdata(zone.clone(), authority.ttl, RData::SOA(soa))
     }
 }
 
