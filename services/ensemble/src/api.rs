@@ -117,9 +117,9 @@ impl Api {
     }
 
     /// Exhibitor: a server's state, including its feature switches.
-    fn state_of(&self, one: &ServerAnswer) -> Value {
-        let (code, description) = one.state();
-        let leads = one.mode().is_some_and(Mode::leads);
+    fn state_of(&self, server: &ServerAnswer) -> Value {
+        let (code, description) = server.state();
+        let leads = server.mode().is_some_and(Mode::leads);
         let switches = json!({"restarts": true, "cleanup": true, "backups": self.makes_backups});
         json!({"switches": switches, "state": code, "description": description, "isLeader": leads})
     }
@@ -133,18 +133,18 @@ impl Api {
         all.gauge_count("ensemble/servers", servers.len());
         all.gauge_count(
             "ensemble/servers_serving",
-            servers.iter().filter(|one| one.mode().is_some()).count(),
+            servers.iter().filter(|server| server.mode().is_some()).count(),
         );
         all.counter("ensemble/restarts", member.restarts);
-        let Some(own) = servers.iter().find(|one| one.server.id == member.id) else { return all };
-        if let Some(statistics) = own.answer.as_ref().and_then(Answer::statistics) {
+        let Some(local) = servers.iter().find(|reply| reply.server.id == member.id) else { return all };
+        if let Some(statistics) = local.answer.as_ref().and_then(Answer::statistics) {
             let mut count = |key: &str, count: u64| {
                 all.gauge_count(key, usize::try_from(count).unwrap_or(usize::MAX));
             };
             count("ensemble/connections", statistics.connections);
             count("ensemble/outstanding_requests", statistics.outstanding);
             count("ensemble/nodes", statistics.nodes);
-            let monitored = self.probe.command(&probe::address_of(&own.server), "mntr").await;
+            let monitored = self.probe.command(&probe::address_of(&local.server), "mntr").await;
             if let Some(bytes) = monitored.as_deref().and_then(answers::data_size) {
                 count("ensemble/data_bytes", bytes);
             }
@@ -177,10 +177,10 @@ async fn prometheus(State(api): Shared) -> Response {
 
 async fn status(State(api): Shared) -> Json<Value> {
     let servers = api.answers().await;
-    let row = |one: &ServerAnswer| {
-        let (code, description) = one.state();
-        let leads = one.mode().is_some_and(Mode::leads);
-        json!({"hostname": one.server.host, "code": code, "description": description, "isLeader": leads})
+    let row = |reply: &ServerAnswer| {
+        let (code, description) = reply.state();
+        let leads = reply.mode().is_some_and(Mode::leads);
+        json!({"hostname": reply.server.host, "code": code, "description": description, "isLeader": leads})
     };
     Json(servers.iter().map(row).collect())
 }
@@ -207,13 +207,13 @@ fn list_form(hosts: &[&str], port: u16) -> String {
 async fn own_state(State(api): Shared) -> Json<Value> {
     let id = api.member().id;
     let servers = api.answers().await;
-    Json(servers.iter().find(|one| one.server.id == id).map_or(Value::Null, |one| api.state_of(one)))
+    Json(servers.iter().find(|reply| reply.server.id == id).map_or(Value::Null, |reply| api.state_of(reply)))
 }
 
 /// Exhibitor: the state of a server is wrapped in a result.
 async fn state(State(api): Shared, Path(host): Path<String>) -> Json<Value> {
     let servers = api.answers().await;
-    Json(match servers.iter().find(|one| one.server.host == host) {
+    Json(match servers.iter().find(|reply| reply.server.host == host) {
         Some(server) => json!({"response": api.state_of(server), "errorMessage": "", "success": true}),
         None => {
             let why = format!("{host} is not a server of this ensemble");

@@ -62,12 +62,12 @@ impl Config {
         };
         let list = flags.servers.text();
         let members = Membership::parse_list(list, ports).map_err(|why| flags.servers.invalid(why))?;
-        let own = own_server(flags, &members)?;
-        let (ip, listens_everywhere) = listen_addresses(flags, &members, own)?;
+        let local_server = own_server(flags, &members)?;
+        let (ip, listens_everywhere) = listen_addresses(flags, &members, local_server)?;
         Ok(Config {
-            id: own.id,
+            id: local_server.id,
             ports,
-            client: SocketAddr::new(ip, own.ports.client),
+            client: SocketAddr::new(ip, local_server.ports.client),
             data_dir: flags.data_dir.get()?,
             settings: settings(flags, listens_everywhere)?,
             java_options: java_options(flags)?,
@@ -125,29 +125,34 @@ fn addresses(host: &str) -> Vec<IpAddr> {
 
 /// Returns the client address, which defaults to the one that peers use, and whether the peer ports listen on
 /// all addresses.
-fn listen_addresses(flags: &Flags, members: &Membership, own: &Server) -> Result<(IpAddr, bool), BadFlag> {
+fn listen_addresses(
+    flags: &Flags,
+    members: &Membership,
+    local_server: &Server,
+) -> Result<(IpAddr, bool), BadFlag> {
     let mut listens_everywhere = flags.quorum_listen_on_all_ips.get()?;
-    let listed = addresses(&own.host).first().copied();
-    let is_local = own.host == "localhost" || own.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let listed = addresses(&local_server.host).first().copied();
+    let is_local = local_server.host == "localhost"
+        || local_server.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     // Debian gives a host's own name the address 127.0.1.1.
     if let Some(ip) = listed.filter(|ip| ip.is_loopback() && !is_local && members.servers.len() > 1) {
-        if own.client_host.is_some() {
+        if local_server.client_host.is_some() {
             let why = format!(
                 "it resolves to {ip} on this host, where the others can't reach it; correct /etc/hosts"
             );
-            return Err(flags.servers.invalid_value(&own.host, why));
+            return Err(flags.servers.invalid_value(&local_server.host, why));
         }
         if !listens_everywhere {
             tracing::warn!(
                 "{} resolves to {ip} on this host, where the other servers can't reach it, so ZooKeeper \
                  listens on all addresses; correct /etc/hosts, or list the servers by address",
-                own.host
+                local_server.host
             );
         }
         listens_everywhere = true;
     }
     let ip = match flags.client_address.non_empty() {
-        Some(given) if own.client_host.is_some() => {
+        Some(given) if local_server.client_host.is_some() => {
             let why = "--servers has a client port for this server, which also sets the address; use only one of them";
             return Err(flags.client_address.invalid_value(given, why));
         }
@@ -155,7 +160,7 @@ fn listen_addresses(flags: &Flags, members: &Membership, own: &Server) -> Result
         None if listens_everywhere => Ipv4Addr::UNSPECIFIED.into(),
         None => {
             let why = "this name can't be resolved; correct it, or add it to /etc/hosts";
-            listed.ok_or_else(|| flags.servers.invalid_value(&own.host, why))?
+            listed.ok_or_else(|| flags.servers.invalid_value(&local_server.host, why))?
         }
     };
     Ok((ip, listens_everywhere))

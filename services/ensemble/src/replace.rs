@@ -92,14 +92,14 @@ async fn connect_as_administrator(address: String, data_dir: &Path) -> Result<Cl
     connected.map_err(|source| ReplaceError::Connect { address, source })
 }
 
-/// Sets the members through the server `own`, unless the committed list is at least as recent as `wanted`.
+/// Sets the members through `server`, unless the committed list is at least as recent as `wanted`.
 pub(crate) async fn reconfigure(
     probe: &Probe,
-    own: &HostPort,
+    server: &HostPort,
     data_dir: &Path,
     wanted: &Membership,
 ) -> Result<(), ReplaceError> {
-    let route = probe.route(own).map_err(ReplaceError::Tunnel)?;
+    let route = probe.route(server).map_err(ReplaceError::Tunnel)?;
     let client = connect_as_administrator(route.address.clone(), data_dir).await?;
     let change = async {
         let (text, _) = client.get_config().await?;

@@ -219,7 +219,7 @@ mod tests {
     fn status_rows_and_problems_are_human_readable() {
         let members = Membership::parse_list("m1,m2,m3", Ports::default()).unwrap();
         let row = |n: usize, answer: Option<Answer>| {
-            ServerStatus::new(&members.servers[n], answer.as_ref(), Some(2000).filter(|_| n == 0))
+            ServerStatus::new(&members.servers[n], answer.as_ref(), (n == 0).then_some(2000))
         };
         let servers = [row(0, serving(Mode::Follower)), row(1, None), row(2, None)];
         assert_eq!(servers[0].row(), ["1", "m1:2181", "follower", "1.5 ms", "2", "2 KB", "3.8.0"]);

@@ -48,9 +48,9 @@ impl EnsembleTls {
         let ca_pem = ca.self_signed(&ca_key)?.pem();
 
         let key = KeyPair::generate()?;
-        let mut own = CertificateParams::new([address.to_string()])?;
-        own.distinguished_name.push(DnType::CommonName, address.to_string());
-        let certificate = own.signed_by(&key, &Issuer::new(ca, &ca_key))?.pem();
+        let mut params = CertificateParams::new([address.to_string()])?;
+        params.distinguished_name.push(DnType::CommonName, address.to_string());
+        let certificate = params.signed_by(&key, &Issuer::new(ca, &ca_key))?.pem();
         let key = key.serialize_pem();
 
         let failed = |source| CertificateError::Write { path: directory.to_owned(), source };

@@ -116,10 +116,10 @@ mod tests {
         let target: HostPort = member.address.to_string().parse().unwrap();
         let tunnel = Tunnel::open(tls, move || Some(target.clone())).unwrap();
 
-        let mut own = TcpStream::connect(tunnel.address()).await.unwrap();
-        own.write_all(b"srvr").await.unwrap();
+        let mut stream = TcpStream::connect(tunnel.address()).await.unwrap();
+        stream.write_all(b"srvr").await.unwrap();
         let mut answer = String::new();
-        own.read_to_string(&mut answer).await.unwrap();
+        stream.read_to_string(&mut answer).await.unwrap();
         assert_eq!(answer, "hello");
 
         let port = tunnel.address().port();

@@ -64,20 +64,20 @@ pub enum Admission {
 }
 
 /// Decides the next step from the names and states of all other servers.
-pub fn decide(own: StartState, others: &[(&str, Peer)]) -> Admission {
+pub fn decide(start_state: StartState, others: &[(&str, Peer)]) -> Admission {
     let is = |expected: Peer| others.iter().any(|(_, peer)| *peer == expected);
     let all = |fits: fn(StartState) -> bool| {
         others.iter().all(|(_, peer)| matches!(peer, Peer::Waiting(start_state) if fits(*start_state)))
     };
-    match own {
+    match start_state {
         _ if is(Peer::Serving) => Admission::Join,
         StartState::Empty if all(|other| other != StartState::Lost) => Admission::Prepare,
         StartState::Ready if is(Peer::Alone) || all(|other| other == StartState::Ready) => Admission::Begin,
-        _ => Admission::Wait(reason(own, others)),
+        _ => Admission::Wait(reason(start_state, others)),
     }
 }
 
-fn reason(own: StartState, others: &[(&str, Peer)]) -> String {
+fn reason(start_state: StartState, others: &[(&str, Peer)]) -> String {
     let names = |fits: fn(Peer) -> bool| {
         let found = others.iter().filter(|(_, peer)| fits(*peer)).map(|(name, _)| *name);
         found.collect::<Vec<_>>().join(", ")
@@ -90,7 +90,7 @@ fn reason(own: StartState, others: &[(&str, Peer)]) -> String {
     }
     let (count, silent) = (others.len() + 1, names(|peer| peer == Peer::Silent));
     let with_data = others.iter().filter(|(_, peer)| matches!(peer, Peer::Silent | Peer::Alone)).count();
-    let is_old = own == StartState::Lost
+    let is_old = start_state == StartState::Lost
         || others.iter().any(|(_, peer)| matches!(peer, Peer::Alone | Peer::Waiting(StartState::Lost)));
     if is_old && with_data < count / 2 + 1 {
         return format!(
@@ -116,12 +116,12 @@ mod tests {
     const READY: Peer = Peer::Waiting(StartState::Ready);
     const LOST: Peer = Peer::Waiting(StartState::Lost);
 
-    fn next(own: StartState, second: Peer, third: Peer) -> Admission {
-        decide(own, &[("m2", second), ("m3", third)])
+    fn next(start_state: StartState, second: Peer, third: Peer) -> Admission {
+        decide(start_state, &[("m2", second), ("m3", third)])
     }
 
-    fn waits(own: StartState, second: Peer, third: Peer) -> String {
-        match next(own, second, third) {
+    fn waits(start_state: StartState, second: Peer, third: Peer) -> String {
+        match next(start_state, second, third) {
             Admission::Wait(reason) => reason,
             other => panic!("{other:?}"),
         }
@@ -129,9 +129,9 @@ mod tests {
 
     #[test]
     fn empty_server_joins_a_serving_ensemble() {
-        for own in [StartState::Empty, StartState::Ready, StartState::Lost] {
-            assert_eq!(next(own, Peer::Serving, Peer::Serving), Admission::Join);
-            assert_eq!(next(own, EMPTY, Peer::Serving), Admission::Join);
+        for start_state in [StartState::Empty, StartState::Ready, StartState::Lost] {
+            assert_eq!(next(start_state, Peer::Serving, Peer::Serving), Admission::Join);
+            assert_eq!(next(start_state, EMPTY, Peer::Serving), Admission::Join);
         }
     }
 
@@ -151,8 +151,8 @@ mod tests {
 
     #[test]
     fn empty_servers_never_bootstrap_while_another_may_have_data() {
-        for own in [StartState::Empty, StartState::Lost] {
-            let reason = waits(own, EMPTY, Peer::Alone);
+        for start_state in [StartState::Empty, StartState::Lost] {
+            let reason = waits(start_state, EMPTY, Peer::Alone);
             assert!(reason.contains("2 of 3") && reason.contains("tepui ensemble restore"), "{reason}");
         }
         assert!(waits(StartState::Empty, EMPTY, LOST).contains("3 of 3"));
@@ -175,13 +175,13 @@ mod tests {
             let mut random = seed;
             for _ in 0..200 {
                 random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                let own = (random >> 16) as usize % 3;
-                let Peer::Waiting(start_state) = states[own] else { continue };
+                let server = (random >> 16) as usize % 3;
+                let Peer::Waiting(start_state) = states[server] else { continue };
                 let others: Vec<(&str, Peer)> =
-                    (0..3).filter(|other| *other != own).map(|other| ("m", states[other])).collect();
+                    (0..3).filter(|other| *other != server).map(|other| ("m", states[other])).collect();
                 match decide(start_state, &others) {
-                    Admission::Prepare => states[own] = READY,
-                    Admission::Begin => states[own] = Peer::Alone,
+                    Admission::Prepare => states[server] = READY,
+                    Admission::Begin => states[server] = Peer::Alone,
                     Admission::Join => panic!("no majority serves yet"),
                     Admission::Wait(_) => {}
                 }

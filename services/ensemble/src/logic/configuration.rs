@@ -63,8 +63,9 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
             return Err("dataLogDir is not supported: the loss of only one of two disks could go unnoticed"
                 .to_owned());
         }
-        let is_own =
-            |own: &&str| name == *own || name.strip_prefix(*own).is_some_and(|rest| rest.starts_with('.'));
+        let is_own = |setting: &&str| {
+            name == *setting || name.strip_prefix(*setting).is_some_and(|rest| rest.starts_with('.'))
+        };
         if OWN.iter().any(is_own) {
             return Err(format!("{name} is set by tepui; see the other flags of tepui ensemble"));
         }

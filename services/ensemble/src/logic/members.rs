@@ -252,9 +252,9 @@ impl ThisHost<'_> {
         if let [server] = named[..] {
             return Ok(server);
         }
-        let own: Vec<&Server> =
+        let local_servers: Vec<&Server> =
             members.servers.iter().filter(|server| (self.has_address)(&server.host)).collect();
-        match own[..] {
+        match local_servers[..] {
             [server] => Ok(server),
             [] => Err(
                 "none of them is this host; correct the list, or give --id=N, the position of this host in \
@@ -342,9 +342,12 @@ mod tests {
 
     #[test]
     fn a_host_finds_itself_by_name_or_address() {
-        let find = |text: &str, names: &[&str], own: &str| {
+        let find = |text: &str, names: &[&str], addresses: &str| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-            let host = ThisHost { names: &names, has_address: &|host| own.split(',').any(|one| one == host) };
+            let host = ThisHost {
+                names: &names,
+                has_address: &|host| addresses.split(',').any(|address| address == host),
+            };
             host.find_in(&list(text).unwrap()).map(|server| server.id)
         };
         assert_eq!(find("m1,m2,m3", &["m2"], "m1,m2,m3"), Ok(2));

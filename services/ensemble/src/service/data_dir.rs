@@ -210,12 +210,12 @@ impl LocalMember {
             Some(Membership::parse_configuration(&text, ports))
         };
         let members = newest_members(path, ports).or_else(listed).unwrap_or_default();
-        let own = read_id(path).and_then(|id| members.server(id)).map(super::probe::address_of);
+        let listed_address = read_id(path).and_then(|id| members.server(id)).map(super::probe::address_of);
         let port = value_of(&configuration, "clientPort").and_then(|port| port.parse().ok());
         let host = value_of(&configuration, "clientPortAddress").map(str::to_owned);
         let client = match (host, port) {
             (Some(host), Some(port)) => coordination::HostPort { host, port },
-            _ => own?,
+            _ => listed_address?,
         };
         Some(LocalMember { members, client })
     }

@@ -131,8 +131,8 @@ impl Ensemble {
 
     /// Changes the ensemble to `wanted`, unless it has these members or later ones already.
     pub async fn reconfigure(&self, wanted: &Membership) -> Result<(), ReplaceError> {
-        let own = HostPort { host: self.client.ip().to_string(), port: self.client.port() };
-        replace::reconfigure(&self.probe, &own, &self.data_dir, wanted).await
+        let local_server = HostPort { host: self.client.ip().to_string(), port: self.client.port() };
+        replace::reconfigure(&self.probe, &local_server, &self.data_dir, wanted).await
     }
 
     /// Waits until a background task fails. Returns the reason.

@@ -189,27 +189,30 @@ impl Supervisor {
 
     /// Waits until the others let a server without data start.
     async fn wait_for_others(&self, mut start_state: StartState) -> io::Result<(u8, Membership)> {
-        let (own, listed) = (self.config.id, &self.config.members);
+        let own_id = self.config.id;
+        let listed = &self.config.members;
         let state = |start_state: StartState, reason: &str| {
             Waiting { start_state, servers: waiting::describe(listed), reason: reason.to_owned() }.text()
         };
         let first = state(start_state, "it is querying the other servers");
         let listener = WaitingListener::open(self.config.client, self.config.tls.clone(), first).await?;
         let start = loop {
-            let reason =
-                match admission::decide(start_state, &waiting::query_peers(&self.probe, own, listed).await) {
-                    Admission::Begin => break (own, listed.clone()),
-                    Admission::Join => match self.find_membership().await {
-                        Ok(place) => break place,
-                        Err(reason) => reason,
-                    },
-                    Admission::Prepare => {
-                        self.mark_ready(true).await?;
-                        start_state = StartState::Ready;
-                        "the other servers are getting ready".to_owned()
-                    }
-                    Admission::Wait(reason) => reason,
-                };
+            let reason = match admission::decide(
+                start_state,
+                &waiting::query_peers(&self.probe, own_id, listed).await,
+            ) {
+                Admission::Begin => break (own_id, listed.clone()),
+                Admission::Join => match self.find_membership().await {
+                    Ok(place) => break place,
+                    Err(reason) => reason,
+                },
+                Admission::Prepare => {
+                    self.mark_ready(true).await?;
+                    start_state = StartState::Ready;
+                    "the other servers are getting ready".to_owned()
+                }
+                Admission::Wait(reason) => reason,
+            };
             listener.publish(state(start_state, &reason));
             self.report(None, Some(reason));
             sleep(START_INTERVAL).await;
@@ -225,18 +228,19 @@ impl Supervisor {
 
     /// Finds this server among the members of an ensemble that serves.
     async fn find_membership(&self) -> Result<(u8, Membership), String> {
-        let (own, listed) = (self.config.id, &self.config.members);
+        let own_id = self.config.id;
+        let listed = &self.config.members;
         // A server that joins must no longer be able to bootstrap.
         self.mark_ready(false).await.map_err(|error| error.to_string())?;
-        let agreed = waiting::agreed_members(&self.probe, own, listed).await;
+        let agreed = waiting::agreed_members(&self.probe, own_id, listed).await;
         if self.config.is_managed {
-            let members = agreed.filter(|members| members.server(own).is_some());
-            return Ok((own, members.ok_or("the other servers have not added it to the ensemble yet")?));
+            let members = agreed.filter(|members| members.server(own_id).is_some());
+            return Ok((own_id, members.ok_or("the other servers have not added it to the ensemble yet")?));
         }
         let Some(members) = agreed else {
-            return Ok((own, listed.clone()));
+            return Ok((own_id, listed.clone()));
         };
-        let host = listed.server(own).map(|server| (server.host.clone(), server.ports.election));
+        let host = listed.server(own_id).map(|server| (server.host.clone(), server.ports.election));
         let (host, port) = host.unwrap_or_default();
         let is_same =
             |server: &&Server| server.host.eq_ignore_ascii_case(&host) && server.ports.election == port;
@@ -280,8 +284,8 @@ impl Supervisor {
     }
 
     async fn observe(&mut self, start: Instant) -> Observation {
-        let own = self.own_address();
-        let answer = self.probe.status(&own).await;
+        let address = self.own_address();
+        let answer = self.probe.status(&address).await;
         let is_refusing = answer == Some(Answer::Refused);
         let mode = match &answer {
             // It still serves the connections that it has.
@@ -310,7 +314,7 @@ impl Supervisor {
         let is_due = self.last_write_test.is_none_or(|last| last.elapsed() >= WRITE_TEST_INTERVAL);
         if mode.is_some_and(Mode::leads) && is_due {
             now.has_majority = self.has_majority().await;
-            now.accepts_writes = self.probe.accepts_writes(&own).await;
+            now.accepts_writes = self.probe.accepts_writes(&address).await;
             self.last_write_test = Some(Instant::now());
         } else {
             now.has_majority = mode.is_some_and(Mode::leads);
@@ -329,11 +333,11 @@ impl Supervisor {
 
     /// Whether this leader and its followers are a majority.
     async fn has_majority(&self) -> bool {
-        let (own, members) = {
+        let (own_id, members) = {
             let state = self.state.borrow();
             (state.id, state.members.clone())
         };
-        let others = members.servers.iter().filter(|server| server.id != own && server.votes).collect();
+        let others = members.servers.iter().filter(|server| server.id != own_id && server.votes).collect();
         let answers = self.probe.statuses(others).await;
         let follows = |answer: &Option<Answer>| {
             let statistics = answer.as_ref().and_then(Answer::statistics);
@@ -367,11 +371,11 @@ impl Supervisor {
             self.report(None, Some(format!("ZooKeeper has exited: {}", exit.description)));
             return;
         }
-        let (own, members) = {
+        let (own_id, members) = {
             let state = self.state.borrow();
             (state.id, state.members.clone())
         };
-        let others = waiting::query_peers(&self.probe, own, &members).await;
+        let others = waiting::query_peers(&self.probe, own_id, &members).await;
         if !others.iter().any(|(_, peer)| *peer == Peer::Serving) {
             let why = "its data is damaged, and no other servers have it now; if they can't be started either, restore a \
                        backup (tepui ensemble restore)";

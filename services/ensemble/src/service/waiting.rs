@@ -104,8 +104,12 @@ pub(crate) fn describe(members: &Membership) -> String {
 }
 
 /// Returns the name and state of each other server.
-pub(crate) async fn query_peers<'m>(probe: &Probe, own: u8, members: &'m Membership) -> Vec<(&'m str, Peer)> {
-    let others = members.servers.iter().filter(|server| server.id != own).collect();
+pub(crate) async fn query_peers<'m>(
+    probe: &Probe,
+    own_id: u8,
+    members: &'m Membership,
+) -> Vec<(&'m str, Peer)> {
+    let others = members.servers.iter().filter(|server| server.id != own_id).collect();
     let list = describe(members);
     let answers = probe.statuses(others).await;
     answers.into_iter().map(|(server, answer)| (server.host.as_str(), peer(answer, &list))).collect()
@@ -127,8 +131,8 @@ fn peer(answer: Option<Answer>, list: &str) -> Peer {
 }
 
 /// Fetches the committed member list from the peers. Returns `None` if none of them reports it.
-pub(crate) async fn agreed_members(probe: &Probe, own: u8, members: &Membership) -> Option<Membership> {
-    for server in members.servers.iter().filter(|server| server.id != own) {
+pub(crate) async fn agreed_members(probe: &Probe, own_id: u8, members: &Membership) -> Option<Membership> {
+    for server in members.servers.iter().filter(|server| server.id != own_id) {
         let answer = probe.command(&probe::address_of(server), "conf").await.unwrap_or_default();
         let found = Membership::parse_configuration(&answer, server.ports);
         if !found.servers.is_empty() && found.version > 0 {
