@@ -259,7 +259,9 @@ mod tests {
     fn addresses_of_servers_are_read() {
         let of = |text: &str, tls: bool| {
             let mut pairs = vec![("marathon", text)];
-            pairs.extend(tls.then_some(("ssl_enabled", "true")));
+            if tls {
+                pairs.push(("ssl_enabled", "true"));
+            }
             let found = with(&pairs).map(|config| config.marathon.unwrap());
             found.map(|server| format!("{} {}", server.address, server.is_encrypted))
         };

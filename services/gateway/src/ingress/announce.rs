@@ -31,7 +31,7 @@ pub(crate) struct Listeners {
     /// The ports for HTTP and HTTPS.
     pub(super) fixed: BTreeSet<u16>,
     /// The open ports of apps. A port that an app has merely requested may belong to another server.
-    pub(super) of_apps: watch::Receiver<BTreeSet<u16>>,
+    pub(super) app_ports: watch::Receiver<BTreeSet<u16>>,
 }
 
 impl Listeners {
@@ -77,7 +77,7 @@ impl Listeners {
             tokio::select! {
                 () = request => {}
                 Ok(()) = leader.changed() => {}
-                Ok(()) = self.of_apps.changed() => {}
+                Ok(()) = self.app_ports.changed() => {}
                 changed = grants.record_changed_from(Some(&current)) => known = changed,
             }
         }
@@ -85,7 +85,7 @@ impl Listeners {
 
     /// None if no container could connect.
     fn describe(&mut self) -> Option<IngressPorts> {
-        let ports = &self.fixed | &self.of_apps.borrow_and_update();
+        let ports = &self.fixed | &self.app_ports.borrow_and_update();
         let ip = if self.ip.is_unspecified() { Ipv4Addr::UNSPECIFIED.into() } else { self.ip };
         let IpAddr::V4(host) = advertised_ip(ip) else { return None };
         let addresses = if ip.is_unspecified() { own_addresses() } else { [host].into() };

@@ -76,11 +76,13 @@ impl Handler {
         }
         // Without an HTTPS port, a proxy in front of the gateway terminates TLS. Only a trusted one may
         // report the protocol.
-        let https_port =
-            || match client.proxy.is_some() && request.headers().contains_key("x-forwarded-proto") {
-                true => Some(443),
-                false => self.https_port,
-            };
+        let https_port = || {
+            if client.proxy.is_some() && request.headers().contains_key("x-forwarded-proto") {
+                Some(443)
+            } else {
+                self.https_port
+            }
+        };
         if options.redirects_to_https
             && !client.is_encrypted
             && let Some(port) = https_port()
@@ -92,7 +94,9 @@ impl Handler {
         {
             return unauthorized(&login.realm);
         }
-        if let Some(target) = options.root_redirect.as_ref().filter(|_| request.uri().path() == "/") {
+        if let Some(target) = &options.root_redirect
+            && request.uri().path() == "/"
+        {
             return redirect(request.method(), target);
         }
         let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);

@@ -163,10 +163,11 @@ impl Ingress {
         parts.spawn(problems::report_unreachable_apps(routes.clone()));
         let mut builder = TableBuilder::new(settings.group);
         builder.allowed_ports = settings.tcp_ports;
-        let own = serving::address::own_addresses();
+        let local_addresses = serving::address::own_addresses();
         let ports = settings.http_port.into_iter().chain(settings.https_port);
-        builder.own_listeners =
-            ports.flat_map(|port| own.iter().map(move |ip| SocketAddr::from((*ip, port)))).collect();
+        builder.own_listeners = ports
+            .flat_map(|port| local_addresses.iter().map(move |ip| SocketAddr::from((*ip, port))))
+            .collect();
         parts.spawn(follow_directory(directory, builder, tables));
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
@@ -179,9 +180,10 @@ impl Ingress {
             counters: counters.clone(),
         });
         let trusted = proxy.settings().trusted_proxies.clone();
-        let proxy_protocol = match settings.has_proxy_protocol {
-            true => ProxyProtocol::required_from(move |peer| trusted.contains(peer)),
-            false => ProxyProtocol::default(),
+        let proxy_protocol = if settings.has_proxy_protocol {
+            ProxyProtocol::required_from(move |peer| trusted.contains(peer))
+        } else {
+            ProxyProtocol::default()
         };
         let drain_timeout = settings.drain_timeout;
         let (generation, current) = watch::channel(Generation::default());
@@ -190,14 +192,14 @@ impl Ingress {
         let (stop, stopped) = watch::channel(());
         let tcp = TcpPorts::new(settings.ip, shared.clone());
         let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
-        let mut listeners = Listeners { ip: settings.ip, fixed, of_apps: tcp.open_ports() };
+        let mut listeners = Listeners { ip: settings.ip, fixed, app_ports: tcp.open_ports() };
         servers.spawn(tcp.run(stopped.clone()));
         let mut second = None;
         if let Some(ip) = settings.second_ip {
             second = addresses[0].map(|first| open("ingress_http_port", ip, first.port())).transpose()?;
             let tcp = TcpPorts::new(ip, shared.clone());
             let fixed = second.iter().map(|(_, address)| address.port()).collect();
-            listeners = Listeners { ip, fixed, of_apps: tcp.open_ports() };
+            listeners = Listeners { ip, fixed, app_ports: tcp.open_ports() };
             servers.spawn(tcp.run(stopped.clone()));
         }
         let ports = [(http, None), (second, None), (https, tls.map(|tls| tls.server))];
@@ -282,9 +284,9 @@ fn start_tls(
             .map_err(|source| IngressError::AcmeDir { dir, source })
     };
     let acme = settings.acme.as_ref().map(open).transpose()?;
-    let own = settings.certificates.iter().map(|dir| ("certificates", dir.clone()));
+    let configured = settings.certificates.iter().map(|dir| ("certificates", dir.clone()));
     let ordered = acme.iter().map(|acme| ("acme_dir", acme.certificates()));
-    let store = CertificateStore::load(own.chain(ordered).collect())?;
+    let store = CertificateStore::load(configured.chain(ordered).collect())?;
     let challenges = acme.as_ref().map(|acme| acme.challenges.clone()).unwrap_or_default();
     let issuer = settings.ca_key.as_deref().map(|key| Issuer::load(key, routes.clone())).transpose()?;
     let server = ServerTls::with_config(server_config(store.clone(), challenges.clone(), issuer)?);

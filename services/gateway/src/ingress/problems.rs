@@ -57,8 +57,9 @@ pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingT
 
 fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BTreeSet<SocketAddr> {
     let instances = table.upstreams.iter().flat_map(|(_, instances)| instances);
-    let suspects = instances.filter(|one| one.load.has_failed() || failures.contains_key(&one.address));
-    suspects.map(|one| one.address).collect()
+    let suspects =
+        instances.filter(|instance| instance.load.has_failed() || failures.contains_key(&instance.address));
+    suspects.map(|instance| instance.address).collect()
 }
 
 async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
@@ -71,15 +72,15 @@ async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
 fn unreachable_remedy(instance: SocketAddr) -> String {
     let listens = "check that it listens on its port on all addresses";
     // Connecting a UDP socket selects the source address, and sends nothing.
-    let own = std::net::UdpSocket::bind("0.0.0.0:0")
+    let local_address = std::net::UdpSocket::bind("0.0.0.0:0")
         .and_then(|socket| socket.connect(instance).and_then(|()| socket.local_addr()));
     let host = instance.ip();
     let port = instance.port();
-    match own.map(|own| own.ip()) {
-        Ok(own) if own != host => format!(
-            "{listens}; if {host} has a firewall, run there `ufw prepend allow from {own} to any port {port} proto tcp`, \
-             `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address={own} port port={port} \
-             protocol=tcp accept'; firewall-cmd --reload` or `nft insert rule inet filter input ip saddr {own} tcp dport \
+    match local_address.map(|address| address.ip()) {
+        Ok(source) if source != host => format!(
+            "{listens}; if {host} has a firewall, run there `ufw prepend allow from {source} to any port {port} proto tcp`, \
+             `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address={source} port port={port} \
+             protocol=tcp accept'; firewall-cmd --reload` or `nft insert rule inet filter input ip saddr {source} tcp dport \
              {port} accept`"
         ),
         _ => format!("{listens}, and that no firewall blocks it"),
@@ -88,7 +89,8 @@ fn unreachable_remedy(instance: SocketAddr) -> String {
 
 fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> Vec<Problem> {
     let problems = table.upstreams.iter().filter_map(|(app, instances)| {
-        let (address, why) = instances.iter().find_map(|one| failures.get_key_value(&one.address))?;
+        let (address, why) =
+            instances.iter().find_map(|instance| failures.get_key_value(&instance.address))?;
         let cause = format!("the ingress can't connect to its instance at {address}: {why}");
         let remedy = unreachable_remedy(*address);
         Some(app.problem(ProblemKind::AppUnreachable, cause, &remedy))

@@ -84,7 +84,9 @@ impl TcpPorts {
                 Some((port, stream, peer)) = accepted.recv() => {
                     // In HTTP mode the route may have restrictions, which a raw connection would bypass.
                     let route = routes.borrow().tcp.get(&port).filter(|route| route.options.is_tcp).cloned();
-                    if let Some(route) = route.filter(|_| connections.len() < MAX_CONNECTIONS) {
+                    if let Some(route) = route
+                        && connections.len() < MAX_CONNECTIONS
+                    {
                         let generation = self.servers.generation.borrow().clone();
                         let passing = pass_on(stream, peer, self.servers.proxy_protocol.clone(), route);
                         connections.spawn(async move {

@@ -99,8 +99,11 @@ fn target(uri: &Uri) -> &str {
 
 /// The answer to a CORS preflight of a page for its own service; none for other requests.
 pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Body>> {
+    if request.method() != Method::OPTIONS {
+        return None;
+    }
     let asked = request.headers();
-    let method = asked.get(ACCESS_CONTROL_REQUEST_METHOD).filter(|_| request.method() == Method::OPTIONS)?;
+    let method = asked.get(ACCESS_CONTROL_REQUEST_METHOD)?;
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, method.clone());
@@ -127,9 +130,11 @@ impl Ticket {
         response.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
         response.remove("cross-origin-resource-policy");
         let location = response.get(LOCATION).and_then(|location| location.to_str().ok());
-        let own =
+        let service_path =
             location.filter(|path| path.strip_prefix(outside).is_some_and(|rest| rest.starts_with('/')));
-        if let Some(Ok(location)) = own.map(|path| HeaderValue::try_from(format!("{}{path}", self.prefix))) {
+        if let Some(Ok(location)) =
+            service_path.map(|path| HeaderValue::try_from(format!("{}{path}", self.prefix)))
+        {
             response.insert(LOCATION, location);
         }
     }

@@ -27,7 +27,7 @@ fn adapted(location: &str, prefix: &Prefix<'_>) -> Option<String> {
     let path = match location.split_once("//") {
         Some(("" | "http:" | "https:", rest)) => {
             let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-            let is_own = |hosts: &[String]| hosts.iter().any(|own| own.eq_ignore_ascii_case(host));
+            let is_own = |hosts: &[String]| hosts.iter().any(|known| known.eq_ignore_ascii_case(host));
             prefix.hosts.is_none_or(is_own).then_some(path)?
         }
         _ if location.starts_with('/') => location,

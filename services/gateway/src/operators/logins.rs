@@ -39,7 +39,7 @@ pub(super) struct Logins {
     pub answers: super::revocation::MasterAnswers,
     pub trusted_proxies: TrustedProxies,
     /// The gateway's own credentials for masters and schedulers.
-    pub own: Option<AuthHeader>,
+    pub gateway_login: Option<AuthHeader>,
     /// Whether all requests must be authenticated.
     pub is_required: bool,
     /// Whether the gateway's port uses TLS.
@@ -126,7 +126,7 @@ impl Logins {
             if !may_use_own_login {
                 return user(subject, presented?);
             }
-            let login = self.own.as_ref().map(AuthHeader::header);
+            let login = self.gateway_login.as_ref().map(AuthHeader::header);
             return Some(User { subject, has_own_login: false, login, has_used_header });
         }
         match &login {
@@ -200,8 +200,10 @@ impl Logins {
 
     /// The SSO client. A gateway with a credentials file needs the cluster's token key for SSO.
     pub(super) fn sign_in_client(&self) -> Option<SignInClient> {
-        let is_possible = !self.has_file() || self.guard.authenticator().token_key().is_some();
-        Some(SignInClient::new(&self.client, self.master.host_port().ok().filter(|_| is_possible)?))
+        if self.has_file() && self.guard.authenticator().token_key().is_none() {
+            return None;
+        }
+        Some(SignInClient::new(&self.client, self.master.host_port().ok()?))
     }
 
     /// The token for the cookie of a client that has just got a JWT, from single sign-on or an invitation.
@@ -256,9 +258,10 @@ impl Logins {
             return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, why));
         }
         let header = Credential::new(name, secret).map_err(bad_request)?.basic();
-        let is_known = match self.has_file() {
-            true => self.guard.authenticator().login(&header).is_some(),
-            false => self.is_known_to_master(&header).await?,
+        let is_known = if self.has_file() {
+            self.guard.authenticator().login(&header).is_some()
+        } else {
+            self.is_known_to_master(&header).await?
         };
         if !is_known {
             return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "Incorrect name or password"));
@@ -317,7 +320,10 @@ fn token_in(header: &str) -> Option<&str> {
 /// The user name in a header with basic credentials.
 pub(super) fn basic_name(header: &str) -> Option<String> {
     let (scheme, login) = header.split_once(' ')?;
-    split_login(login.trim_start()).filter(|_| scheme.eq_ignore_ascii_case("basic")).map(|(name, _)| name)
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    split_login(login.trim_start()).map(|(name, _)| name)
 }
 
 /// Time since 1970.

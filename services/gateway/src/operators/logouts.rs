@@ -38,8 +38,8 @@ impl Logouts {
     pub(super) fn add(&self, user: &str, token: &str) {
         let mut by_user = lock(&self.by_user);
         let ids = by_user.entry(user.to_owned()).or_default();
-        let of_others: Vec<String> = self.stored(user).into_iter().filter(|id| !ids.contains(id)).collect();
-        ids.extend(of_others);
+        let new_ids: Vec<String> = self.stored(user).into_iter().filter(|id| !ids.contains(id)).collect();
+        ids.extend(new_ids);
         ids.push(token_id(token));
         ids.drain(..ids.len().saturating_sub(MAX_PER_USER));
         if let Some(directory) = &self.directory

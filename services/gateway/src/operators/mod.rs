@@ -127,7 +127,7 @@ impl Operators {
                 token_lifetime: config.token_lifetime,
                 logouts: Logouts::new(config.token_key.as_deref()),
                 trusted_proxies: config.trusted_proxies,
-                own: config.login,
+                gateway_login: config.login,
                 is_required: config.needs_login,
                 is_encrypted,
                 master: Master::new(parts.directory.clone(), &config.master, is_encrypted),
@@ -220,9 +220,8 @@ impl Operators {
                 self.logins.verify_basic(request.headers()).await?;
                 let user = self.logins.identify(request.headers(), client, is_unrestricted);
                 // Masters and schedulers check the credentials that are passed on to them.
-                if let Some(user) = user
-                    .as_ref()
-                    .filter(|_| !check.before_handler().is_empty() || self.leads_to_service(route))
+                if let Some(user) = &user
+                    && (!check.before_handler().is_empty() || self.leads_to_service(route))
                 {
                     self.logins.ask_master(user).await;
                     if self.logins.is_removed(user) {
@@ -324,9 +323,10 @@ impl Operators {
         };
         let Exchange { uri, user, mut request, connection, is_browser, .. } = exchange;
         let is_signed = !matches!(server, ServerName::Dns | ServerName::Ensemble);
-        match is_signed {
-            true => user.sign(request.headers_mut()),
-            false => user.hide_from_apps(request.headers_mut()),
+        if is_signed {
+            user.sign(request.headers_mut());
+        } else {
+            user.hide_from_apps(request.headers_mut());
         }
         let is_summary = server == ServerName::Master && named_cluster::is_summary(path);
         if is_summary {
@@ -341,11 +341,10 @@ impl Operators {
         let mut response = without_failure(response)?;
         if response.status() == StatusCode::UNAUTHORIZED && is_signed {
             if self.logins.has_file() {
-                let why = match user.has_own_login {
-                    true => {
-                        "The upstream server doesn't know your user. With RBAC, it needs the same credentials as the gateway"
-                    }
-                    false => "The upstream server refuses the gateway's own credentials: see --credential",
+                let why = if user.has_own_login {
+                    "The upstream server doesn't know your user. With RBAC, it needs the same credentials as the gateway"
+                } else {
+                    "The upstream server refuses the gateway's own credentials: see --credential"
                 };
                 return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, why));
             }
@@ -441,12 +440,12 @@ impl Operators {
             && self.logins.is_accepted(None).await
     }
 
-    /// Removes all credentials of the cluster from a request for a service. `of_page` is the `Authorization` that a
-    /// sandboxed page has sent.
-    async fn hide_credentials(&self, exchange: &mut Exchange<'_>, of_page: Option<HeaderValue>) {
+    /// Removes all credentials of the cluster from a request for a service. `page_header` is the
+    /// `Authorization` that a sandboxed page has sent.
+    async fn hide_credentials(&self, exchange: &mut Exchange<'_>, page_header: Option<HeaderValue>) {
         let headers = exchange.request.headers_mut();
         exchange.user.hide_from_apps(headers);
-        if let Some(given) = headers.remove(AUTHORIZATION).or(of_page)
+        if let Some(given) = headers.remove(AUTHORIZATION).or(page_header)
             && !self.logins.is_of_cluster(&given, exchange.client).await
         {
             headers.insert(AUTHORIZATION, given);

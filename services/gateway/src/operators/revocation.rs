@@ -64,7 +64,9 @@ impl Logins {
 
     /// Asks the master whether it still knows a user.
     pub(super) async fn ask_master(&self, user: &User) {
-        if let Some(header) = user.login_for_master().filter(|_| !self.has_file()) {
+        if !self.has_file()
+            && let Some(header) = user.login_for_master()
+        {
             self.is_accepted(Some(header)).await;
         }
     }

@@ -141,7 +141,8 @@ mod tests {
         let named = server("localhost:8080", true);
         let found = named.upstreams().await.unwrap();
         assert!(
-            found.iter().all(|one| one.address.ip().is_loopback() && one.tls.as_deref() == Some("localhost"))
+            found.iter().all(|upstream| upstream.address.ip().is_loopback()
+                && upstream.tls.as_deref() == Some("localhost"))
         );
         assert!(Arc::ptr_eq(&found, &named.upstreams().await.unwrap()), "it is remembered");
         let error = server("a..b:1", false).upstreams().await.unwrap_err();

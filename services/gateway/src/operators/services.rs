@@ -233,7 +233,7 @@ mod tests {
             agents: vec![("A".into(), Agent { address: "10.0.0.1:5051".parse().unwrap() })],
             frameworks: frameworks
                 .into_iter()
-                .map(|one| (format!("id-{}", one.name).as_str().into(), one))
+                .map(|framework| (format!("id-{}", framework.name).as_str().into(), framework))
                 .collect(),
             tasks: tasks
                 .map(|(at, task)| (("id-marathon".into(), format!("{at}").as_str().into()), task))
@@ -251,7 +251,7 @@ mod tests {
         match service.upstreams(None).await {
             Ok(all) => {
                 let all: Vec<String> =
-                    all.iter().map(|one| format!("{}{}", one.address, service.base)).collect();
+                    all.iter().map(|upstream| format!("{}{}", upstream.address, service.base)).collect();
                 format!("{name}: {}", all.join(" "))
             }
             Err(error) => error.status().to_string(),
@@ -290,12 +290,12 @@ mod tests {
     #[tokio::test]
     async fn frameworks_are_found_by_name_and_id() {
         // Nothing connects to it.
-        let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let frameworks = vec![
             framework("marathon", Some("http://10.0.0.2:8080/ui/")),
             framework("kafka", Some("")),
             framework("quiet", None),
-            framework("local", Some(&format!("http://{}/", own.local_addr().unwrap()))),
+            framework("local", Some(&format!("http://{}/", listener.local_addr().unwrap()))),
         ];
         let services = services(vec![task("kafka", 31_000, &[])], frameworks);
         assert_eq!(found(&services, "marathon/v2/apps").await, "marathon: 10.0.0.2:8080/ui");

@@ -244,9 +244,11 @@ async fn file_credentials_are_replaced_with_the_gateways_own() {
         std::fs::write(file.path(), content).unwrap();
         file
     };
-    let (known, own) = (file("me secret"), file("me hush"));
-    let flags =
-        [("credentials", known.path().to_str().unwrap()), ("credential", own.path().to_str().unwrap())];
+    let (known, credential) = (file("me secret"), file("me hush"));
+    let flags = [
+        ("credentials", known.path().to_str().unwrap()),
+        ("credential", credential.path().to_str().unwrap()),
+    ];
     let gateway = start(start_master(Some(BASIC)), &flags).await;
     let response = send(gateway, &["GET /mesos/state HTTP/1.1"], "").await;
     assert!(
@@ -409,9 +411,12 @@ async fn a_page_of_a_service_reaches_only_its_own_service() {
     let moved = get(gateway, "/service/web/", &[&cookie, BROWSER]).await;
     let ticket = header(&moved, "location").strip_suffix("/service/web/").unwrap();
     let post = format!("POST {ticket}/service/web/a HTTP/1.1");
-    let own = send(gateway, &[&post, "Origin: null", "Authorization: Bearer of-the-app"], "").await;
-    assert!(body(&own).starts_with("POST /a\nauthorization: Bearer of-the-app\n"), "{own}");
-    assert!(!body(&own).contains("cookie") && header(&own, "access-control-allow-origin") == "null", "{own}");
+    let response = send(gateway, &[&post, "Origin: null", "Authorization: Bearer of-the-app"], "").await;
+    assert!(body(&response).starts_with("POST /a\nauthorization: Bearer of-the-app\n"), "{response}");
+    assert!(
+        !body(&response).contains("cookie") && header(&response, "access-control-allow-origin") == "null",
+        "{response}"
+    );
     let preflight = format!("OPTIONS {ticket}/service/web/a HTTP/1.1");
     let allowed = send(gateway, &[&preflight, "Access-Control-Request-Method: PUT"], "").await;
     assert_eq!(header(&allowed, "access-control-allow-methods"), "PUT");
@@ -463,8 +468,8 @@ async fn services_never_get_credentials_of_the_master() {
 #[tokio::test]
 async fn pages_on_other_ports_cannot_use_the_session() {
     let gateway = start(start_master(Some(BASIC)), &[("ip", "0.0.0.0")]).await;
-    let own = log_in(gateway, "hush").await.unwrap().1;
-    let cookie = format!("Cookie: dcos-acs-auth-cookie=planted; {own}");
+    let session = log_in(gateway, "hush").await.unwrap().1;
+    let cookie = format!("Cookie: dcos-acs-auth-cookie=planted; {session}");
     let response = get(gateway, "/mesos/state", &[&cookie]).await;
     assert_eq!(body(&response), format!("/state of {BASIC}"));
     assert_eq!(header(&response, "cross-origin-resource-policy"), "same-origin");

@@ -38,13 +38,14 @@ impl Answer {
     /// The response to the client, whose body is received while it is sent.
     pub(super) fn into_response(self) -> Response<Body> {
         let Answer { response, connection, open, .. } = self;
-        response.map(|incoming| match incoming.is_end_stream() {
-            true => {
+        response.map(|incoming| {
+            if incoming.is_end_stream() {
                 // If the connection isn't idle now, it can't be used again.
                 drop(connection.keep_if_idle());
                 Body::from(Bytes::new())
+            } else {
+                Body::new(UpstreamBody::new(incoming, connection, open))
             }
-            false => Body::new(UpstreamBody::new(incoming, connection, open)),
         })
     }
 
@@ -106,7 +107,7 @@ impl ReverseProxy {
         let all = || upstreams.iter().enumerate();
         let first = all().find(|(_, upstream)| !has_failed(upstream)).or_else(|| all().next());
         let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
-        let spare = repeatable.as_ref().filter(|_| upstreams.len() > 1);
+        let spare = if upstreams.len() > 1 { repeatable.as_ref() } else { None };
         let sending = self.send(first, upstream, request, repeatable.as_ref(), private);
         let sent = self.unless_host_is_lost(pin!(sending), upstream, spare).await;
         let mut failure = match sent {
@@ -116,7 +117,10 @@ impl ReverseProxy {
         let mut others: Vec<_> = all().filter(|(index, _)| *index != first).collect();
         others.sort_by_key(|(_, upstream)| has_failed(upstream));
         for (index, upstream) in others {
-            let Some(request) = failure.request.filter(|_| started.elapsed() < MAX_SEARCH) else { break };
+            let Some(request) = failure.request else { break };
+            if started.elapsed() >= MAX_SEARCH {
+                break;
+            }
             let sending = pin!(self.send(index, upstream, *request, repeatable.as_ref(), private));
             failure = match self.unless_host_is_lost(sending, upstream, spare).await {
                 Ok(answer) => return Ok(answer),

@@ -81,7 +81,9 @@ impl Body for OutgoingBody {
             self.held = None;
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
-        if let Some(progress) = self.progress.as_ref().filter(|_| frame.is_ready()) {
+        if frame.is_ready()
+            && let Some(progress) = &self.progress
+        {
             progress.store(true, Ordering::Relaxed);
         }
         frame

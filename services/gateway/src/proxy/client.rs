@@ -61,7 +61,7 @@ impl TrustedProxies {
         let protocols = headers.get(FORWARDED_PROTO).and_then(|list| list.to_str().ok());
         let protocol = protocols.and_then(|list| list.split(',').next()).map(str::trim);
         let is_secure =
-            |protocol: &str| ["https", "wss"].iter().any(|one| protocol.eq_ignore_ascii_case(one));
+            |protocol: &str| ["https", "wss"].iter().any(|secure| protocol.eq_ignore_ascii_case(secure));
         ClientInfo {
             address,
             is_encrypted: protocol.map_or(peer.is_encrypted, is_secure),

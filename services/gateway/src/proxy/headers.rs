@@ -111,7 +111,7 @@ fn remove_named(headers: &mut HeaderMap) {
 fn describes_client(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
     let starts_with = |known: &str| {
-        let is_same = |(own, known): (&u8, u8)| *own == known || (*own, known) == (b'_', b'-');
+        let is_same = |(given, known): (&u8, u8)| *given == known || (*given, known) == (b'_', b'-');
         name.len() >= known.len() && name.iter().zip(known.bytes()).all(is_same)
     };
     starts_with("x-forwarded")

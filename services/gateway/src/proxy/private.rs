@@ -82,6 +82,6 @@ fn authenticates_connection(headers: &HeaderMap) -> bool {
         let start = |scheme: &str| value.as_bytes().trim_ascii_start().get(..scheme.len());
         SCHEMES
             .iter()
-            .any(|scheme| start(scheme).is_some_and(|own| own.eq_ignore_ascii_case(scheme.as_bytes())))
+            .any(|scheme| start(scheme).is_some_and(|prefix| prefix.eq_ignore_ascii_case(scheme.as_bytes())))
     })
 }

@@ -52,9 +52,9 @@ async fn backends_see_the_client_address() {
         "GET /a%20b?c\nhost: gw.test\nx-forwarded-for: 127.0.0.1\nx-forwarded-host: gw.test\n\
          x-forwarded-port: 80\nx-forwarded-proto: http\n"
     );
-    let own = ReverseProxy::new(ProxySettings { keeps_host: false, ..ProxySettings::default() });
+    let rewriting_proxy = ReverseProxy::new(ProxySettings { keeps_host: false, ..ProxySettings::default() });
     let mirror = start_mirror();
-    let response = send(start_proxy(&own, vec![upstream(mirror)]), &["GET / HTTP/1.1"], "").await;
+    let response = send(start_proxy(&rewriting_proxy, vec![upstream(mirror)]), &["GET / HTTP/1.1"], "").await;
     assert!(
         response.contains(&format!("\nhost: {mirror}\n")) && response.contains("-host: gw.test"),
         "{response}"

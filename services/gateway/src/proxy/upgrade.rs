@@ -26,7 +26,10 @@ pub(super) fn take<B>(request: &mut Request<B>) -> Option<Upgrade> {
     let connection = request.headers().get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let is_meant =
         connection.flat_map(|value| value.split(',')).any(|name| name.trim().eq_ignore_ascii_case("upgrade"));
-    let protocol = request.headers().get(UPGRADE).filter(|_| is_meant)?.clone();
+    if !is_meant {
+        return None;
+    }
+    let protocol = request.headers().get(UPGRADE)?.clone();
     // Upgrading to HTTP/2 would bypass all per-request rules.
     let is_http2 = protocol.as_bytes().to_ascii_lowercase().starts_with(b"h2");
     let revocation = request.extensions_mut().remove().unwrap_or_default();

@@ -19,7 +19,7 @@ pub(in crate::ingress) struct Challenges(Arc<RwLock<Answers>>);
 
 #[derive(Debug, Default)]
 struct Answers {
-    own: Vec<Challenge>,
+    local: Vec<Challenge>,
     /// The challenges of all gateways, oldest first.
     relayed: Vec<Challenge>,
 }
@@ -33,7 +33,7 @@ pub(super) struct PublishedAnswer {
 
 impl Drop for PublishedAnswer {
     fn drop(&mut self) {
-        self.challenges.write().own.retain(|other| *other != self.challenge);
+        self.challenges.write().local.retain(|other| *other != self.challenge);
     }
 }
 
@@ -45,7 +45,7 @@ impl Challenges {
 
     fn find(&self, is_wanted: impl Fn(&Challenge) -> bool) -> Option<String> {
         let answers = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let mut all = answers.own.iter().chain(answers.relayed.iter().rev());
+        let mut all = answers.local.iter().chain(answers.relayed.iter().rev());
         all.find(|challenge| is_wanted(challenge)).map(|challenge| challenge.response.clone())
     }
 
@@ -70,7 +70,7 @@ impl Challenges {
     }
 
     pub(super) fn publish(&self, challenge: Challenge) -> PublishedAnswer {
-        self.write().own.push(challenge.clone());
+        self.write().local.push(challenge.clone());
         PublishedAnswer { challenges: self.clone(), challenge }
     }
 

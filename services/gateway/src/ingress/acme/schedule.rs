@@ -107,20 +107,25 @@ impl Schedule {
         while self.orders.front().is_some_and(|time| time + ORDERS_TIME <= now) {
             self.orders.pop_front();
         }
-        let oldest = self.orders.front().filter(|_| self.orders.len() >= MAX_ORDERS);
-        let allowed = self.server_pause.until.max(oldest.map_or(0, |time| time + ORDERS_TIME));
+        let mut allowed = self.server_pause.until;
+        if self.orders.len() >= MAX_ORDERS
+            && let Some(oldest) = self.orders.front()
+        {
+            allowed = allowed.max(oldest + ORDERS_TIME);
+        }
         let names: Vec<HostName<'a>> = names.collect();
         let advice = |name: &HostName<'_>| {
-            self.advice.get(name.name).filter(|one| Some(one.validity) == name.validity)
+            self.advice.get(name.name).filter(|advice| Some(advice.validity) == name.validity)
         };
-        let is_advised =
-            |name: &HostName<'_>| advice(name).and_then(|one| one.renew_at).is_some_and(|time| time <= now);
+        let is_advised = |name: &HostName<'_>| {
+            advice(name).and_then(|advice| advice.renew_at).is_some_and(|time| time <= now)
+        };
         let due = names.iter().filter(|name| name.is_due(now) || is_advised(name));
-        let outdated =
-            names.iter().filter(|name| name.is_own && advice(name).is_none_or(|one| one.fetch_at <= now));
+        let outdated = names
+            .iter()
+            .filter(|name| name.is_own && advice(name).is_none_or(|advice| advice.fetch_at <= now));
         let fetch =
             outdated.filter_map(|name| Some(Step::FetchWindow(name.name.to_owned(), name.validity?))).next();
-        let fetch = fetch.filter(|_| self.server_pause.until <= now);
         let times = due.map(|name| {
             let pause = self.pauses.get(name.name).copied().unwrap_or_default();
             (pause.until.max(allowed), pause.failures, name.name)
@@ -132,7 +137,10 @@ impl Schedule {
             }
             next => {
                 let pause = next.map_or(MAX_WAIT, |(time, ..)| (time - now).min(MAX_WAIT));
-                fetch.unwrap_or(Step::Wait(Duration::from_secs(pause)))
+                match fetch {
+                    Some(step) if self.server_pause.until <= now => step,
+                    _ => Step::Wait(Duration::from_secs(pause)),
+                }
             }
         }
     }

@@ -101,11 +101,13 @@ impl SharedFiles {
     /// Never returns.
     pub(in crate::ingress) async fn follow(self: Arc<Self>) {
         loop {
-            let failure = self.synchronize(false).await.err().filter(|_| self.is_cut_off());
-            let problem = failure.map(|error| {
-                let cause = format!("failed to share ACME certificates with the other servers: {error}");
-                not_shared(&cause, "until that is fixed, it orders its own")
-            });
+            let problem = match self.synchronize(false).await {
+                Err(error) if self.is_cut_off() => {
+                    let cause = format!("failed to share ACME certificates with the other servers: {error}");
+                    Some(not_shared(&cause, "until that is fixed, it orders its own"))
+                }
+                _ => None,
+            };
             problems::set(PROBLEM_SOURCE, problem);
             sleep(if self.is_cut_off() { SLOW_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         }
@@ -141,10 +143,10 @@ impl SharedFiles {
 
     async fn synchronize(&self, may_have_changed: bool) -> io::Result<()> {
         let mut compared = self.compared.lock().await;
-        let before = compared.take().filter(|_| !may_have_changed);
+        let before = compared.take();
         let key = SealingKey::read(&self.cluster.secret_file)?;
         let stored = of_key(self.send(AcmeAction::List).await?.versions, &key);
-        if before.as_ref() != Some(&stored) {
+        if may_have_changed || before.as_ref() != Some(&stored) {
             let local = self.storage.on_thread(Storage::versions).await?;
             for name in newer(&stored, &local, now()) {
                 self.download(&key, name).await?;

@@ -33,7 +33,7 @@ impl ResolvesServerCert for ConsoleCertificates {
 fn is_tepui(client: &ClientHello<'_>) -> bool {
     let is_own = |suite: &CipherSuite| {
         *suite == CipherSuite::TLS_EMPTY_RENEGOTIATION_INFO_SCSV
-            || ALL_CIPHER_SUITES.iter().any(|own| own.suite() == *suite)
+            || ALL_CIPHER_SUITES.iter().any(|supported| supported.suite() == *suite)
     };
     client.alpn().is_none() && client.cipher_suites().iter().all(is_own)
 }

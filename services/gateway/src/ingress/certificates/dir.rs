@@ -108,9 +108,9 @@ fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec
     chains.sort_by_key(|(_, chain)| std::cmp::Reverse(chain.len()));
     let mut known = BTreeSet::new();
     for (file, chain) in chains {
-        let Some(own) = chain.first().filter(|own| !known.contains(&own[..])).cloned() else { continue };
+        let Some(leaf) = chain.first().filter(|leaf| !known.contains(&leaf[..])).cloned() else { continue };
         known.extend(chain.iter().map(|certificate| certificate.to_vec()));
-        match certificate(file, &own, chain, &keys) {
+        match certificate(file, &leaf, chain, &keys) {
             Ok(certificate) => found.extend(certificate),
             Err(why) => problems.push(format!("{}: {why}", file.display())),
         }
@@ -125,11 +125,12 @@ fn public_key(key: &dyn SigningKey) -> Option<Vec<u8>> {
 /// names.
 fn certificate(
     file: &Path,
-    own: &CertificateDer<'static>,
+    leaf: &CertificateDer<'static>,
     chain: Vec<CertificateDer<'static>>,
     keys: &BTreeMap<Vec<u8>, Arc<dyn SigningKey>>,
 ) -> Result<Option<Certificate>, String> {
-    let parsed = EndEntityCert::try_from(own).map_err(|why| format!("this certificate is damaged: {why}"))?;
+    let parsed =
+        EndEntityCert::try_from(leaf).map_err(|why| format!("this certificate is damaged: {why}"))?;
     let names: Vec<String> = parsed.valid_dns_names().map(str::to_ascii_lowercase).collect();
     let Some(key) = keys.get(&parsed.subject_public_key_info()[..]) else {
         return if names.is_empty() {
@@ -138,7 +139,7 @@ fn certificate(
             Err("its key is not in the same directory".to_owned())
         };
     };
-    let validity = Validity::of(own).ok_or("this certificate has no validity period")?;
+    let validity = Validity::of(leaf).ok_or("this certificate has no validity period")?;
     let key = Arc::new(CertifiedKey::new(chain, key.clone()));
     Ok(Some(Certificate { file: file.to_owned(), names, validity, key }))
 }

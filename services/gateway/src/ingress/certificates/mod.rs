@@ -59,7 +59,11 @@ impl CertificateTable {
         // A `*` stands for one label.
         let domain = name.find('.').and_then(|dot| name.get(dot..));
         let best = |name: &str| {
-            self.by_name.get(name)?.iter().rev().max_by_key(|one| (one.is_valid(now), one.validity.until))
+            self.by_name
+                .get(name)?
+                .iter()
+                .rev()
+                .max_by_key(|certificate| (certificate.is_valid(now), certificate.validity.until))
         };
         match (best(name), domain.and_then(best)) {
             (Some(exact), Some(wildcard)) if !exact.is_valid(now) && wildcard.is_valid(now) => Some(wildcard),

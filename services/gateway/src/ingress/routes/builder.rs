@@ -131,9 +131,9 @@ impl TableBuilder {
             }
             let wanted = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
             claims.add(&app.workload, app.number, wanted);
-            let own = std::mem::take(&mut instances.present);
-            upstreams.push((app.workload.clone(), own.values().cloned().collect()));
-            self.instances.extend(own);
+            let app_instances = std::mem::take(&mut instances.present);
+            upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
+            self.instances.extend(app_instances);
         }
         for (team, routes) in used {
             problems.extend(
@@ -271,14 +271,14 @@ impl App {
         let mut claims = AppClaims::default();
         let serving = serving(tasks, directory);
         for (number, version) in self.versions.iter().enumerate() {
-            let own: Tasks<'_> =
+            let version_tasks: Tasks<'_> =
                 tasks.iter().filter(|(_, task)| task.labels == version.labels).copied().collect();
-            if !own.is_empty() {
+            if !version_tasks.is_empty() {
                 problems.extend_from_slice(&version.problems);
             }
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {
                 let available =
-                    own.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
+                    version_tasks.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
                 let instance = |(key, task): &(&TaskKey, &Task)| {
                     let fixed = fixed_address(directory, task, port).filter(|at| !own_listeners.contains(at));
                     let address = fixed.or_else(|| directory.address(task, port_index(task, port)?));
@@ -298,7 +298,7 @@ impl App {
                 options: Arc::new(options.clone()),
                 weight,
                 is_fallback: false,
-                has_tasks: !own.is_empty(),
+                has_tasks: !version_tasks.is_empty(),
                 instances,
             };
             for exposure in &version.exposures.http {
@@ -371,7 +371,7 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
         PortChoice::Name(name) => ports.iter().position(|other| other.name == *name),
         // Only Marathon names the container's ports. For other tasks the only port must be the one.
         PortChoice::Number(number) => {
-            let only = first.first().copied().filter(|_| first.len() == 1);
+            let only = if let [index] = first[..] { Some(index) } else { None };
             let is_mapped =
                 |other: &DiscoveryPort| other.labels.get("container-port") == Some(&number.to_string());
             ports

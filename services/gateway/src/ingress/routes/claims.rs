@@ -50,20 +50,20 @@ impl AppClaims {
     /// old and new instances share the requests, with the new options. Of duplicate claims within one
     /// version, the first wins.
     pub(super) fn add(&mut self, place: Place, labels: usize, claim: &Claim) {
-        let Some((of_labels, known)) = self.0.get_mut(&place) else {
+        let Some((known_labels, known)) = self.0.get_mut(&place) else {
             self.0.insert(place, (labels, claim.clone()));
             return;
         };
         if known.is_fallback != claim.is_fallback {
             if known.is_fallback {
-                (*of_labels, *known) = (labels, claim.clone());
+                (*known_labels, *known) = (labels, claim.clone());
             }
-        } else if *of_labels != labels {
-            let (newer, older) = if *of_labels < labels { (claim, &*known) } else { (&*known, claim) };
+        } else if *known_labels != labels {
+            let (newer, older) = if *known_labels < labels { (claim, &*known) } else { (&*known, claim) };
             let instances = newer.instances.iter().chain(&older.instances).cloned().collect();
             let has_tasks = newer.has_tasks || older.has_tasks;
-            (*of_labels, *known) =
-                ((*of_labels).max(labels), Claim { instances, has_tasks, ..newer.clone() });
+            (*known_labels, *known) =
+                ((*known_labels).max(labels), Claim { instances, has_tasks, ..newer.clone() });
         }
     }
 }
