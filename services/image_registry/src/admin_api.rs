@@ -65,7 +65,7 @@ async fn list(
     list.images.sort_by(|a, b| (&a.name, a.pushed).cmp(&(&b.name, b.pushed)));
     for path in paths {
         if registry.require(&caller, Action::ViewApp, &path, "list images").await.is_ok() {
-            list.quotas.insert(path.clone(), registry.blocking(move |own| own.quota(&path)).await?);
+            list.quotas.insert(path.clone(), registry.blocking(move |registry| registry.quota(&path)).await?);
         }
     }
     Ok(Json(list))

@@ -107,7 +107,8 @@ impl Registry {
             if failure.is_some() || has_images {
                 backups.paused_until = Instant::now() + if has_images { PAUSE } else { 20 * PAUSE };
             }
-            problems::set(PROBLEM_SOURCE, failure.filter(|_| has_images).map(|error| describe(&error)));
+            let problem = if has_images { failure.as_ref().map(describe) } else { None };
+            problems::set(PROBLEM_SOURCE, problem);
         }
     }
 
@@ -241,7 +242,9 @@ impl Backups {
             self.registry.blobs.require_room(bytes).map_err(io::Error::other)?;
             let mut left: BTreeSet<&str> = batch.iter().copied().collect();
             let mut snapshots = vec!["latest".to_owned()];
-            while let Some(snapshot) = snapshots.pop().filter(|_| !left.is_empty()) {
+            while !left.is_empty()
+                && let Some(snapshot) = snapshots.pop()
+            {
                 let mut arguments = vec!["restore", &snapshot, &self.host, "--no-lock", "--target=restoring"];
                 arguments.extend(left.iter().flat_map(|path| ["--include", *path]));
                 let restored = self.run(&arguments).await;
@@ -271,20 +274,20 @@ impl Backups {
         let mut left = paths.clone();
         let useful = found
             .into_iter()
-            .filter(|one| one.matches.iter().filter(|file| left.remove(file.path.as_str())).count() > 0);
-        Ok(useful.map(|one| one.snapshot).collect())
+            .filter(|found| found.matches.iter().filter(|file| left.remove(file.path.as_str())).count() > 0);
+        Ok(useful.map(|found| found.snapshot).collect())
     }
 
     /// Verifies and stores a restored file.
     async fn adopt(&self, path: PathBuf, blob: &LostBlob) -> crate::Result<()> {
         let repository = blob.repository.clone();
-        let copy = move |own: &Registry| {
+        let copy = move |registry: &Registry| {
             let mut file = File::open(&path)?;
             fs::remove_file(&path)?;
-            let mut partial = own.blobs.begin(repository)?;
+            let mut partial = registry.blobs.begin(repository)?;
             let mut buffer = vec![0; WRITE_BYTES];
             while let length @ 1.. = file.read(&mut buffer)? {
-                own.blobs.require_room(0)?;
+                registry.blobs.require_room(0)?;
                 partial.write(&buffer[..length])?;
             }
             Ok(partial)

@@ -77,8 +77,8 @@ impl Records {
     }
 
     pub fn tags_of(&self, digest: &Digest) -> Vec<String> {
-        let own = self.tags.iter().filter(|(_, tag)| tag.is_live() && tag.value == *digest);
-        own.map(|(name, _)| name.clone()).collect()
+        let tags = self.tags.iter().filter(|(_, tag)| tag.is_live() && tag.value == *digest);
+        tags.map(|(name, _)| name.clone()).collect()
     }
 
     /// The image with this tag or digest.
@@ -106,10 +106,10 @@ pub struct Catalog {
     pub(crate) pause: Option<Pause>,
 }
 
-fn merge<K: Ord, T: Ord>(own: &mut BTreeMap<K, Entry<T>>, other: BTreeMap<K, Entry<T>>) {
+fn merge<K: Ord, T: Ord>(entries: &mut BTreeMap<K, Entry<T>>, other: BTreeMap<K, Entry<T>>) {
     for (key, entry) in other {
-        if own.get(&key).is_none_or(|known| *known < entry) {
-            own.insert(key, entry);
+        if entries.get(&key).is_none_or(|known| *known < entry) {
+            entries.insert(key, entry);
         }
     }
 }
@@ -131,9 +131,9 @@ impl Catalog {
         self.pause = self.pause.max(other.pause);
         merge(&mut self.quotas, other.quotas);
         for (repository, records) in other.repositories {
-            let own = self.repositories.entry(repository).or_default();
-            merge(&mut own.images, records.images);
-            merge(&mut own.tags, records.tags);
+            let known = self.repositories.entry(repository).or_default();
+            merge(&mut known.images, records.images);
+            merge(&mut known.tags, records.tags);
         }
         let is_kept = |removed: Option<i64>| removed.is_none_or(|time| now - time < REMOVAL_MEMORY);
         self.repositories.retain(|_, records| {
@@ -173,7 +173,10 @@ impl Catalog {
     /// The change that removes the images which are old, unused, and without a tag of a living team.
     pub(crate) fn garbage(&self, uses: &Uses, now: i64, is_orphan: impl Fn(&str, i64) -> bool) -> Catalog {
         let mut change = Catalog::default();
-        for (repository, records) in self.repositories.iter().filter(|_| !self.is_paused(now)) {
+        if self.is_paused(now) {
+            return change;
+        }
+        for (repository, records) in &self.repositories {
             let mut removed = Records::default();
             let mut tagged = BTreeSet::new();
             for (name, tag) in records.tags.iter().filter(|(_, tag)| tag.is_live()) {

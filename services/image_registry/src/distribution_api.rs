@@ -209,13 +209,14 @@ impl Call {
     async fn find_blob(&self) -> Result<Response> {
         let digest = self.item.parse::<Digest>().map_err(invalid)?;
         let (repository, wanted) = (self.repository.clone(), digest.clone());
-        let claim = move |own: &Registry| {
+        let claim = move |registry: &Registry| {
             // A truncated file must be uploaded again.
-            let listed = own.listed_size(&repository, &wanted);
-            let size =
-                own.claim(&repository, &wanted).filter(|size| listed.is_none_or(|listed| listed == *size));
+            let listed = registry.listed_size(&repository, &wanted);
+            let size = registry
+                .claim(&repository, &wanted)
+                .filter(|size| listed.is_none_or(|listed| listed == *size));
             if size.is_some() {
-                own.blobs.mark_awaited(&repository, &wanted);
+                registry.blobs.mark_awaited(&repository, &wanted);
             }
             size.ok_or(Error::NoBlob(wanted))
         };
@@ -248,7 +249,8 @@ impl Call {
         }
         self.registry.ensure(&self.repository, &digest, size).await?;
         let (repository, wanted) = (self.repository.clone(), digest.clone());
-        let reader = self.registry.blocking(move |own| own.blobs.read(&repository, wanted, from)).await?;
+        let reader =
+            self.registry.blocking(move |registry| registry.blobs.read(&repository, wanted, from)).await?;
         let mut response = content(&digest, media_type, size - from);
         if from > 0 {
             let range = format!("bytes {from}-{}/{size}", size - 1);

@@ -139,18 +139,18 @@ impl Registry {
 
     /// Adds entries to this server's catalog.
     async fn merge(self: &Arc<Self>, other: Catalog) -> Result<()> {
-        self.blocking(move |own| {
-            let _writing = lock(&own.writing);
-            let before = own.catalog();
+        self.blocking(move |registry| {
+            let _writing = lock(&registry.writing);
+            let before = registry.catalog();
             let mut catalog = Catalog::clone(&before);
             catalog.merge(other, now());
             if catalog != *before {
                 let json = serde_json::to_vec(&catalog).map_err(io::Error::from)?;
-                blobs::create_private(&own.dir)?;
-                atomic_file::write(&own.dir.join(CATALOG_FILE), &json)?;
+                blobs::create_private(&registry.dir)?;
+                atomic_file::write(&registry.dir.join(CATALOG_FILE), &json)?;
                 let catalog = Arc::new(catalog);
-                *lock(&own.stored) = (catalog.clone(), Digest::of(Algorithm::Sha256, &json));
-                own.end_pushes(&before, &catalog);
+                *lock(&registry.stored) = (catalog.clone(), Digest::of(Algorithm::Sha256, &json));
+                registry.end_pushes(&before, &catalog);
             }
             Ok(())
         })
@@ -172,8 +172,8 @@ impl Registry {
         self: &Arc<Self>,
         work: impl FnOnce(&Registry) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let own = self.clone();
-        background::spawn_blocking(move || work(&own)).await.map_err(io::Error::other)?
+        let registry = self.clone();
+        background::spawn_blocking(move || work(&registry)).await.map_err(io::Error::other)?
     }
 
     async fn require(

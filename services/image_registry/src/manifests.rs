@@ -76,8 +76,8 @@ fn check_counts(registry: &Registry, catalog: &Catalog, path: &str) -> Result<()
         let records = registry.visible(catalog, repository);
         images += records.live().count();
         tags += records.tags.values().filter(|tag| tag.is_live()).count();
-        digests +=
-            records.tags.len() + records.images.values().map(|one| one.value.blobs.len() + 1).sum::<usize>();
+        digests += records.tags.len()
+            + records.images.values().map(|image| image.value.blobs.len() + 1).sum::<usize>();
     }
     if images >= MAX_IMAGES || tags >= MAX_IMAGES {
         let advice = format!("delete unused ones with `tepui image prune --cluster {path}`");
@@ -195,9 +195,9 @@ impl Registry {
     }
 
     async fn claim_all(self: &Arc<Self>, repository: Repository, blobs: BTreeMap<Digest, u64>) -> Result<()> {
-        self.blocking(move |own| {
+        self.blocking(move |registry| {
             let missing =
-                blobs.into_iter().find(|(digest, size)| own.claim(&repository, digest) != Some(*size));
+                blobs.into_iter().find(|(digest, size)| registry.claim(&repository, digest) != Some(*size));
             missing.map_or(Ok(()), |(digest, _)| Err(Error::Incomplete(digest)))
         })
         .await

@@ -91,8 +91,9 @@ async fn copy(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
         let bytes = missing.map(|(_, size)| size).sum();
         registry.recover(error, &repository.top_level(), bytes, attempt).await?;
     }
-    let renew = move |own: &Registry| {
-        let missing = image.blobs.into_keys().find(|digest| own.blobs.renew(&repository, digest).is_none());
+    let renew = move |registry: &Registry| {
+        let missing =
+            image.blobs.into_keys().find(|digest| registry.blobs.renew(&repository, digest).is_none());
         missing.map_or(Ok(()), |digest| Err(Error::NoBlob(digest)))
     };
     registry.blocking(renew).await
@@ -100,7 +101,7 @@ async fn copy(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
 
 async fn send_blob(State(registry): State<Arc<Registry>>, body: Body) -> Result<Body> {
     let (repository, digest): (Repository, Digest) = read(body).await?;
-    Ok(registry.blocking(move |own| own.blobs.read(&repository, digest, 0)).await?.into_body())
+    Ok(registry.blocking(move |registry| registry.blobs.read(&repository, digest, 0)).await?.into_body())
 }
 
 fn request(path: &str, body: &Value) -> HttpRequest {
@@ -273,7 +274,7 @@ impl Registry {
         mut response: StreamingResponse,
         size: u64,
     ) -> Result<Option<Partial>> {
-        let mut partial = self.blocking(move |own| Ok(own.blobs.begin(repository)?)).await?;
+        let mut partial = self.blocking(move |registry| Ok(registry.blobs.begin(repository)?)).await?;
         while partial.size() < size {
             let mut buffer = FOR_WRITES.take();
             while buffer.bytes.len() < WRITE_BYTES && partial.size() + (buffer.bytes.len() as u64) < size {
@@ -282,8 +283,8 @@ impl Registry {
                 };
                 buffer.bytes.extend_from_slice(&piece);
             }
-            let write = move |own: &Registry| -> Result<Partial> {
-                own.blobs.require_room(0)?;
+            let write = move |registry: &Registry| -> Result<Partial> {
+                registry.blobs.require_room(0)?;
                 partial.write(&buffer.bytes)?;
                 Ok(partial)
             };

@@ -85,12 +85,16 @@ impl Registry {
     }
 
     pub(crate) async fn gaps(self: &Arc<Self>) -> Vec<Gap> {
-        let find = |own: &Registry| {
+        let find = |registry: &Registry| {
             let mut gaps = Vec::new();
-            for (repository, records) in &own.catalog().repositories {
+            for (repository, records) in &registry.catalog().repositories {
                 for (digest, entry) in records.live() {
-                    if !entry.value.blobs.iter().all(|(blob, size)| own.blobs.has(repository, blob, *size))
-                        && !own.is_orphan(&repository.directory(), entry.stamp)
+                    if !entry
+                        .value
+                        .blobs
+                        .iter()
+                        .all(|(blob, size)| registry.blobs.has(repository, blob, *size))
+                        && !registry.is_orphan(&repository.directory(), entry.stamp)
                     {
                         gaps.push(Gap {
                             repository: repository.clone(),

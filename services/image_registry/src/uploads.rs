@@ -31,8 +31,8 @@ pub(crate) type Sessions = Mutex<BTreeMap<String, (Instant, Partial)>>;
 impl Registry {
     pub(crate) fn limit(&self, path: &str) -> u64 {
         let catalog = self.catalog();
-        let own = catalog.quotas.get(path).filter(|entry| !self.is_orphan(path, entry.stamp));
-        own.map_or(DEFAULT_QUOTA, |entry| entry.value)
+        let quota = catalog.quotas.get(path).filter(|entry| !self.is_orphan(path, entry.stamp));
+        quota.map_or(DEFAULT_QUOTA, |entry| entry.value)
     }
 
     /// Blocks.

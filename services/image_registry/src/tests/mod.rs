@@ -218,17 +218,17 @@ async fn quota_counts_unfinished_uploads_and_is_freed_by_a_removal() {
 #[tokio::test]
 async fn digest_must_be_right_and_opens_no_other_directory() {
     let server = Server::start();
-    let one = digest("one");
+    let blob = digest("one");
     assert_says(
-        &server.send(Method::POST, &format!("blobs/uploads/?digest={one}"), "two").await,
+        &server.send(Method::POST, &format!("blobs/uploads/?digest={blob}"), "two").await,
         "DIGEST_INVALID",
     );
     assert!(!server.file("one").exists());
     server.push("1", "one").await;
     for other in ["/v2/lab/web", "/v2/shop/blog/web"] {
-        let mount = format!("{other}/blobs/uploads/?mount={one}&from=shop/web");
+        let mount = format!("{other}/blobs/uploads/?mount={blob}&from=shop/web");
         assert_eq!(server.send(Method::POST, &mount, "").await.status, StatusCode::ACCEPTED);
-        assert_says(&server.send(Method::GET, &format!("{other}/blobs/{one}"), "").await, "BLOB_UNKNOWN");
+        assert_says(&server.send(Method::GET, &format!("{other}/blobs/{blob}"), "").await, "BLOB_UNKNOWN");
         assert_says(
             &server.send(Method::PUT, &format!("{other}/manifests/1"), &manifest("one")).await,
             "not uploaded",
