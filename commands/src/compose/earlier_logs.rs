@@ -47,6 +47,7 @@ fn last_recreation(versions: &[VersionChanges]) -> Option<&str> {
     let is_count = |FieldChange { field, .. }: &FieldChange| {
         field == "instances" || field.contains(STOPPED_LABEL) || field.contains(INSTANCES_LABEL)
     };
-    let edit = versions.iter().find(|one| one.replaces_instances && !one.changes.iter().all(is_count));
+    let edit =
+        versions.iter().find(|version| version.replaces_instances && !version.changes.iter().all(is_count));
     Some(edit.or(versions.last())?.version.as_str())
 }

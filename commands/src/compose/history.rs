@@ -44,17 +44,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         Ok(history(&record, &apps))
     })?;
     if is_json(matches) {
-        let objects = results.iter().map(|one| {
+        let objects = results.iter().map(|result| {
             json!({
-                "Time": time(one), "Author": one.user, "Commit": one.commit, "Success": one.is_success,
-                "Result": one.message,
+                "Time": time(result), "Author": result.user, "Commit": result.commit, "Success": result.is_success,
+                "Result": result.message,
             })
         });
         return finish(print::json(&objects.collect()));
     }
     let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT"]);
-    for one in &results {
-        table.row([time(one), one.user.clone(), short_commit(&one.commit), one.summary()]);
+    for result in &results {
+        table.row([time(result), result.user.clone(), short_commit(&result.commit), result.summary()]);
     }
     finish(table.print())
 }

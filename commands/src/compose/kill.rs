@@ -73,9 +73,11 @@ pub(super) async fn stop(
 async fn signal_all(master: &Master, scope: &Scope, signal: u32) -> anyhow::Result<usize> {
     let tasks = master.tasks().await?;
     let mut all: Vec<(String, &Task)> = Vec::new();
-    for (service, own) in scope.tasks(&tasks) {
+    for (service, service_tasks) in scope.tasks(&tasks) {
         all.extend(
-            (1..).zip(replicas(&own)).map(|(number, task)| (format!("{}-{number}", visible(&service)), task)),
+            (1..)
+                .zip(replicas(&service_tasks))
+                .map(|(number, task)| (format!("{}-{number}", visible(&service)), task)),
         );
     }
     if all.is_empty() {

@@ -33,7 +33,9 @@ async fn rows(clients: &Clients) -> anyhow::Result<Vec<[String; 4]>> {
     let name_of = |object: &Value| object["labels"][LABEL].as_str().unwrap_or_default().to_owned();
     let mut rolled_back = Vec::new();
     for app in clients.marathon.get::<StackApps>(StackApps::PATH).await?.apps {
-        rolled_back.extend(app.progress.rolled_back.is_some().then(|| name_of(&app.json)));
+        if app.progress.rolled_back.is_some() {
+            rolled_back.push(name_of(&app.json));
+        }
         let states = stacks.entry(name_of(&app.json)).or_default();
         for row in app_rows(&Scope::default(), &app) {
             *states.entry(row.state).or_default() += 1;

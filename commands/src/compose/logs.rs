@@ -60,7 +60,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     with_master(flags, async |master| {
         logs.scope.check_origin(&master).await?;
         // The limit of lines applies to each instance.
-        if let Some(marathon) = marathon.ok().filter(|_| !logs.options.has_tail()) {
+        if !logs.options.has_tail()
+            && let Ok(marathon) = marathon
+        {
             logs.earlier = Box::pin(earlier_logs::find(&marathon, &master, &logs.scope)).await?;
         }
         Box::pin(logs.print(&master)).await
@@ -96,7 +98,7 @@ impl StackLogs {
             let last = last.filter(|task| active.is_empty() || task.state == "TASK_FAILED");
             let last = last.filter(|task| !self.earlier.contains(&task.id));
             for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
-                let index = active.iter().position(|one| one.id == task.id);
+                let index = active.iter().position(|replica| replica.id == task.id);
                 let name = format!("{}-{}", visible(service), index.unwrap_or_default() + 1);
                 let is_current = index.is_some() || last.is_some_and(|last| last.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));

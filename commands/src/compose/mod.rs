@@ -109,18 +109,18 @@ pub fn describe(command: Command) -> Command {
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
-    let (name, own) = matches.subcommand().expect("clap asks for a subcommand");
+    let (name, verb_matches) = matches.subcommand().expect("clap asks for a subcommand");
     let mut options = options(matches)?;
     let Some(verb) = VERBS.iter().find(|verb| verb.name == name) else {
-        add_args(&mut options, own);
-        return config::run(own, &options);
+        add_args(&mut options, verb_matches);
+        return config::run(verb_matches, &options);
     };
-    if matches!(own.try_get_one::<String>("stop_timeout"), Ok(Some(_))) {
+    if matches!(verb_matches.try_get_one::<String>("stop_timeout"), Ok(Some(_))) {
         print::note("tepui: warning: --timeout has no effect; set the service's stop_grace_period");
     }
     // Some verbs load the project twice.
     if options.files.iter().any(|path| path == Path::new("-")) {
         options.stdin = Some(compose::read(Path::new("-")).map_err(failed)?);
     }
-    (verb.run)(&invocation.flags(&verb.flags, own, Level::Command)?, own, &options)
+    (verb.run)(&invocation.flags(&verb.flags, verb_matches, Level::Command)?, verb_matches, &options)
 }

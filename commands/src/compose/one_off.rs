@@ -27,7 +27,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
             .secrets
             .get()
             .and_then(|all| all.get(name))
-            .map(|one| one.source.clone())
+            .map(|secret| secret.source.clone())
             .unwrap_or_default(),
         ..JobSecret::default()
     };
@@ -54,7 +54,10 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         Some("container/bridge") => "BRIDGE",
         _ => "HOST",
     };
-    container.set_job_networks(mode, &networks.iter().filter_map(|one| one.name.get()).collect::<Vec<_>>());
+    container.set_job_networks(
+        mode,
+        &networks.iter().filter_map(|network| network.name.get()).collect::<Vec<_>>(),
+    );
     let mut job = JobDefinition {
         arguments: app.args,
         labels: app.labels,
@@ -80,13 +83,19 @@ pub(super) fn set_parameter(job: &mut JobDefinition, key: &str, value: &str) {
 
 pub(super) fn secrets(job: &JobDefinition) -> Vec<SecretUse> {
     let secrets = job.secrets.items().iter();
-    secrets.map(|one| SecretUse { source: one.source.as_str().to_owned(), target: one.target() }).collect()
+    secrets
+        .map(|secret| SecretUse { source: secret.source.as_str().to_owned(), target: secret.target() })
+        .collect()
 }
 
 /// The task, with the resources of the service's `definition`.
 pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Result<TaskDescription> {
     let container = job.container.get().cloned().unwrap_or_default();
-    let pairs = container.parameters.items().iter().map(|one| (one.key.as_str(), one.value.as_str()));
+    let pairs = container
+        .parameters
+        .items()
+        .iter()
+        .map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
     // The service's names must lead to the service, not to this container.
     let (options, parameters) =
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
@@ -100,7 +109,7 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
         command: Command::Arguments(job.arguments.items().to_vec()),
         image: Some(resolved.pin(job.image())),
         environment: variables
-            .filter_map(|one| Some((one.name.get()?.clone(), text(one.value.get()?))))
+            .filter_map(|variable| Some((variable.name.get()?.clone(), text(variable.value.get()?))))
             .collect(),
         limits: limits
             .filter_map(|(name, most)| Some((name.to_owned(), most?.as_f64().unwrap_or(f64::INFINITY))))
@@ -116,8 +125,9 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
     let labels =
         job.labels.get().into_iter().flatten().filter(|(key, _)| KEPT_LABELS.contains(&key.as_str()));
     let files = job.secrets.items().iter();
-    let modes =
-        files.filter_map(|one| Some(one.file_mode.get()?.parse::<FileMode>().ok()?.label(one.file.get()?)));
+    let modes = files.filter_map(|secret| {
+        Some(secret.file_mode.get()?.parse::<FileMode>().ok()?.label(secret.file.get()?))
+    });
     Ok(TaskDescription {
         base,
         options,
@@ -132,21 +142,21 @@ fn container_info(
     parameters: Vec<wire::v1::Parameter>,
 ) -> anyhow::Result<ContainerInfo> {
     let mut volumes = Vec::new();
-    for one in container.volumes.items() {
-        let path = one.container_path.as_str();
-        let is_writable = one.mode.as_str() != "RO";
-        volumes.push(match (one.external_name(), one.image.get()) {
+    for mount in container.volumes.items() {
+        let path = mount.container_path.as_str();
+        let is_writable = mount.mode.as_str() != "RO";
+        volumes.push(match (mount.external_name(), mount.image.get()) {
             (Some(name), _) => {
                 let mut named = NamedVolume::new(name)?;
-                named.is_file = one.external.get().is_some_and(External::is_file);
+                named.is_file = mount.external.get().is_some_and(External::is_file);
                 named.to_wire(path, if is_writable { Mode::Rw } else { Mode::Ro })
             }
             (None, Some(image)) => image_volume(path, image, false, is_writable),
-            (None, None) => volume(path, one.host_path.get().cloned(), is_writable),
+            (None, None) => volume(path, mount.host_path.get().cloned(), is_writable),
         });
     }
     let network = Network::from_str_name(container.network.as_str()).map(i32::from);
-    let names = container.network_infos.items().iter().map(|one| one.name.get().cloned());
+    let names = container.network_infos.items().iter().map(|network| network.name.get().cloned());
     Ok(ContainerInfo {
         r#type: Type::Docker.into(),
         volumes,

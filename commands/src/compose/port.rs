@@ -40,8 +40,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let tasks = clients.master.tasks().await?;
         let task = select_one(&scope, &tasks, service, matches)?;
         let apps = Services::fetch(clients, &scope).await?.apps;
-        let mut ports =
-            apps.iter().flat_map(|app| ports_of(app, app.tasks.iter().find(|one| one.id == task.id)));
+        let mut ports = apps
+            .iter()
+            .flat_map(|app| ports_of(app, app.tasks.iter().find(|instance| instance.id == task.id)));
         let port =
             ports.find(|port| port.target == target && port.protocol() == protocol).with_context(|| {
                 format!(

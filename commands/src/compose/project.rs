@@ -87,12 +87,14 @@ impl Scope {
 
     /// Compose: with `-p` and without `-f`, no file is read.
     pub(super) fn select(selected: Vec<String>, options: &Options) -> Result<Scope, CommandError> {
-        let Some(name) = options.name.as_ref().filter(|_| options.files.is_empty()) else {
-            return Scope::of_project(&compose::load(options).map_err(invalid).map_err(failed)?, selected);
-        };
-        let mut scope = Scope::of_stack(name.trim());
-        scope.add(&selected);
-        Ok(Scope { selected, ..scope })
+        if options.files.is_empty()
+            && let Some(name) = &options.name
+        {
+            let mut scope = Scope::of_stack(name.trim());
+            scope.add(&selected);
+            return Ok(Scope { selected, ..scope });
+        }
+        Scope::of_project(&compose::load(options).map_err(invalid).map_err(failed)?, selected)
     }
 
     /// Whether the project was read, instead of only named.
@@ -102,7 +104,7 @@ impl Scope {
 
     /// Fails if the stack was applied from another project of the same name.
     pub async fn check_origin(&self, master: &Master) -> anyhow::Result<()> {
-        let Some(own) = &self.origin else { return Ok(()) };
+        let Some(local_origin) = &self.origin else { return Ok(()) };
         let name = &self.stack;
         let records = match Box::pin(master.find_stacks(name)).await {
             // Without access to the record, the permissions for each object decide.
@@ -110,7 +112,7 @@ impl Scope {
             records => records?,
         };
         if let Some(other) =
-            records.iter().flatten().find_map(|record| origin::find_other(&record.origin, own))
+            records.iter().flatten().find_map(|record| origin::find_other(&record.origin, local_origin))
         {
             bail!(
                 "the stack {name} belongs to another project, {}; if you mean that one, use `tepui compose -p {name}` \
@@ -135,7 +137,9 @@ impl Scope {
         while let Some(service) = open.pop() {
             for name in self.dependencies.get(&service).into_iter().flatten() {
                 let [id, _] = ids(&self.stack, name);
-                open.extend(found.insert(id).then(|| name.clone()));
+                if found.insert(id) {
+                    open.push(name.clone());
+                }
             }
         }
         found
@@ -171,7 +175,10 @@ impl Scope {
             let is_in_group = has_label(&task.labels, (PATH_LABEL, &format!("/{}/{job}", self.stack)));
             return (is_labeled || is_in_group).then(|| self.name_of(job));
         }
-        InstanceId::of_task(&task.id).filter(|_| is_labeled).map(|id| self.name_of(id.app.as_str()))
+        if !is_labeled {
+            return None;
+        }
+        InstanceId::of_task(&task.id).map(|id| self.name_of(id.app.as_str()))
     }
 }
 

@@ -102,7 +102,8 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     let base = Row { last_exit, ..Row::new(scope, &app.id, app.image()) };
     let mut instances: Vec<&Instance> = app.tasks.iter().collect();
     instances.sort_by(|a, b| a.id.cmp(&b.id));
-    let mut rows: Vec<Row> = instances.into_iter().map(|one| base.clone().with_instance(app, one)).collect();
+    let mut rows: Vec<Row> =
+        instances.into_iter().map(|instance| base.clone().with_instance(app, instance)).collect();
     let progress = &app.progress;
     if rows.len() as u64 + progress.finished < app.instances {
         rows.push(match last_exit {
@@ -127,7 +128,10 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
 }
 
 fn job_row(base: Row, history: &History) -> Row {
-    let Some(run) = history.runs.first().filter(|_| history.waiting.is_none()) else { return base };
+    if history.waiting.is_some() {
+        return base;
+    }
+    let Some(run) = history.runs.first() else { return base };
     let task = run.task.clone().unwrap_or_default();
     let row = Row { id: task.id, host: task.host, ..base };
     match run.outcome.as_str() {
@@ -188,10 +192,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         ));
     }
     let states = all_values(matches, "status");
-    rows.retain(|row| match states.is_empty() {
-        true => row.state != "exited" || matches.get_flag("all"),
-        false => states.iter().any(|state| state == row.state),
-    });
+    if states.is_empty() {
+        rows.retain(|row| row.state != "exited" || matches.get_flag("all"));
+    } else {
+        rows.retain(|row| states.iter().any(|state| state == row.state));
+    }
     let lines: Vec<String> = if matches.get_flag("services") {
         rows.iter().map(|row| visible(&row.service)).collect::<BTreeSet<_>>().into_iter().collect()
     } else if matches.get_flag("quiet") {

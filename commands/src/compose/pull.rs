@@ -78,7 +78,7 @@ async fn pull(
     for (image, services) in users {
         let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
         let agents: BTreeSet<String> =
-            apps.flat_map(|app| &app.tasks).map(|one| one.slave_id.clone()).collect();
+            apps.flat_map(|app| &app.tasks).map(|instance| instance.slave_id.clone()).collect();
         lookups.push(PullRequest {
             image: image.to_owned(),
             force: true,
@@ -119,15 +119,20 @@ async fn pull(
             }
         } else {
             pulled.insert(image.clone());
-            if let Some(new) = found.image.filter(|_| !is_quiet && is_tag(image) && found.message.is_empty())
+            if !is_quiet
+                && is_tag(image)
+                && found.message.is_empty()
+                && let Some(new) = found.image
             {
                 let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
                 let note = if has_new_layers { "" } else { ", whose layers were present" };
                 let mut old = known.values().filter_map(|pinned| digest_for(image, pinned));
-                print::line(&visible(&match old.any(|digest| digest != new.digest) {
-                    true => format!("{image}: new image {}{note}; the next `up` deploys it", new.digest),
-                    false => format!("{image}: up to date, {}", new.digest),
-                }))?;
+                let line = if old.any(|digest| digest != new.digest) {
+                    format!("{image}: new image {}{note}; the next `up` deploys it", new.digest)
+                } else {
+                    format!("{image}: up to date, {}", new.digest)
+                };
+                print::line(&visible(&line))?;
             }
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn select_one<'a>(
         selected.iter().copied().find(is_running)
     } else {
         // The newest, since an old instance may still be draining after `up -d`.
-        tasks.iter().filter(is_running).rfind(|task| selected.iter().any(|one| one.id == task.id))
+        tasks.iter().filter(is_running).rfind(|task| selected.iter().any(|candidate| candidate.id == task.id))
     };
     Ok(running.unwrap_or(selected[0]))
 }

@@ -379,9 +379,11 @@ async fn start(
     }
     Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
     Box::pin(check_outcome(clients, scope)).await?;
-    for job in services.jobs.iter().filter(|_| !scope.selected.is_empty()) {
-        let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
-        run_once(&clients.chronos, &name, true).await?;
+    if !scope.selected.is_empty() {
+        for job in &services.jobs {
+            let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
+            run_once(&clients.chronos, &name, true).await?;
+        }
     }
     Ok(())
 }

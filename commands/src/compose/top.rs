@@ -36,8 +36,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         scope.check_origin(&master).await?;
         let tasks = master.tasks().await?;
         let mut code = ExitCode::SUCCESS;
-        for (service, own) in scope.tasks(&tasks) {
-            for (number, task) in (1..).zip(replicas(&own)).filter(|(_, task)| task.state == "TASK_RUNNING") {
+        for (service, service_tasks) in scope.tasks(&tasks) {
+            for (number, task) in
+                (1..).zip(replicas(&service_tasks)).filter(|(_, task)| task.state == "TASK_RUNNING")
+            {
                 let name = format!("{}-{number}", visible(&service));
                 match Box::pin(list(&master, &task.id)).await {
                     Ok(table) => {

@@ -10,9 +10,9 @@ pub(super) fn advise(name: &str, roles: &[(Role, Path)]) -> Option<String> {
         return None;
     }
     // Within a team, the usual mistake is the token of another stage.
-    if let Some((_, own)) = roles.iter().find(|(_, path)| path.top_level() == stack.top_level()) {
+    if let Some((_, role_path)) = roles.iter().find(|(_, path)| path.top_level() == stack.top_level()) {
         return Some(format!(
-            "you have no role at /{name}, only at {own}; check -p, and your token or login"
+            "you have no role at /{name}, only at {role_path}; check -p, and your token or login"
         ));
     }
     let (_, home) = roles.first()?;

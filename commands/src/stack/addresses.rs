@@ -29,10 +29,12 @@ pub(super) type Remembered = BTreeMap<String, String>;
 pub(super) fn remember(stack: &Stack, snapshot: &Snapshot) -> Remembered {
     let mut all = Remembered::new();
     for object in &stack.objects {
-        for name in object.definition.networks().iter().filter_map(|one| one.name.get()) {
-            let Some(own) = addresses_of(&object.definition, name) else { continue };
-            all.insert(format!("{name}{}", object.id), own.to_string());
-            all.extend(find_network(stack, snapshot, name).map(|one| (name.clone(), one.subnet.to_string())));
+        for name in object.definition.networks().iter().filter_map(|network| network.name.get()) {
+            let Some(addresses) = addresses_of(&object.definition, name) else { continue };
+            all.insert(format!("{name}{}", object.id), addresses.to_string());
+            all.extend(
+                find_network(stack, snapshot, name).map(|network| (name.clone(), network.subnet.to_string())),
+            );
         }
     }
     // The record's size is limited.
@@ -45,7 +47,14 @@ pub(super) fn subnets(remembered: &Remembered) -> impl Iterator<Item = Subnet> {
 }
 
 fn label<'a>(definition: &'a Definition, network: &str, key: &str) -> Option<&'a str> {
-    definition.networks().iter().find(|one| one.name.as_str() == network)?.labels.get()?.get(key)?.as_str()
+    definition
+        .networks()
+        .iter()
+        .find(|attachment| attachment.name.as_str() == network)?
+        .labels
+        .get()?
+        .get(key)?
+        .as_str()
 }
 
 fn addresses_of(definition: &Definition, network: &str) -> Option<ReplicaAddresses> {
@@ -73,9 +82,13 @@ pub(super) fn assign(
     remembered: &Remembered,
     findings: &mut Findings,
 ) {
-    let services = stack.objects.iter().map(|object| &object.definition).filter(|one| keeps_addresses(one));
+    let services = stack
+        .objects
+        .iter()
+        .map(|object| &object.definition)
+        .filter(|definition| keeps_addresses(definition));
     let names: BTreeSet<String> =
-        services.flat_map(Definition::networks).filter_map(|one| one.name.get().cloned()).collect();
+        services.flat_map(Definition::networks).filter_map(|network| network.name.get().cloned()).collect();
     for name in names {
         if let Some(network) = find_network(stack, snapshot, &name) {
             assign_in(&network, stack, snapshot, remembered, findings);
@@ -95,13 +108,13 @@ fn assign_in(
     let column = |address: Ipv4Addr| {
         range.contains(address).then(|| (address.to_bits() - range.first.to_bits()) % step)
     };
-    let deployed = || snapshot.objects.values().map(|one| &one.definition);
+    let deployed = || snapshot.objects.values().map(|object| &object.definition);
     let all = deployed().chain(stack.objects.iter().map(|object| &object.definition));
     let fixed: BTreeSet<Ipv4Addr> = all
-        .filter_map(|one| label(one, name, IP_ADDRESS)?.trim().parse().ok())
+        .filter_map(|definition| label(definition, name, IP_ADDRESS)?.trim().parse().ok())
         .chain([network.gateway])
         .collect();
-    let used = deployed().filter_map(|one| Some(addresses_of(one, name)?.range.first));
+    let used = deployed().filter_map(|definition| Some(addresses_of(definition, name)?.range.first));
     let mut taken: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect();
     // Services that return after a `down` choose before new ones.
     let mut returning = BTreeMap::new();
@@ -115,12 +128,12 @@ fn assign_in(
     }
     for object in stack.objects.iter_mut().filter(|object| keeps_addresses(&object.definition)) {
         let before = snapshot.find(object).map(|deployed| &deployed.definition);
-        let is_dynamic = |one: &&mut Network| {
-            one.name.as_str() == name
-                && one.labels.get().is_none_or(|labels| !labels.contains_key(IP_ADDRESS))
+        let is_dynamic = |attachment: &&mut Network| {
+            attachment.name.as_str() == name
+                && attachment.labels.get().is_none_or(|labels| !labels.contains_key(IP_ADDRESS))
         };
         let networks = object.definition.app_mut().and_then(|app| app.networks.get_mut());
-        let Some(own) = networks.into_iter().flatten().find(is_dynamic) else { continue };
+        let Some(attachment) = networks.into_iter().flatten().find(is_dynamic) else { continue };
         let kept = before.and_then(|before| addresses_of(before, name)).or(returning.remove(&object.id));
         let kept = kept.filter(|kept| range.contains(kept.range.first) && !fixed.contains(&kept.range.first));
         // Other stacks of a team may be hidden from this user, so the search starts at a hash.
@@ -132,7 +145,7 @@ fn assign_in(
             Some(ReplicaAddresses { range: AddressRange { first, last: range.last }, step })
         };
         match kept.or_else(new) {
-            Some(addresses) => drop(own.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into())),
+            Some(addresses) => drop(attachment.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into())),
             None if before.is_none() => findings.notes.push(object.location.problem(format!(
                 "{}: its address changes with each restart, since the network {name} keeps those of only {step} services",
                 object.id
@@ -169,10 +182,13 @@ mod tests {
         assert_eq!(assigned(&names, &[], &mut remembered)[30..60], first, "after `down`");
         let later = assigned(&names, &first, &mut Remembered::new());
         assert_eq!(later[30..60], first);
-        let own: Vec<ReplicaAddresses> = later.iter().filter_map(|one| addresses_of(one, "net")).collect();
-        let all: BTreeSet<Ipv4Addr> =
-            own.iter().flat_map(|one| (1..=REPLICAS).filter_map(|n| one.of_replica(n))).collect();
-        assert_eq!((own.len(), all.len()), (62, 62 * 16));
+        let addresses: Vec<ReplicaAddresses> =
+            later.iter().filter_map(|definition| addresses_of(definition, "net")).collect();
+        let all: BTreeSet<Ipv4Addr> = addresses
+            .iter()
+            .flat_map(|service_addresses| (1..=REPLICAS).filter_map(|n| service_addresses.of_replica(n)))
+            .collect();
+        assert_eq!((addresses.len(), all.len()), (62, 62 * 16));
         assert!(!all.contains(&Ipv4Addr::new(10, 0, 0, 1)), "the gateway");
     }
 }

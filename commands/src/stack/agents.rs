@@ -35,7 +35,7 @@ pub(super) struct AgentState {
 
 impl AgentState {
     pub fn has_volume(&self, path: &str) -> bool {
-        self.volumes.iter().flatten().any(|own| own == path)
+        self.volumes.iter().flatten().any(|volume| volume == path)
     }
 
     /// Whether tasks may mount this path of the host; `None` if that is unknown.
@@ -81,9 +81,12 @@ pub(crate) async fn silent_agents(master: &Master) -> BTreeMap<String, Agent> {
 async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     let mut state = AgentState { agent: agent.clone(), ..AgentState::default() };
     let is_connected = (agent.active || agent.deactivated) && !records.list.down.contains(&agent.id);
-    let Some(client) = master.client_for(agent).ok().filter(|_| is_connected) else { return state };
-    let own = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
-    state.volumes = Some(own.map(|record| record.path.clone()).collect());
+    if !is_connected {
+        return state;
+    }
+    let Ok(client) = master.client_for(agent) else { return state };
+    let agent_records = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
+    state.volumes = Some(agent_records.map(|record| record.path.clone()).collect());
     let (flags, ports) = tokio::select! {
         both = join(client.get::<AgentFlags>("/flags"), client.get::<PortReport>("/ports")) => both,
         () = Box::pin(wait_until_down(master, agent)) => return AgentState { volumes: None, ..state },

@@ -87,17 +87,17 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {
     let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, timeout } = request;
-    let own: RunFlags = flags.typed();
+    let run_flags: RunFlags = flags.typed();
     let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
-    let mut options = Options { volumes: own.volumes.get()?, selection, ..Options::read(flags)? };
+    let mut options = Options { volumes: run_flags.volumes.get()?, selection, ..Options::read(flags)? };
     options.prune |= prune;
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
     }
     options.is_dry_run = flags.typed::<ApplyFlags>().dry_run.get()?;
-    let is_confirmed = own.yes.get()?;
-    let seizes = own.force_unlock.get()?;
-    let timeout = own.timeout.get()?.or(timeout);
+    let is_confirmed = run_flags.yes.get()?;
+    let seizes = run_flags.force_unlock.get()?;
+    let timeout = run_flags.timeout.get()?.or(timeout);
     forbid_core_files();
     let source = files::read(project, &options.selection.named)?;
     let name = &source.name();

@@ -62,7 +62,8 @@ impl Building {
         let BuildFlags { build, .. } = flags.typed();
         let BuilderFlags { builder, builder_args, build_registry } = flags.typed();
         let named = |text: &str| {
-            let found = Builder::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(text.trim()));
+            let found =
+                Builder::ALL.into_iter().find(|candidate| candidate.name().eq_ignore_ascii_case(text.trim()));
             found.ok_or_else(|| builder.invalid_value(text, "expected docker, podman or buildah"))
         };
         let prefix = |text: &str| {
@@ -73,11 +74,10 @@ impl Building {
             let host = name.split('/').next().unwrap_or_default();
             let is_outside =
                 (host.contains(['.', ':']) || host == "localhost") && host != cluster_images::HOST;
-            match is_outside && name.replacen(':', ".", 1).parse::<Repository>().is_ok() {
-                true => Ok(Some(name)),
-                false => {
-                    Err(build_registry.invalid("expected a name such as registry.example.com/team, or none"))
-                }
+            if is_outside && name.replacen(':', ".", 1).parse::<Repository>().is_ok() {
+                Ok(Some(name))
+            } else {
+                Err(build_registry.invalid("expected a name such as registry.example.com/team, or none"))
             }
         };
         let arguments =
@@ -158,10 +158,12 @@ impl Work {
         let mut work =
             Work { platforms: platforms.filter(|name| !name.is_empty()).collect(), ..Work::default() };
         let directories =
-            stack.large_directories.iter().filter(|one| selected.contains(one.service.as_str()));
+            stack.large_directories.iter().filter(|directory| selected.contains(directory.service.as_str()));
         work.directories.extend(directories.cloned());
-        for build in
-            stack.builds.iter().filter(|one| one.users.iter().any(|user| selected.contains(user.as_str())))
+        for build in stack
+            .builds
+            .iter()
+            .filter(|build| build.users.iter().any(|user| selected.contains(user.as_str())))
         {
             let problem = |text: &str| build.location.problem(format!("service {}: {text}", build.service));
             let is_for_agents = build.inputs.platform.is_none();
@@ -195,7 +197,9 @@ impl Work {
             }
         }
         let old = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
-        if let Some(old) = old.filter(|_| work.needs_servers()) {
+        if let Some(old) = old
+            && work.needs_servers()
+        {
             findings.errors.push(Location::default().problem(format!(
                 "the agent {} can't pull images from the servers; finish the upgrade of the cluster first",
                 old.agent.hostname
@@ -210,7 +214,7 @@ impl Work {
 
     fn needs_servers(&self) -> bool {
         !self.directories.is_empty()
-            || self.builds.iter().any(|one| cluster_images::split(&one.repository).is_some())
+            || self.builds.iter().any(|build| cluster_images::split(&build.repository).is_some())
     }
 
     /// Returns the name of each image by its repository. A dry run pushes nothing.
@@ -220,7 +224,7 @@ impl Work {
         project: &Project,
         options: &Options,
     ) -> anyhow::Result<BTreeMap<String, String>> {
-        let registry = clients.registry.as_ref().filter(|_| !options.is_dry_run);
+        let registry = if options.is_dry_run { None } else { clients.registry.as_ref() };
         if self.needs_servers() && !options.is_dry_run {
             let advice =
                 "only a cluster of `tepui server` keeps built images; name a registry with --build_registry";
@@ -324,8 +328,8 @@ impl Work {
     ) -> anyhow::Result<Option<Made<'a>>> {
         let LargeDirectory { service, repository, deployed, source, .. } = directory;
         if packing.fingerprint.is_empty() {
-            let own = directory.clone();
-            packing.fingerprint = spawn_blocking(move || pack::fingerprint(&own)).await??;
+            let owned_directory = directory.clone();
+            packing.fingerprint = spawn_blocking(move || pack::fingerprint(&owned_directory)).await??;
         }
         let fingerprint = packing.fingerprint.clone();
         let prefix = format!("{repository}:{fingerprint}@");
@@ -345,11 +349,11 @@ impl Work {
             !into.starts_with(source),
             "it contains the directory for temporary files; set TMPDIR to another one"
         );
-        let own = directory.clone();
+        let owned_directory = directory.clone();
         let platform = self.platforms.first().cloned().unwrap_or_default();
         let image = match packing.image.clone() {
             Some(image) => image,
-            None => Arc::new(spawn_blocking(move || pack::image(&own, &platform, &into)).await??),
+            None => Arc::new(spawn_blocking(move || pack::image(&owned_directory, &platform, &into)).await??),
         };
         packing.image = Some(image.clone());
         let origin = format!("packed {}", source.file_name().unwrap_or_default().display());

@@ -72,9 +72,11 @@ async fn build(
     let made = work.run(clients, project, &options).await?;
     let built = stack.builds.iter().filter(|build| made.contains_key(&build.repository));
     let services = built.map(|build| build.service.as_str()).collect::<Vec<_>>().join(", ");
-    print::note(visible(&match services.is_empty() {
-        true => format!("{name}: nothing to build"),
-        false => format!("{name}: built {services}; deploy with `tepui compose up --build`"),
-    }));
+    let summary = if services.is_empty() {
+        format!("{name}: nothing to build")
+    } else {
+        format!("{name}: built {services}; deploy with `tepui compose up --build`")
+    };
+    print::note(visible(&summary));
     Ok(())
 }

@@ -105,7 +105,9 @@ impl Builder {
     /// The first builder that works. A Docker client without a daemon doesn't.
     pub async fn find(wanted: Option<Builder>) -> anyhow::Result<Builder> {
         let mut reasons = Vec::new();
-        for builder in Builder::ALL.into_iter().filter(|one| wanted.is_none_or(|wanted| wanted == *one)) {
+        for builder in
+            Builder::ALL.into_iter().filter(|builder| wanted.is_none_or(|wanted| wanted == *builder))
+        {
             let mut probe =
                 builder.command(if builder == Builder::Buildah { "containers" } else { "version" });
             match tokio::time::timeout(PROBE_TIMEOUT, builder.output(&mut probe)).await {
@@ -360,10 +362,13 @@ impl Drop for BuiltImage {
     }
 }
 
-/// Builders also take these other names in place of the default one.
+/// Like the builders, accepts `dockerfile` and `Containerfile` in place of the default name.
 fn find_dockerfile(context: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let others = ["dockerfile", "Containerfile"].into_iter().filter(|_| name == "Dockerfile");
-    let found = [name].into_iter().chain(others).map(|name| context.join(name)).find(|path| path.is_file());
+    let mut names = vec![name];
+    if name == "Dockerfile" {
+        names.extend(["dockerfile", "Containerfile"]);
+    }
+    let found = names.into_iter().map(|name| context.join(name)).find(|path| path.is_file());
     found.with_context(|| format!("there is no file {}", context.join(name).display()))
 }
 

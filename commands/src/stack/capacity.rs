@@ -102,7 +102,7 @@ pub(super) async fn check(
     // Resident apps have their reservations, and what an adopted app holds is unknown.
     let is_known = |demand: &Demand<'_>| {
         let is_resident = demand.live.is_some_and(|app| {
-            app.container.volumes.items().iter().any(|one| one.persistent_name().is_some())
+            app.container.volumes.items().iter().any(|volume| volume.persistent_name().is_some())
         });
         !is_resident
             && (demand.live.is_some() || demand.object.one_shot || matches!(demand.action, Action::Create))
@@ -160,20 +160,21 @@ fn check_quota(
     let has_role = |demand: &&Demand<'_>| {
         roles.get(&demand.object.id).or(demand.live.map(|app| &app.role)) == Some(name)
     };
-    let own: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
+    let role_demands: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
     for resource in RESOURCES {
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
         let freed: f64 = stopped.iter().map(|app| amount_of(app, resource) * app.tasks.len() as f64).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
         let peak = |demand: &Demand<'_>| {
-            let apps = own
+            let apps = role_demands
                 .iter()
                 .filter(|other| !other.object.one_shot && other.object.phase <= demand.object.phase);
             let is_extra = demand.object.one_shot || demand.starts_first();
             apps.map(|app| app.growth(resource)).sum::<f64>()
                 + if is_extra { demand.each(resource) } else { 0.0 }
         };
-        let worst = own.iter().map(|demand| (demand, peak(demand))).max_by(|a, b| a.1.total_cmp(&b.1));
+        let worst =
+            role_demands.iter().map(|demand| (demand, peak(demand))).max_by(|a, b| a.1.total_cmp(&b.1));
         if let Some((demand, needed)) = worst.filter(|(_, needed)| *needed > left + TOLERANCE) {
             let [needed, left, limit] = [needed, left, limit].map(|amount| amount_text(resource, amount));
             let order = if demand.starts_first() { ", set update_config.order to stop-first" } else { "" };
@@ -225,9 +226,10 @@ fn check_room(
         let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
         for (state, free) in places {
-            let own = instances_on(app, state);
-            free.iter_mut().zip(RESOURCES).for_each(|(free, name)| *free += own * amount_of(app, name));
-            if demand.accepts(state) && (own > 0.0 || volumes.iter().all(|path| state.has_volume(path))) {
+            let instances = instances_on(app, state);
+            free.iter_mut().zip(RESOURCES).for_each(|(free, name)| *free += instances * amount_of(app, name));
+            if demand.accepts(state) && (instances > 0.0 || volumes.iter().all(|path| state.has_volume(path)))
+            {
                 let limits = free.iter().zip(needs).filter(|(_, need)| *need > 0.0);
                 let count = limits
                     .map(|(free, need)| ((free + TOLERANCE) / need).floor())

@@ -62,11 +62,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_>) -> CommandResult {
-    let own: RunFlags = flags.typed();
-    request.volumes |= own.volumes.get()?;
-    request.yes |= own.yes.get()?;
-    let seizes = own.force_unlock.get()?;
-    let timeout = own.timeout.get()?;
+    let run_flags: RunFlags = flags.typed();
+    request.volumes |= run_flags.volumes.get()?;
+    request.yes |= run_flags.yes.get()?;
+    let seizes = run_flags.force_unlock.get()?;
+    let timeout = run_flags.timeout.get()?;
     let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
         None => files::read(project, &[])?,
@@ -175,9 +175,12 @@ async fn plan(
     {
         defined.insert(Key::new(if deployed.job().is_some() { Kind::Job } else { Kind::App }, deployed.id()));
     }
-    let is_selected = |key: &Key| match is_whole {
-        true => is_named || request.orphans || defined.contains(key),
-        false => selected.contains(&key.id),
+    let is_selected = |key: &Key| {
+        if is_whole {
+            is_named || request.orphans || defined.contains(key)
+        } else {
+            selected.contains(&key.id)
+        }
     };
     let (keys, others): (Vec<Key>, Vec<Key>) = snapshot.owned_by(&stack.name).cloned().partition(is_selected);
     for key in others.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
@@ -217,7 +220,8 @@ async fn plan(
         removal.keep_project_directories();
     }
     volumes.retain(|path| {
-        records.all().any(|one| one.path == *path) && removal.volumes.iter().all(|one| one.path != *path)
+        records.all().any(|record| record.path == *path)
+            && removal.volumes.iter().all(|volume| volume.path != *path)
     });
     let last = if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
     Ok((removal, last, super::hosts::of_deployed(&stack.name, snapshot)))

@@ -62,11 +62,14 @@ impl Located<'_> {
             _ => &APP,
         };
         // Unknown fields have been reported as errors. The other warnings appear once they are fixed.
-        let is_known = table.unknown_fields(&object.definition.to_json()).is_empty();
-        let warnings = diff.warnings.iter().filter(|_| is_known);
-        findings.warnings.extend(warnings.map(|warning| self.problem(index, "", warning)));
-        let obstacle = diff.obstacle.filter(|_| findings.errors.is_empty());
-        findings.notes.extend(obstacle.map(|obstacle| self.problem(index, "", &obstacle)));
+        if table.unknown_fields(&object.definition.to_json()).is_empty() {
+            findings.warnings.extend(diff.warnings.iter().map(|warning| self.problem(index, "", warning)));
+        }
+        if findings.errors.is_empty()
+            && let Some(obstacle) = &diff.obstacle
+        {
+            findings.notes.push(self.problem(index, "", obstacle));
+        }
         diff.changes.unwrap_or_default()
     }
 }
@@ -144,7 +147,7 @@ pub(super) async fn compare(
 /// Whether an app has other persistent volumes than in the cluster.
 fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
     let paths = |definition: &Definition| -> BTreeSet<String> {
-        definition.volumes().iter().filter_map(|one| one.persistent_name().map(str::to_owned)).collect()
+        definition.volumes().iter().filter_map(|volume| volume.persistent_name().map(str::to_owned)).collect()
     };
     app.kind == Kind::App
         && snapshot.find(app).is_some_and(|old| paths(&old.definition) != paths(&app.definition))
@@ -156,8 +159,8 @@ fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<I
 
 /// The body of Marathon's dry run, with the networks and secrets that will exist by the time of the change.
 fn request(stack: &Stack, snapshot: &Snapshot, secrets: &[NewSecret]) -> Value {
-    let of_kind = |kind| stack.objects.iter().filter(move |object: &&Object| object.kind == kind);
-    let definitions = |kind| of_kind(kind).map(|object| &object.definition).collect::<Vec<_>>();
+    let objects_of = |kind| stack.objects.iter().filter(move |object: &&Object| object.kind == kind);
+    let definitions = |kind| objects_of(kind).map(|object| &object.definition).collect::<Vec<_>>();
     json!({
         "apps": definitions(Kind::App),
         "pods": definitions(Kind::Pod),

@@ -43,11 +43,11 @@ pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
             Key::new(Kind::Job, &job),
             Key::new(Kind::Job, &format!("{team}.{job}")),
         ];
-        let own = keys
+        let object = keys
             .iter()
             .filter_map(|key| snapshot.objects.get(key))
-            .find(|one| one.owner() == Some(&stack))?;
-        Some((service.clone(), own.definition.clone()))
+            .find(|object| object.owner() == Some(&stack))?;
+        Some((service.clone(), object.definition.clone()))
     };
     project.services.keys().filter_map(find).collect()
 }
@@ -72,7 +72,10 @@ fn rules_of(deployed: &Definition) -> Option<Earlier> {
 
 /// The services that earlier releases have deployed.
 pub(super) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServices {
-    deployed(project, snapshot).into_iter().filter_map(|(name, one)| Some((name, rules_of(&one)?))).collect()
+    deployed(project, snapshot)
+        .into_iter()
+        .filter_map(|(name, definition)| Some((name, rules_of(&definition)?)))
+        .collect()
 }
 
 /// Those of them that may be unchanged. Adds the hashes of those that the record doesn't know yet.
@@ -85,10 +88,11 @@ pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut O
         candidates.contains_key(name) || !is_deployed.contains_key(name)
     });
     candidates.retain(|name, rules| {
-        let own = hash(&project.services[name], *rules);
+        let current_hash = hash(&project.services[name], *rules);
         // The released key is the service's name, and stands for the first format.
         let key = if *rules == Earlier::FirstFormat { name.clone() } else { format!("{name}/2") };
-        *hashes.entry(key).or_insert_with(|| own.clone()) == own && !options.selection.recreates(name)
+        *hashes.entry(key).or_insert_with(|| current_hash.clone()) == current_hash
+            && !options.selection.recreates(name)
     });
     candidates
 }

@@ -30,19 +30,20 @@ fn is_packed(volume: &Volume) -> bool {
 
 /// The mount points of a project's directories, each with what holds their files.
 fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
-    let tmpfs = definition.parameters().iter().filter(|one| one.key.as_str() == "tmpfs");
-    let read_only =
-        tmpfs.filter_map(|one| Some((one.value.as_str().rsplit_once(":mode=")?.0.to_owned(), String::new())));
+    let tmpfs = definition.parameters().iter().filter(|parameter| parameter.key.as_str() == "tmpfs");
+    let read_only = tmpfs.filter_map(|parameter| {
+        Some((parameter.value.as_str().rsplit_once(":mode=")?.0.to_owned(), String::new()))
+    });
     let is_large = |target: &str| {
         definition
             .volumes()
             .iter()
-            .any(|one| one.container_path.as_str().strip_prefix(SOURCE_PREFIX) == Some(target))
+            .any(|volume| volume.container_path.as_str().strip_prefix(SOURCE_PREFIX) == Some(target))
     };
     let volumes = definition
         .volumes()
         .iter()
-        .filter_map(|one| Some((one.container_path.text(), one.external_name()?.to_owned())));
+        .filter_map(|volume| Some((volume.container_path.text(), volume.external_name()?.to_owned())));
     let writable = volumes.filter(|(target, name)| is_project_volume(name) && !is_large(target));
     read_only.chain(writable).collect()
 }
@@ -71,11 +72,16 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
         }
     }
     result.set_secret_files(&files);
-    for old in
-        result.container_mut().into_iter().flat_map(|one| one.volumes.edit()).filter(|one| is_packed(one))
+    for old in result
+        .container_mut()
+        .into_iter()
+        .flat_map(|container| container.volumes.edit())
+        .filter(|volume| is_packed(volume))
     {
-        let same =
-            new.volumes().iter().find(|one| one.container_path == old.container_path && is_packed(one));
+        let same = new
+            .volumes()
+            .iter()
+            .find(|volume| volume.container_path == old.container_path && is_packed(volume));
         if let Some(same) = same.filter(|same| same.image != old.image) {
             old.image.clone_from(&same.image);
             edited.insert(old.container_path.as_str().trim_start_matches(SOURCE_PREFIX).to_owned());
@@ -136,8 +142,9 @@ pub(crate) async fn store(
     let Some(record) = record else { return Ok(all) };
     let mut snapshot = Box::pin(Snapshot::fetch(clients)).await?;
     let mut deployed = earlier_rules::deployed(project, &snapshot);
-    deployed.retain(|name, one| {
-        has_files(one) && (services.contains(name) || services.is_empty() && one.app().is_some())
+    deployed.retain(|name, definition| {
+        has_files(definition)
+            && (services.contains(name) || services.is_empty() && definition.app().is_some())
     });
     if deployed.is_empty() {
         return Ok(all);
@@ -172,8 +179,11 @@ pub(crate) async fn store(
     let mut notes = Vec::new();
     let mut changed = Vec::new();
     for (index, object) in stack.objects.iter().enumerate() {
-        let old = snapshot.find(object).map(|one| &one.definition);
-        let Some(old) = old.filter(|old| deployed.values().any(|one| one.id() == old.id())) else { continue };
+        let old = snapshot.find(object).map(|live| &live.definition);
+        let Some(old) = old.filter(|old| deployed.values().any(|definition| definition.id() == old.id()))
+        else {
+            continue;
+        };
         let (definition, edited) = graft(old, &object.definition);
         if definition.secret_files() != object.definition.secret_files() {
             warn(format_args!("{}: its mounts have changed; `tepui compose up -d` applies that", object.id));
@@ -186,7 +196,7 @@ pub(crate) async fn store(
                 String::new()
             };
             notes.push(format!("{}: restarts with the edited {names}{more}", object.id));
-            changed.extend(directories.iter().filter(|one| one.object == index));
+            changed.extend(directories.iter().filter(|directory| directory.object == index));
             all.insert(old.id().to_owned(), definition);
         }
     }
@@ -200,10 +210,13 @@ pub(crate) async fn store(
     };
     let changes = Box::pin(project_files::check(master, comparison, &mut findings)).await;
     findings.report(false)?;
-    let used: BTreeSet<String> =
-        all.values().flat_map(|one| one.secret_files().into_values()).map(|file| file.source).collect();
+    let used: BTreeSet<String> = all
+        .values()
+        .flat_map(|definition| definition.secret_files().into_values())
+        .map(|file| file.source)
+        .collect();
     Box::pin(secrets::store(master, &stack, |path| used.contains(path))).await?;
-    for line in notes.into_iter().chain(changes.iter().flat_map(|one| one.describe())) {
+    for line in notes.into_iter().chain(changes.iter().flat_map(|change| change.describe())) {
         print::note(visible(&line));
     }
     Ok(all)

@@ -53,7 +53,10 @@ impl Source {
 
 /// The stack's name if `-p` is given without `-f`.
 pub(super) fn name_without_files(options: &compose::Options) -> Result<Option<String>, CommandError> {
-    options.name.as_ref().filter(|_| options.files.is_empty()).map(|_| name_of(options)).transpose()
+    if options.name.is_none() || !options.files.is_empty() {
+        return Ok(None);
+    }
+    name_of(options).map(Some)
 }
 
 /// Compose: naming `services` activates their profiles.
@@ -132,9 +135,9 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
 }
 
 fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Problem>> {
-    let (name, bytes) = match options.stdin.as_ref().filter(|_| path == Path::new(STDIN)) {
-        Some(bytes) => ("standard input".into(), bytes.clone()),
-        None => (path.to_string_lossy(), compose::read(path).map_err(|why| vec![why])?),
+    let (name, bytes) = match &options.stdin {
+        Some(bytes) if path == Path::new(STDIN) => ("standard input".into(), bytes.clone()),
+        _ => (path.to_string_lossy(), compose::read(path).map_err(|why| vec![why])?),
     };
     // This is what a failed generator leaves, and --prune would remove what it was to define.
     if bytes.trim_ascii().is_empty() {
@@ -146,7 +149,7 @@ fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Probl
 /// The objects in the files beside the given ones, each with its file. They are other parts of the stack, unless the
 /// file also defines one of the given objects: then it is another version.
 pub(super) fn defined_beside(given: &[PathBuf], stack: &Stack) -> BTreeMap<Key, PathBuf> {
-    let own: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
+    let given_keys: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     let files = given.iter().filter(|path| *path != Path::new(STDIN) && path.is_file());
     let directories: BTreeSet<PathBuf> = files.map(|path| path.with_file_name(".")).collect();
     let paths = directories.iter().flat_map(|directory| files_in(directory).unwrap_or_default());
@@ -155,7 +158,7 @@ pub(super) fn defined_beside(given: &[PathBuf], stack: &Stack) -> BTreeMap<Key, 
         let documents = parse(&path, &compose::Options::default()).unwrap_or_default();
         let keys: BTreeSet<Key> =
             native::read(String::new(), &documents).stack.objects.iter().map(Key::of).collect();
-        if keys.is_disjoint(&own) {
+        if keys.is_disjoint(&given_keys) {
             found.extend(keys.into_iter().map(|key| (key, path.components().collect())));
         }
     }

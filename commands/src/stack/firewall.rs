@@ -28,29 +28,31 @@ fn may_run_on(app: &Object, host: &str) -> bool {
 /// The published ports that other hosts can reach on this one.
 fn served<'a>(stack: &'a Stack, host: &str) -> Vec<(&'a Object, Published)> {
     let all = stack.objects.iter().flat_map(|app| {
-        let own = app
+        let mappings = app
             .definition
             .port_mappings()
             .iter()
             .filter(|mapping| mapping.label(published::PUBLISH_LABEL).is_some());
-        own.flat_map(published::of_mapping).map(move |port| (app, port))
+        mappings.flat_map(published::of_mapping).map(move |port| (app, port))
     });
-    all.filter(|(app, port)| port.address.is_none_or(|it| !it.is_loopback() && may_run_on(app, host)))
-        .collect()
+    all.filter(|(app, port)| {
+        port.address.is_none_or(|address| !address.is_loopback() && may_run_on(app, host))
+    })
+    .collect()
 }
 
 /// A host's report, with remedies only for the ports that it serves.
 async fn inspect(master: &Master, state: &AgentState, stack: &Stack) -> PortReport {
     let host = &state.agent.hostname;
     let ports = served(stack, host);
-    let own: Vec<String> = ports.iter().map(|(_, port)| name(port.port, *port)).collect();
+    let served_names: Vec<String> = ports.iter().map(|(_, port)| name(port.port, *port)).collect();
     let moved = ports.iter().filter(|(_, port)| port.port != port.requested);
     let mut others: Vec<String> = moved.map(|(_, port)| name(port.requested, *port)).collect();
     if stack.objects.iter().any(|app| has_dynamic_port(app, host)) {
         others.push(DYNAMIC_PORT.to_owned());
     }
     let mut all = PortReport::default();
-    for (_, report) in ask(master, from_ref(state), &own).await {
+    for (_, report) in ask(master, from_ref(state), &served_names).await {
         all.closed.extend(report.closed);
         all.remedies.extend(report.remedies);
     }

@@ -37,11 +37,12 @@ impl Hosts {
         let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
         if users()
             .filter_map(|object| snapshot.find(object))
-            .any(|one| one.definition.pinned_host().is_none())
+            .any(|deployed| deployed.definition.pinned_host().is_none())
         {
             let apps = Feed::new(&clients.marathon, &stack.name).next().await?.apps;
-            let own = apps.into_iter().filter(|app| users().any(|object| object.id == app.id));
-            hosts.running = own.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect();
+            let user_apps = apps.into_iter().filter(|app| users().any(|object| object.id == app.id));
+            hosts.running =
+                user_apps.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect();
         }
         let members =
             || stack.placement_sets.iter().flat_map(|set| &set.members).map(|index| &stack.objects[*index]);
@@ -85,7 +86,10 @@ async fn locate(
     stack: &str,
     paths: &BTreeSet<&str>,
 ) -> Option<(String, BTreeMap<String, HostPath>)> {
-    let client = master.client_for(&state.agent).ok().filter(|_| state.keeps_files == Some(true))?;
+    if state.keeps_files != Some(true) {
+        return None;
+    }
+    let client = master.client_for(&state.agent).ok()?;
     let request = json_request(&format!("/api/volumes?action=locate&stack={}", escape(stack)), &json!(paths));
     let reply = client.send(&request).await.ok()?;
     Some((state.agent.id.clone(), parse(&reply.body).ok()?))

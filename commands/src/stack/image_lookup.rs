@@ -41,18 +41,22 @@ pub(super) async fn insist(
 ) -> Resolution {
     let on = |agent: &String| PullRequest { agents: vec![agent.clone()], ..request.clone() };
     let requests: Vec<_> = agents.iter().take(MAX_AGENTS).map(on).collect();
-    let is_better =
-        |one: &Resolution| one.image.is_some() && (one.message.is_empty() || failed.image.is_none());
+    let is_better = |resolution: &Resolution| {
+        resolution.image.is_some() && (resolution.message.is_empty() || failed.image.is_none())
+    };
     if requests.len() > 1
         && let Some(found) = resolve_all(master, &requests)
             .await
             .into_iter()
             .filter(is_better)
-            .min_by_key(|one| one.message.len())
+            .min_by_key(|resolution| resolution.message.len())
     {
         return found;
     }
-    let Some(agent) = request.agents.first().or(agents.first()).filter(|_| failed.is_timeout) else {
+    if !failed.is_timeout {
+        return failed;
+    }
+    let Some(agent) = request.agents.first().or(agents.first()) else {
         return failed;
     };
     print::note(visible(&format!("{}: {}; pulling the image", request.image, failed.message)));

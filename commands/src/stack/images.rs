@@ -93,15 +93,17 @@ impl Service {
         let is_pinned = is_tag(image) && !label.trim().eq_ignore_ascii_case("false");
         let is_known = |old: &ImageInfo| !old.platform.is_empty() && (!is_pinned || !old.digest.is_empty());
         let force = is_pinned && (is_pulled || object.definition.forces_pull() && !is_legacy);
-        let same = deployed.as_ref().filter(|_| has_same_name && !is_local(image));
+        let same = if has_same_name && !is_local(image) { deployed.as_ref() } else { None };
+        let wanted = match same {
+            Some(old) if is_pinned && !force => old.pin(image),
+            _ => image.to_owned(),
+        };
         Service {
             name: name.to_owned(),
             key: Key::of(object),
             location: object.location.clone(),
             image: image.to_owned(),
-            wanted: same
-                .filter(|_| is_pinned && !force)
-                .map_or_else(|| image.to_owned(), |old| old.pin(image)),
+            wanted,
             is_selected: true,
             is_legacy,
             is_pulled,
@@ -137,8 +139,8 @@ impl Service {
     fn is_other_build(&self, other: &Service) -> bool {
         let images = self.choice.image.as_ref().zip(other.choice.image.as_ref());
         self.image == other.image
-            && [self, other].iter().all(|one| one.is_pinned && one.key.kind == Kind::App)
-            && images.is_some_and(|(own, other)| own.digest != other.digest)
+            && [self, other].iter().all(|service| service.is_pinned && service.key.kind == Kind::App)
+            && images.is_some_and(|(image, other)| image.digest != other.digest)
     }
 
     /// Why it can't be deployed: its image is unknown, or the user wants the registry's and didn't get it.
@@ -167,9 +169,12 @@ impl Service {
     }
 
     fn request(&self, inputs: &Inputs<'_>, prefer_stored: bool) -> PullRequest {
-        let deployed = self.deployed.as_ref().filter(|_| prefer_stored);
+        let image = match &self.deployed {
+            Some(deployed) if prefer_stored => deployed.pin(&self.image),
+            _ => self.wanted.clone(),
+        };
         PullRequest {
-            image: deployed.map_or_else(|| self.wanted.clone(), |image| image.pin(&self.image)),
+            image,
             force: self.force,
             secret: inputs.options.settings.pull_secret.clone(),
             path: if self.key.kind == Kind::Job {
@@ -218,10 +223,13 @@ impl Images {
         if agents.is_empty() {
             return Ok(Images(services));
         }
-        let requests: Vec<_> =
-            services.iter().filter(|one| one.needs_stored()).map(|one| one.request(inputs, true)).collect();
+        let requests: Vec<_> = services
+            .iter()
+            .filter(|service| service.needs_stored())
+            .map(|service| service.request(inputs, true))
+            .collect();
         let stored = resolve_all(master, &requests).await;
-        for (service, found) in services.iter_mut().filter(|one| one.needs_stored()).zip(stored) {
+        for (service, found) in services.iter_mut().filter(|service| service.needs_stored()).zip(stored) {
             service.choice.image = found.image;
         }
         Box::pin(reuse_digests(master, inputs, &apps, &mut services)).await;
@@ -234,7 +242,7 @@ impl Images {
             services.iter_mut().for_each(|service| service.is_skipped = true);
             return Ok(Images(services));
         };
-        for service in services.iter_mut().filter(|one| one.needs_registry()) {
+        for service in services.iter_mut().filter(|service| service.needs_registry()) {
             let mut resolution = found[&service.wanted].clone();
             // After `compose pull`, the agents' copy is the image that the user wants.
             if service.is_pulled && !options.pull && resolution.image.is_some() {
@@ -250,7 +258,7 @@ impl Images {
     /// Reports the images that are unknown or may be outdated, and tags that have two images.
     pub(super) fn check(&self, options: &Options, agents: &[AgentState], findings: &mut Findings) {
         let is_old = options.is_old_cluster || agents.iter().any(|agent| agent.is_old);
-        for service in self.0.iter().filter(|one| one.is_selected) {
+        for service in self.0.iter().filter(|service| service.is_selected) {
             let Service { location, image, choice, .. } = service;
             let is_unanswered = service.is_skipped || agents.is_empty();
             let is_needed = service.is_pulled || service.key.kind == Kind::App && choice.image.is_none();
@@ -283,31 +291,34 @@ impl Images {
     /// The names that their registry has refused and that the stack has never run, with the reason. Compose builds
     /// those. An outage doesn't count, since the registry's image may differ from the sources.
     pub(super) fn missing(&self) -> BTreeMap<String, String> {
-        let refused = self.0.iter().filter(|one| one.is_selected && one.choice.is_refused);
-        let unknown = refused.filter(|one| one.choice.image.is_none() && one.wanted == one.image);
-        unknown.filter_map(|one| Some((one.image.clone(), one.choice.warning.clone()?))).collect()
+        let refused = self.0.iter().filter(|service| service.is_selected && service.choice.is_refused);
+        let unknown =
+            refused.filter(|service| service.choice.image.is_none() && service.wanted == service.image);
+        unknown.filter_map(|service| Some((service.image.clone(), service.choice.warning.clone()?))).collect()
     }
 
     /// The names of which jobs get a new build. They count as pulled until all their services have it, so that a failed
     /// `apply` doesn't leave an app behind its migration.
     pub(super) fn moved_for_jobs(&self) -> BTreeSet<String> {
-        let jobs = self.0.iter().filter(|one| one.key.kind == Kind::Job && one.is_selected);
+        let jobs = self.0.iter().filter(|service| service.key.kind == Kind::Job && service.is_selected);
         jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect()
     }
 
     /// What the image of each app declares, by service.
     pub(super) fn declared(&self) -> BTreeMap<String, ImageInfo> {
-        let apps = self.0.iter().filter(|one| one.key.kind == Kind::App && !one.is_legacy);
-        apps.filter_map(|one| Some((one.name.clone(), one.info()?))).collect()
+        let apps = self.0.iter().filter(|service| service.key.kind == Kind::App && !service.is_legacy);
+        apps.filter_map(|app| Some((app.name.clone(), app.info()?))).collect()
     }
 
     /// Writes the images into the definitions.
     pub(super) fn pin(&self, stack: &mut Stack) {
         for object in &mut stack.objects {
             let key = Key::of(object);
-            let Some(service) = self.0.iter().find(|one| one.key == key) else { continue };
+            let Some(service) = self.0.iter().find(|service| service.key == key) else { continue };
             if let Definition::Job(job) = &mut object.definition {
-                if let Some(image) = service.choice.image.as_ref().filter(|_| service.is_pinned) {
+                if service.is_pinned
+                    && let Some(image) = &service.choice.image
+                {
                     job.container.edit().image = image.pin(&service.image).into();
                     job.container.edit().force_pull_image = false.into();
                 }
@@ -341,7 +352,8 @@ pub(super) fn pull(object: &mut Object) {
 
 /// A migration must be of the same build as the app with that image name.
 fn align_jobs(services: &mut [Service]) {
-    let (jobs, apps): (Vec<_>, Vec<_>) = services.iter_mut().partition(|one| one.key.kind == Kind::Job);
+    let (jobs, apps): (Vec<_>, Vec<_>) =
+        services.iter_mut().partition(|service| service.key.kind == Kind::Job);
     for job in jobs.into_iter().filter(|job| !job.force) {
         let same =
             apps.iter().filter(|app| app.image == job.image && app.is_pinned && app.choice.image.is_some());
@@ -354,23 +366,28 @@ fn align_jobs(services: &mut [Service]) {
 
 /// Gives new services the digests that their names have in the stack, unless this command resolves them again.
 async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], services: &mut [Service]) {
-    let forced: BTreeSet<String> =
-        services.iter().filter(|one| one.force && one.is_selected).map(|one| one.image.clone()).collect();
-    let is_new =
-        |one: &Service| one.is_pinned && !one.force && !one.has_same_name && !forced.contains(&one.image);
+    let forced: BTreeSet<String> = services
+        .iter()
+        .filter(|service| service.force && service.is_selected)
+        .map(|service| service.image.clone())
+        .collect();
+    let is_new = |service: &Service| {
+        service.is_pinned && !service.force && !service.has_same_name && !forced.contains(&service.image)
+    };
     if !services.iter().any(is_new) {
         return;
     }
     let stack = &inputs.draft.name;
     let settings = &inputs.options.settings;
     let running = kept_images::running(master, stack, apps, settings.pull_secret.as_ref()).await;
-    for service in services.iter_mut().filter(|one| is_new(one)) {
+    for service in services.iter_mut().filter(|service| is_new(service)) {
         let find = |images| kept_images::find(images, &service.key.id, &service.image);
         if let Some(pinned) = find(&running).or_else(|| find(&settings.images)) {
             service.wanted.clone_from(pinned);
         }
     }
-    if running.is_empty() && services.iter().any(|one| is_new(one) && one.wanted != one.image) {
+    if running.is_empty() && services.iter().any(|service| is_new(service) && service.wanted != service.image)
+    {
         let pulled = Vec::from_iter(forced.iter().map(String::as_str)).join(", ");
         let except =
             if pulled.is_empty() { pulled } else { format!(", except for the newly pulled {pulled}") };
@@ -382,7 +399,7 @@ async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], s
 
 /// Makes one request for each wanted name, so that its services get the same image.
 async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> BTreeMap<String, Resolution> {
-    let open = || services.iter().filter(|one| one.needs_registry());
+    let open = || services.iter().filter(|service| service.needs_registry());
     let mut requests = BTreeMap::new();
     for service in open() {
         requests.entry(&service.wanted).or_insert_with(|| service.request(inputs, false)).force |=
@@ -393,9 +410,11 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
     let agents: &Vec<String> = &connected.map(|state| state.agent.id.clone()).collect();
     let found = resolve_all(master, &requests).await;
     let all = requests.iter().zip(found).map(|(request, mut found)| {
-        let is_needed = open().filter(|one| one.is_selected && one.wanted == request.image).any(|one| {
-            one.force && inputs.options.pull || one.choice.image.is_none() && found.image.is_none()
-        });
+        let is_needed =
+            open().filter(|service| service.is_selected && service.wanted == request.image).any(|service| {
+                service.force && inputs.options.pull
+                    || service.choice.image.is_none() && found.image.is_none()
+            });
         async move {
             if is_needed && !inputs.options.is_diff && !found.message.is_empty() {
                 found = Box::pin(insist(master, request, agents, found)).await;

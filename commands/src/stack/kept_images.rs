@@ -62,7 +62,11 @@ pub(crate) async fn running(
     }) {
         let name = app.definition.image();
         let id = app.definition.id().to_owned();
-        match app.definition.app().and_then(|app| app.resolved_image(name)).filter(|it| !it.digest.is_empty())
+        match app
+            .definition
+            .app()
+            .and_then(|app| app.resolved_image(name))
+            .filter(|image| !image.digest.is_empty())
         {
             Some(image) => drop(pinned.insert(id, image.pin(name))),
             None => requests.push(PullRequest {
@@ -98,7 +102,7 @@ pub(super) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) 
     let Some(record) = records?.unwrap_or_default().pop() else { return Ok(()) };
     let mut current = running(&clients.master, stack, &apps?, record.settings.pull_secret.as_ref()).await;
     // Builds are deployed by their digest alone.
-    for (key, deployed) in snapshot?.objects.iter().filter(|(_, one)| one.owner() == Some(stack)) {
+    for (key, deployed) in snapshot?.objects.iter().filter(|(_, deployed)| deployed.owner() == Some(stack)) {
         let image = deployed.definition.image();
         if image.contains('@')
             && unpinned(image).rsplit_once(&format!("/{stack}/")).is_some_and(|(_, name)| !name.contains(':'))
@@ -127,8 +131,8 @@ pub(super) fn after_apply(plan: &Plan) -> StackSettings {
     settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
     settings.pulled.retain(|name| {
         let mut users = objects.iter().filter(|object| {
-            let own = object.definition.image();
-            own == name || digest_for(name, own).is_some()
+            let image = object.definition.image();
+            image == name || digest_for(name, image).is_some()
         });
         users.clone().next().is_none() || !users.all(is_applied)
     });

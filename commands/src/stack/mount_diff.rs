@@ -69,7 +69,7 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
     for volume in definition
         .volumes()
         .iter()
-        .filter(|one| !one.secret.is_set() && !one.external.get().is_some_and(External::is_file))
+        .filter(|volume| !volume.secret.is_set() && !volume.external.get().is_some_and(External::is_file))
     {
         let access = if volume.mode.as_str() == "RO" { " (read-only)" } else { "" };
         let plain = |text| Entry { text, source: String::new() };

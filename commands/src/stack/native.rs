@@ -150,8 +150,8 @@ impl Definitions {
             return self.refuse(node, "/id", "id: expected a string");
         }
         let id = parent.id.resolve(node.text("id").unwrap_or_default());
-        let own = node.list("dependencies").iter().filter_map(Node::as_str).map(|path| id.resolve(path));
-        let dependencies = parent.dependencies.iter().cloned().chain(own).collect();
+        let declared = node.list("dependencies").iter().filter_map(Node::as_str).map(|path| id.resolve(path));
+        let dependencies = parent.dependencies.iter().cloned().chain(declared).collect();
         let group = Parent { id, dependencies };
         for (field, kind) in [("apps", "app"), ("pods", "pod"), ("groups", "group")] {
             node.list(field).iter().for_each(|member| self.add(member, Some(kind), &group));
@@ -209,15 +209,15 @@ fn resolve_dependencies(app: &mut Value, parent: &Parent) {
     if app["dependencies"].is_null() && !parent.dependencies.is_empty() {
         app["dependencies"] = json!([]);
     }
-    let Some(Value::Array(own)) = app.get_mut("dependencies") else { return };
-    for dependency in own.iter_mut() {
+    let Some(Value::Array(dependencies)) = app.get_mut("dependencies") else { return };
+    for dependency in dependencies.iter_mut() {
         if let Some(path) = dependency.as_str() {
             *dependency = json!(parent.id.resolve(path));
         }
     }
     for inherited in parent.dependencies.iter().map(|path| json!(path)) {
-        if !own.contains(&inherited) {
-            own.push(inherited);
+        if !dependencies.contains(&inherited) {
+            dependencies.push(inherited);
         }
     }
 }
@@ -246,7 +246,8 @@ groups:
 ";
         let Definitions { stack, errors, .. } = read_text(text);
         assert_eq!(errors, []);
-        let names: Vec<String> = stack.objects.iter().map(|one| format!("{} {}", one.kind, one.id)).collect();
+        let names: Vec<String> =
+            stack.objects.iter().map(|object| format!("{} {}", object.kind, object.id)).collect();
         assert_eq!(names, ["app /web", "pod /side", "job nightly", "network blue", "app /shop/eu/api"]);
         assert_eq!(
             stack.objects[0].definition.to_json(),

@@ -44,11 +44,11 @@ pub(super) fn complete(
     taken.extend(given);
     for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
         // The translation derives the range from the static addresses, which may change while the network exists.
-        if let Definition::Network(own) = &mut network.definition
+        if let Definition::Network(definition) = &mut network.definition
             && is_compose
             && snapshot.objects.contains_key(&Key::new(Kind::Network, &network.id))
         {
-            own.range.clear();
+            definition.range.clear();
         }
         let problem = |why: &str| network.location.problem(format!("network {}: {why}", network.id));
         if let Some(deployed) = snapshot.find(network) {

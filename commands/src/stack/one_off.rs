@@ -44,7 +44,7 @@ pub(crate) fn prepare(
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
     let options = Options { selection, prune: false, is_one_off: true, ..Options::read(flags)? };
     let name = &source.name();
-    let own = ids(name, service);
+    let service_ids = ids(name, service);
     let mut prepared = None;
     let code = block_on(async {
         let clients = Clients::connect(flags).await?;
@@ -52,10 +52,10 @@ pub(crate) fn prepare(
         let work = async {
             lease.acquire(false).await?;
             let mut plan = Box::pin(plan(&clients, &source, &options)).await?;
-            let object = plan.stack.objects.iter().find(|object| own.contains(&object.id));
+            let object = plan.stack.objects.iter().find(|object| service_ids.contains(&object.id));
             let object = object.context("the service is not in the stack")?.clone();
             plan.skipped.insert(object.id.clone());
-            plan.former_kinds.retain(|key| !own.contains(&key.id));
+            plan.former_kinds.retain(|key| !service_ids.contains(&key.id));
             // The record keeps the result and the settings of the last `apply`, if there was one.
             let records = clients.master.find_stacks(name).await?.unwrap_or_default();
             let is_new = records.iter().all(|record| record.last_result.is_none());

@@ -64,11 +64,11 @@ fn normalize(url: &str) -> String {
 }
 
 /// Where the recorded project is, if it is another one.
-pub(crate) fn find_other<'a>(recorded: &'a Origin, own: &Origin) -> Option<&'a str> {
-    if !recorded.repository.is_empty() && !own.repository.is_empty() {
-        return (recorded.repository != own.repository).then_some(recorded.repository.as_str());
+pub(crate) fn find_other<'a>(recorded: &'a Origin, local: &Origin) -> Option<&'a str> {
+    if !recorded.repository.is_empty() && !local.repository.is_empty() {
+        return (recorded.repository != local.repository).then_some(recorded.repository.as_str());
     }
-    let differs = recorded.directory != own.directory && recorded.services != own.services;
+    let differs = recorded.directory != local.directory && recorded.services != local.services;
     (differs && !recorded.directory.is_empty()).then_some(recorded.directory.as_str())
 }
 

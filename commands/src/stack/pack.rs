@@ -82,7 +82,8 @@ fn split(entries: Entries) -> Vec<Entries> {
     for (path, metadata) in &entries {
         let class = SIZE_CLASSES.iter().filter(|size| metadata.is_file() && metadata.len() >= **size).count();
         // Small files stay with their directory, which would otherwise be in each layer.
-        let key = path.parent().filter(|_| class == 0 && !metadata.is_dir()).unwrap_or(path);
+        let is_small_file = class == 0 && !metadata.is_dir();
+        let key = if is_small_file { path.parent().unwrap_or(path) } else { path.as_path() };
         let number = digest(&SHA256, key.as_os_str().as_encoded_bytes()).as_ref()[0] % LAYERS_PER_CLASS;
         let chain = path.ancestors().filter_map(|path| Some((path.to_owned(), entries.get(path)?.clone())));
         layers.entry((class, number)).or_default().extend(chain);
@@ -161,8 +162,9 @@ pub(super) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> 
         Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
     };
     // An unchanged directory keeps the image that an earlier release has made.
-    if let Some(deployed) =
-        directory.deployed.as_ref().filter(|_| has_access && directory.is_of_earlier_release)
+    if has_access
+        && directory.is_of_earlier_release
+        && let Some(deployed) = &directory.deployed
     {
         let earlier = of(false)?;
         if deployed.contains(&format!(":{earlier}@")) {

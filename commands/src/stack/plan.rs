@@ -239,8 +239,8 @@ pub(super) fn order_jobs(
     removed: &[Key],
     findings: &mut Findings,
 ) -> Vec<usize> {
-    let own = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
-    let indexes: BTreeMap<&str, usize> = own.map(|(index, job)| (job.id.as_str(), index)).collect();
+    let stack_jobs = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
+    let indexes: BTreeMap<&str, usize> = stack_jobs.map(|(index, job)| (job.id.as_str(), index)).collect();
     let others = snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
     let mut jobs: BTreeMap<&str, &Definition> =
         others.map(|(key, job)| (key.id.as_str(), &job.definition)).collect();
@@ -272,7 +272,11 @@ pub(super) fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<
 /// The running deployments of the stack's apps and pods.
 pub(super) fn running<'a>(stack: &Stack, snapshot: &'a Snapshot) -> Vec<&'a Deployment> {
     let ids: BTreeSet<&String> = stack.objects.iter().map(|object| &object.id).collect();
-    snapshot.deployments.iter().filter(|one| one.affected().any(|id| ids.contains(id))).collect()
+    snapshot
+        .deployments
+        .iter()
+        .filter(|deployment| deployment.affected().any(|id| ids.contains(id)))
+        .collect()
 }
 
 /// Refuses to replace a running deployment that also changes apps of others.

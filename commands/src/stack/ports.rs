@@ -48,7 +48,7 @@ struct Wish {
 
 impl Wish {
     fn set(&mut self, port: u16) {
-        self.ports.iter_mut().for_each(|one| one.port = port);
+        self.ports.iter_mut().for_each(|published| published.port = port);
     }
 
     fn has_substitute(&self) -> bool {
@@ -56,7 +56,7 @@ impl Wish {
     }
 
     fn requested(&self) -> impl Iterator<Item = Published> {
-        self.ports.iter().map(|one| Published { port: one.requested, ..*one })
+        self.ports.iter().map(|published| Published { port: published.requested, ..*published })
     }
 
     /// A port as agents are asked about it.
@@ -125,7 +125,7 @@ struct Usage {
     /// The ports of other apps, with their ids.
     others: Vec<(Published, String)>,
     /// The ports of the apps that are replaced, which agents report as taken.
-    own: Vec<Published>,
+    held: Vec<Published>,
     /// The ports that agents were asked about, with a host that has each in use.
     on_hosts: BTreeMap<String, Option<String>>,
 }
@@ -137,7 +137,7 @@ impl Usage {
         for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
             let ports = published::of_mappings(app.definition.port_mappings()).into_iter();
             if defined.contains(key) || prunes && app.owner() == Some(stack.name.as_str()) {
-                usage.own.extend(ports);
+                usage.held.extend(ports);
             } else {
                 usage.others.extend(ports.map(|port| (port, key.id.clone())));
             }
@@ -153,7 +153,7 @@ impl Usage {
             return Some(format!("is taken by {id}"));
         }
         let host = self.on_hosts.get(&wish.name(port))?.as_ref()?;
-        (!self.own.iter().any(|own| own.overlaps(port))).then(|| format!("is in use on {host}"))
+        (!self.held.iter().any(|held| held.overlaps(port))).then(|| format!("is in use on {host}"))
     }
 
     fn learn(&mut self, names: Vec<String>, reports: &[(String, PortReport)]) {
@@ -168,7 +168,7 @@ impl Usage {
         let mut chosen: Vec<_> = wishes.iter().flat_map(Wish::claims).collect();
         for wish in wishes.iter_mut().filter(|wish| wish.has_substitute()) {
             let obstacle = wish.requested().find_map(|port| self.obstacle(wish, port, &chosen));
-            let is_given_up = wish.requested().any(|port| self.own.iter().any(|own| own.overlaps(port)));
+            let is_given_up = wish.requested().any(|port| self.held.iter().any(|held| held.overlaps(port)));
             if obstacle.is_none() && (is_given_up || starts_anew(wish)) {
                 wish.set(wish.ports[0].requested);
                 chosen.extend(wish.claims());
@@ -217,7 +217,11 @@ pub(super) async fn ask(
 }
 
 async fn ask_one(master: &Master, state: &AgentState, path: &str) -> Option<(String, PortReport)> {
-    let client = master.client_for(&state.agent).ok().filter(|_| state.volumes.is_some())?;
+    let is_reachable = state.volumes.is_some();
+    if !is_reachable {
+        return None;
+    }
+    let client = master.client_for(&state.agent).ok()?;
     Some((state.agent.hostname.clone(), client.get(path).await.ok()?))
 }
 
@@ -274,7 +278,7 @@ fn pin_to_address(
 ) {
     let app = &mut stack.objects[wish.object];
     let port = wish.ports[0];
-    let Some(address) = port.address.filter(|it| !it.is_loopback() && !it.is_unspecified()) else { return };
+    let Some(address) = port.address.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()) else { return };
     let name = wish.name(port);
     let owners = reports.iter().filter(|(_, report)| report.local.contains(&name));
     let owners: Vec<&str> = owners.map(|(host, _)| host.as_str()).collect();
@@ -292,8 +296,10 @@ fn pin_to_address(
         _ => return,
     };
     if let Some(other) = app.definition.pinned_host() {
-        let why = format!("which is on {host}, since the service must run on {other}");
-        findings.warnings.extend((other != host).then(|| problem(&why)));
+        if other != host {
+            let why = format!("which is on {host}, since the service must run on {other}");
+            findings.warnings.push(problem(&why));
+        }
     } else if app.definition.count() != Count::All {
         let pin = ["hostname", "IS", host].map(str::to_owned);
         app.definition.pin(host);
@@ -372,7 +378,7 @@ mod tests {
         other["labels"] = json!({});
         let first = assigned(&ports, json!([other]), &["4000", "14000", "65535"]);
         let numbers: Vec<u16> =
-            published::of_mappings(first.port_mappings()).iter().map(|one| one.port).collect();
+            published::of_mappings(first.port_mappings()).iter().map(|published| published.port).collect();
         assert_eq!(numbers, [10_080, 13_000, 14_001, 5000, 55_535]);
         assert_eq!(assigned(&ports, json!([first]), &["13000", "5000"]), first);
         let renamed = assigned(&ports, json!([first, app("/pruned", &["3000"])]), &["3000"]);
@@ -385,8 +391,10 @@ mod tests {
             let mut stack = stack(json!([app("/web", &["192.0.2.1:3000"])]));
             let snapshot = snapshot(deployed);
             let wish = wishes(&stack, &snapshot).remove(0);
-            let report =
-                PortReport { local: wish.names().filter(|_| has_address).collect(), ..PortReport::default() };
+            let mut report = PortReport::default();
+            if has_address {
+                report.local.extend(wish.names());
+            }
             pin_to_address(
                 &mut stack,
                 &wish,

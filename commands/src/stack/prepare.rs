@@ -74,33 +74,35 @@ pub(super) struct GivenSettings {
 
 impl Options {
     pub fn read(flags: &Flags) -> Result<Options, CommandError> {
-        let own: PlanFlags = flags.typed();
-        let limit = &own.default_memory_limit;
+        let plan_flags: PlanFlags = flags.typed();
+        let limit = &plan_flags.default_memory_limit;
         let megabytes = |text| {
             let amount = parse_amount("mem", text).ok().filter(|amount| *amount > 0.0);
             amount.ok_or_else(|| limit.invalid_value(text, "expected MB, a size such as 512M or 2G, or none"))
         };
         let is_set = |text: &&str| !text.trim().eq_ignore_ascii_case("none");
-        let pull_secret = own.pull_secret.text().filter(is_set).map(str::parse::<SecretPath>).transpose();
-        let pull_secret = pull_secret.map_err(|why| own.pull_secret.invalid_value("…", why.to_string()))?;
+        let pull_secret =
+            plan_flags.pull_secret.text().filter(is_set).map(str::parse::<SecretPath>).transpose();
+        let pull_secret =
+            pull_secret.map_err(|why| plan_flags.pull_secret.invalid_value("…", why.to_string()))?;
         Ok(Options {
-            prune: own.prune.get()?,
-            adopt: own.adopt.get()?,
-            force: own.force.get()?,
-            overwrite_files: own.overwrite_files.get()?,
-            strict: own.strict.get()?,
-            pull: own.pull.get()?,
+            prune: plan_flags.prune.get()?,
+            adopt: plan_flags.adopt.get()?,
+            force: plan_flags.force.get()?,
+            overwrite_files: plan_flags.overwrite_files.get()?,
+            strict: plan_flags.strict.get()?,
+            pull: plan_flags.pull.get()?,
             building: Building::read(flags)?,
             settings: StackSettings {
-                dynamic_ports: own.dynamic_ports.get()?,
+                dynamic_ports: plan_flags.dynamic_ports.get()?,
                 default_memory_limit: limit.text().filter(is_set).map(megabytes).transpose()?,
                 pull_secret: pull_secret.map(|path| path.to_string()),
                 ..StackSettings::default()
             },
             given: GivenSettings {
-                dynamic_ports: own.dynamic_ports.is_given(),
+                dynamic_ports: plan_flags.dynamic_ports.is_given(),
                 default_memory_limit: limit.is_given(),
-                pull_secret: own.pull_secret.is_given(),
+                pull_secret: plan_flags.pull_secret.is_given(),
             },
             ..Options::default()
         })
@@ -153,7 +155,9 @@ pub(super) async fn define(
         Source::Native(native) => {
             let findings = Findings { errors: native.errors.clone(), ..Findings::default() };
             let mut stack = native.stack.clone();
-            stack.objects.iter_mut().filter(|_| options.pull).for_each(images::pull);
+            if options.pull {
+                stack.objects.iter_mut().for_each(images::pull);
+            }
             return Ok(Defined {
                 stack,
                 nodes: native.nodes.clone(),
@@ -169,8 +173,8 @@ pub(super) async fn define(
     let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
-    let has_time_zones =
-        allowed.clone().any(|is_allowed| is_allowed.is_some()) && allowed.all(|it| it != Some(false));
+    let has_time_zones = allowed.clone().any(|is_allowed| is_allowed.is_some())
+        && allowed.all(|is_allowed| is_allowed != Some(false));
     let networks = &snapshot.networks;
     let mut translation = translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
@@ -250,7 +254,10 @@ fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
 pub(super) async fn plan(clients: &Clients, source: &Source, options: &Options) -> anyhow::Result<Plan> {
     let (mut plan, mut findings, work) = Box::pin(validate(clients, source, options)).await?;
     let is_valid = findings.errors.is_empty() && (!options.strict || findings.warnings.is_empty());
-    if let Some(project) = source.project().filter(|_| is_valid && !work.is_empty()) {
+    if is_valid
+        && !work.is_empty()
+        && let Some(project) = source.project()
+    {
         let mut options = options.clone();
         let made = Box::pin(work.run(clients, project, &options)).await?;
         options.building.made = Some(made);
@@ -268,14 +275,15 @@ async fn validate(
     let master = &clients.master;
     let name = source.name();
     let needs_agents = options.volumes || source.project().is_some();
-    let of_master = async {
+    let fetch_from_master = async {
         let records = if needs_agents { Records::fetch_complete(master).await? } else { Records::default() };
         let agents = if needs_agents { agents::fetch(master, &records).await? } else { Vec::new() };
         anyhow::Ok((records, agents, master.find_stacks(&name).await?))
     };
-    let (snapshot, of_master) = tokio::join!(Box::pin(Snapshot::fetch(clients)), Box::pin(of_master));
+    let (snapshot, master_state) =
+        tokio::join!(Box::pin(Snapshot::fetch(clients)), Box::pin(fetch_from_master));
     let mut snapshot = snapshot?;
-    let (records, agents, found) = of_master?;
+    let (records, agents, found) = master_state?;
     let is_old_cluster = found.is_none();
     let mut record = found.unwrap_or_default().pop().unwrap_or_default();
     record.settings.volumes.retain(|path| !needs_agents || records.all().any(|volume| volume.path == *path));
@@ -286,21 +294,25 @@ async fn validate(
         && !is_deployed
         && origin::find_other(&record.origin, &origin).is_some()
     {
-        let mut mounted = native.stack.objects.iter().flat_map(|one| one.definition.named_volumes());
+        let mut mounted = native.stack.objects.iter().flat_map(|object| object.definition.named_volumes());
         if !mounted.any(|path| record.settings.volumes.contains(&path)) {
             record.settings.volumes.clear();
         }
     }
     let exists = is_deployed || !record.settings.volumes.is_empty();
-    if let Some(other) = origin::find_other(&record.origin, &origin).filter(|_| exists && !options.adopt) {
+    if exists
+        && !options.adopt
+        && let Some(other) = origin::find_other(&record.origin, &origin)
+    {
         bail!(
             "the stack {name} belongs to another project, {}; give this one its own name with -p, or take over that \
              stack and its volumes with --adopt",
             visible(other)
         );
     }
-    if let Some(last) =
-        record.last_result.as_ref().filter(|_| exists && record.origin.directory != origin.directory)
+    if exists
+        && record.origin.directory != origin.directory
+        && let Some(last) = &record.last_result
         && options.building.made.is_none()
     {
         let text = format!(
@@ -438,10 +450,10 @@ async fn draft(
 
     add_removals(&mut plan, &files, &disabled, snapshot, agents, options, &mut findings);
     super::project_files::note_early_copies(&plan, &directories, snapshot, options, &mut findings);
-    let is_due = |one: &&super::project_files::Directory| {
-        let is_selected = !plan.skipped.contains(&plan.stack.objects[one.object].id);
-        plan.actions[one.object].is_change()
-            || one.is_run(options)
+    let is_due = |directory: &&super::project_files::Directory| {
+        let is_selected = !plan.skipped.contains(&plan.stack.objects[directory.object].id);
+        plan.actions[directory.object].is_change()
+            || directory.is_run(options)
             || is_selected && options.overwrite_files && !options.is_one_off
     };
     let directories = directories.iter().filter(is_due).collect();
@@ -449,7 +461,10 @@ async fn draft(
         super::project_files::Comparison { stack: &plan.stack, snapshot, agents, options, directories };
     plan.files = Box::pin(super::project_files::check(&clients.master, comparison, &mut findings)).await;
     for object in Vec::from_iter(
-        plan.files.iter().filter(|one| one.is_forced() && !options.is_one_off).map(|one| one.object),
+        plan.files
+            .iter()
+            .filter(|changes| changes.is_forced() && !options.is_one_off)
+            .map(|changes| changes.object),
     ) {
         super::services::restart(&mut plan, object, "to overwrite files");
     }
@@ -471,9 +486,11 @@ fn add_removals(
     leftovers.retain(|key| !plan.former_kinds.contains(key));
     if !leftovers.is_empty() {
         let beside = files::defined_beside(files, stack);
-        for key in leftovers.extract_if(.., |key| beside.contains_key(key)).filter(|_| options.prune) {
-            let why = format!("{key} stays, because {} defines it", beside[&key].display());
-            findings.notes.push(Location::default().problem(why));
+        for key in leftovers.extract_if(.., |key| beside.contains_key(key)) {
+            if options.prune {
+                let why = format!("{key} stays, because {} defines it", beside[&key].display());
+                findings.notes.push(Location::default().problem(why));
+            }
         }
     }
     plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
@@ -499,10 +516,11 @@ fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snaps
     for (object, mut changes) in plan.stack.objects.iter().zip(changes) {
         let role =
             changes.iter().find(|change| change.field == "role").and_then(|change| change.new.as_str());
-        plan.roles.extend(
-            role.or(team.filter(|_| object.one_shot)).map(|role| (object.id.clone(), role.to_owned())),
-        );
-        if let Some(deployed) = snapshot.find(object).filter(|_| is_compose) {
+        let default_role = if object.one_shot { team } else { None };
+        if let Some(role) = role.or(default_role) {
+            plan.roles.insert(object.id.clone(), role.to_owned());
+        }
+        if is_compose && let Some(deployed) = snapshot.find(object) {
             mount_diff::rewrite(&mut changes, &deployed.definition, &object.definition);
         }
         plan.actions.push(plan::action(object, snapshot, changes));
@@ -524,7 +542,7 @@ async fn choose_addresses(
         subnets.taken = subnet::taken(&clients.master, &snapshot.networks).await?;
         let records = clients.master.find_stacks("").await?.unwrap_or_default();
         subnets.reserved =
-            records.iter().flat_map(|one| addresses::subnets(&one.settings.addresses)).collect();
+            records.iter().flat_map(|record| addresses::subnets(&record.settings.addresses)).collect();
     }
     networks::complete(stack, snapshot, subnets, source.project().is_some(), findings);
     addresses::assign(stack, snapshot, remembered, findings);

@@ -43,7 +43,7 @@ pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], f
         // `None` as soon as one agent allows everything, or hasn't answered. The schedulers report what no flag allows.
         let refusals: Option<Vec<String>> = eligible
             .map(|(state, answer)| {
-                let refusal = answer.as_ref()?[index].iter().find(|one| !one.flag.is_empty())?;
+                let refusal = answer.as_ref()?[index].iter().find(|refusal| !refusal.flag.is_empty())?;
                 Some(format!("on {}: {}", state.agent.hostname, refusal.text))
             })
             .collect();

@@ -7,10 +7,10 @@ use std::path::Path;
 use anyhow::Context as _;
 use api::definition::Definition;
 use client::{Agent, Master, json_request, parse};
-use compose::Project;
 use compose::build::LargeDirectory;
 use compose::stack::{Object, Stack};
 use compose::translate::ids;
+use compose::{Location, Project};
 use http::StatusCode;
 use model::project_files::{CopiedDirectory, CopiedFiles, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
 
@@ -50,7 +50,7 @@ impl Directory {
 }
 
 fn volume_at(definition: &Definition, target: &str) -> Option<String> {
-    let mount = definition.volumes().iter().find(|one| one.container_path.as_str() == target)?;
+    let mount = definition.volumes().iter().find(|volume| volume.container_path.as_str() == target)?;
     Some(format!("/{}", mount.external_name()?))
 }
 
@@ -83,7 +83,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
 /// None if it is read-only.
 fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
     let definition = &stack.objects[large.object].definition;
-    let mounts = definition.volumes().iter().map(|one| one.container_path.text());
+    let mounts = definition.volumes().iter().map(|volume| volume.container_path.text());
     let inside = mounts
         .chain(definition.secret_files().into_keys())
         .filter_map(|path| Some(Path::new(&path).strip_prefix(&large.target).ok()?.to_str()?.to_owned()));
@@ -162,7 +162,7 @@ pub(super) fn note_early_copies(
     findings: &mut Findings,
 ) {
     for Directory { object, service, target, listing, volume, .. } in
-        directories.iter().filter(|one| one.is_run(options))
+        directories.iter().filter(|directory| directory.is_run(options))
     {
         let object = &plan.stack.objects[*object];
         let files = |definition: &Definition| {
@@ -196,9 +196,12 @@ pub(super) struct Comparison<'a> {
 fn may_drop_files(deployed: &Definition, directory: &Directory) -> bool {
     let Directory { target, listing, large, .. } = directory;
     let source = format!("{SOURCE_PREFIX}{target}");
-    let was_large = deployed.volumes().iter().any(|one| one.container_path.as_str() == source);
+    let was_large = deployed.volumes().iter().any(|volume| volume.container_path.as_str() == source);
     let is_dropped = |path: &String| {
-        listing.directory.path_of(target, Path::new(path)).is_some_and(|own| !listing.files.contains_key(own))
+        listing
+            .directory
+            .path_of(target, Path::new(path))
+            .is_some_and(|file| !listing.files.contains_key(file))
     };
     was_large || large.is_none() && deployed.secret_files().keys().any(is_dropped)
 }
@@ -211,13 +214,14 @@ pub(super) async fn check(
 ) -> Vec<FileChanges> {
     let Comparison { stack, snapshot, agents, options, directories } = comparison;
     let overwrites = options.overwrite_files;
-    let is_unchanged =
-        |one: &Directory| one.large.as_ref().is_some_and(|it| it.deployed.as_ref() == Some(&it.image));
+    let is_unchanged = |directory: &Directory| {
+        directory.large.as_ref().is_some_and(|large| large.deployed.as_ref() == Some(&large.image))
+    };
     let mut all = Vec::new();
-    for directory in directories.into_iter().filter(|one| overwrites || !is_unchanged(one)) {
+    for directory in directories.into_iter().filter(|directory| overwrites || !is_unchanged(directory)) {
         let object = &stack.objects[directory.object];
         let location = &object.location;
-        let Directory { service, volume, .. } = directory;
+        let volume = &directory.volume;
         for state in agents.iter().filter(|state| state.has_volume(volume)) {
             let may_drop =
                 snapshot.find(object).is_some_and(|deployed| may_drop_files(&deployed.definition, directory));
@@ -239,24 +243,38 @@ pub(super) async fn check(
                     continue;
                 }
             };
-            for file in changes.conflicts.files.keys().take(MAX_NAMED).filter(|_| !overwrites) {
-                let path = directory.path_of(file);
-                let name = if file == SINGLE_FILE { &path } else { file };
-                let conflict = format!("{name} has changed both in the project and in the volume {volume}");
-                if directory.is_run(options) {
-                    findings.notes.push(location.problem(format!("{conflict}; this run gets the volume's")));
-                } else {
-                    findings.errors.push(location.problem(format!(
-                        "{conflict}. To use the project's, give --overwrite_files to `up` or `apply`. To keep the volume's, \
-                         replace the project's with the output of `tepui compose run -T --no-deps --entrypoint cat \
-                         {service} {path}`"
-                    )));
-                }
+            if !overwrites {
+                report_conflicts(&changes, directory, location, options, findings);
             }
             all.push(changes);
         }
     }
     all
+}
+
+/// Reports the files that have changed both in the project and in the volume.
+fn report_conflicts(
+    changes: &FileChanges,
+    directory: &Directory,
+    location: &Location,
+    options: &Options,
+    findings: &mut Findings,
+) {
+    let Directory { service, volume, .. } = directory;
+    for file in changes.conflicts.files.keys().take(MAX_NAMED) {
+        let path = directory.path_of(file);
+        let name = if file == SINGLE_FILE { &path } else { file };
+        let conflict = format!("{name} has changed both in the project and in the volume {volume}");
+        if directory.is_run(options) {
+            findings.notes.push(location.problem(format!("{conflict}; this run gets the volume's")));
+        } else {
+            findings.errors.push(location.problem(format!(
+                "{conflict}. To use the project's, give --overwrite_files to `up` or `apply`. To keep the volume's, \
+                 replace the project's with the output of `tepui compose run -T --no-deps --entrypoint cat \
+                 {service} {path}`"
+            )));
+        }
+    }
 }
 
 fn count(files: &BTreeSet<String>) -> String {
@@ -279,10 +297,10 @@ impl FileChanges {
             let name = if file == SINGLE_FILE { "file" } else { file };
             format!("~ volume {volume}: the project's {name} replaces the changed one")
         };
-        let mut lines: Vec<String> =
-            self.conflicts.files.keys().filter(|_| self.overwrites).map(replace).collect();
+        let mut lines = Vec::new();
         let Dropped { mut removed, mut kept } = self.dropped.clone();
         if self.overwrites {
+            lines.extend(self.conflicts.files.keys().map(replace));
             removed.append(&mut kept);
         }
         if !removed.is_empty() {

@@ -20,8 +20,12 @@ pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
                 }
             }
             Definition::Pod(pod) => {
-                let images =
-                    pod.containers.get_mut().into_iter().flatten().filter_map(|one| one.image.get_mut());
+                let images = pod
+                    .containers
+                    .get_mut()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|container| container.image.get_mut());
                 let mut is_used = false;
                 for image in images {
                     is_used |= refer(&mut image.pull_config);
@@ -31,7 +35,8 @@ pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
                 }
             }
             Definition::Job(job) => {
-                let has_own = job.secrets.items().iter().any(|one| one.pull_config.get() == Some(&true));
+                let has_own =
+                    job.secrets.items().iter().any(|secret| secret.pull_config.get() == Some(&true));
                 if !job.image().is_empty() && !has_own && is_editable(&job.secrets) {
                     let source = secret.as_str().into();
                     job.secrets.edit().push(JobSecret {

@@ -107,12 +107,15 @@ impl<'a> Lease<'a> {
         work: impl Future<Output = anyhow::Result<StackChange>>,
     ) -> anyhow::Result<ExitCode> {
         let mut signals = Signals::new()?;
-        let failure = |message: &str| match self.has_begun.load(Ordering::Relaxed) {
-            true => StackChange::Finish {
-                is_success: false,
-                message: message.chars().take(MAX_MESSAGE).collect(),
-            },
-            false => StackChange::Release,
+        let failure = |message: &str| {
+            if self.has_begun.load(Ordering::Relaxed) {
+                StackChange::Finish {
+                    is_success: false,
+                    message: message.chars().take(MAX_MESSAGE).collect(),
+                }
+            } else {
+                StackChange::Release
+            }
         };
         let (change, result) = tokio::select! {
             result = work => match result {

@@ -68,9 +68,9 @@ impl Removal {
                 Some(_) if !selection.destroys => removal.stopped.push(Stop::of(key, snapshot)),
                 volumes => {
                     let volumes = volumes.iter().flatten();
-                    removal
-                        .persistent
-                        .extend(volumes.map(|one| format!("{} on {}", one.persistence_id, one.host)));
+                    removal.persistent.extend(
+                        volumes.map(|volume| format!("{} on {}", volume.persistence_id, volume.host)),
+                    );
                     removal.deleted.push(key.clone());
                 }
             }
@@ -109,8 +109,8 @@ impl Removal {
             (is_left || self.deleted.iter().any(|key| is_of_app(path, &key.id))) && !mounted.contains(*path)
         };
         for state in agents {
-            let own = state.volumes.iter().flatten().filter(is_removed);
-            self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
+            let removed_paths = state.volumes.iter().flatten().filter(is_removed);
+            self.volumes.extend(removed_paths.map(|path| PlacedVolume::new(path, state)));
         }
     }
 
@@ -119,7 +119,7 @@ impl Removal {
         for record in records {
             let VolumeRecord { id, path, host, agent_id, .. } = record;
             if self.deleted.iter().any(|key| is_of_app(path, &key.id))
-                && !self.volumes.iter().any(|one| one.path == *path && one.agent_id == *agent_id)
+                && !self.volumes.iter().any(|volume| volume.path == *path && volume.agent_id == *agent_id)
             {
                 self.remarks.push(if record.is_lost() {
                     format!("{}; {}", record.loss(), record.loss_remedy())
@@ -153,7 +153,10 @@ impl Removal {
         paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
         let remark = |path: &String| remark_about(path);
         if !selection.destroys {
-            return self.remarks.extend(paths.iter().filter(|_| !self.deleted.is_empty()).map(remark));
+            if !self.deleted.is_empty() {
+                self.remarks.extend(paths.iter().map(remark));
+            }
+            return;
         }
         // Nothing tells whether a volume without a definition was the stack's own, or external.
         let directory = format!("/{}", selection.stack.name);
@@ -164,9 +167,12 @@ impl Removal {
         self.remarks.extend(
             agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_left).map(remark),
         );
-        for state in agents.iter().filter(|_| !paths.is_empty()) {
-            let own = paths.iter().filter(|path| state.has_volume(path));
-            self.volumes.extend(own.map(|path| PlacedVolume::new(path, state)));
+        if paths.is_empty() {
+            return;
+        }
+        for state in agents {
+            let agent_paths = paths.iter().filter(|path| state.has_volume(path));
+            self.volumes.extend(agent_paths.map(|path| PlacedVolume::new(path, state)));
             if state.volumes.is_none() {
                 self.remarks
                     .push(format!("volumes on {} stay, because it is unreachable", state.agent.hostname));
@@ -183,7 +189,8 @@ impl Removal {
 
     /// Docker never removes a project's directories, and here their volumes have the only copy of what was written.
     pub fn keep_project_directories(&mut self) {
-        for PlacedVolume { path, .. } in self.volumes.extract_if(.., |one| is_project_volume(&one.path)) {
+        for PlacedVolume { path, .. } in self.volumes.extract_if(.., |volume| is_project_volume(&volume.path))
+        {
             self.remarks.push(format!(
                 "volume {path} stays, because it has files of the project; `tepui volume delete {path}` removes it"
             ));
@@ -221,9 +228,10 @@ fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Ke
     let removed: BTreeSet<&Key> = selection.keys.iter().collect();
     let others = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
     let mut staying: BTreeMap<Key, &Definition> =
-        others.map(|(key, one)| (key.clone(), &one.definition)).collect();
-    let kept = selection.stack.objects.iter().filter(|_| selection.is_stack_kept);
-    staying.extend(kept.map(|object| (Key::of(object), &object.definition)));
+        others.map(|(key, deployed)| (key.clone(), &deployed.definition)).collect();
+    if selection.is_stack_kept {
+        staying.extend(selection.stack.objects.iter().map(|object| (Key::of(object), &object.definition)));
+    }
     staying
 }
 
@@ -236,10 +244,11 @@ pub(super) fn label_external_volumes(stack: &mut Stack) {
     for set in &stack.placement_sets {
         for member in &set.members {
             let definition = &mut stack.objects[*member].definition;
-            let mut own = definition.named_volumes();
-            own.retain(|path| set.volumes.iter().any(|volume| volume.external && volume.path == *path));
-            if !own.is_empty() {
-                definition.set_label(EXTERNAL_LABEL, &own.join(","));
+            let mut external_paths = definition.named_volumes();
+            external_paths
+                .retain(|path| set.volumes.iter().any(|volume| volume.external && volume.path == *path));
+            if !external_paths.is_empty() {
+                definition.set_label(EXTERNAL_LABEL, &external_paths.join(","));
             }
         }
     }

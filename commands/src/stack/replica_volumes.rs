@@ -15,10 +15,10 @@ use super::snapshot::Snapshot;
 /// The recorded volumes that an app's replicas would mount.
 pub(super) fn in_use(app: &Object, map: &VolumeMap) -> Vec<String> {
     let count = app.definition.count().number().unwrap_or(1);
-    let own = app.definition.named_volumes();
+    let first_paths = app.definition.named_volumes();
     let is_used = |path: &&String| {
         replica_of(path).is_some_and(|number| {
-            number <= count && own.iter().any(|first| for_replica(first, number) == **path)
+            number <= count && first_paths.iter().any(|first| for_replica(first, number) == **path)
         })
     };
     map.paths.keys().filter(is_used).cloned().collect()
@@ -54,13 +54,14 @@ pub(super) fn check(
                     .push(app.location.problem(Obstacle::Lost(Box::new(copy.clone())).to_string()));
             } else {
                 let host = &copy.host;
-                let remedy = match is_deployed {
-                    true => format!(
+                let remedy = if is_deployed {
+                    format!(
                         "{} may still run there, so --force starts it with an empty one only after `tepui agents \
                          remove {host} --force`",
                         app.id
-                    ),
-                    false => format!("{} waits for it, unless --force gives it an empty one", app.id),
+                    )
+                } else {
+                    format!("{} waits for it, unless --force gives it an empty one", app.id)
                 };
                 let list = if force { &mut findings.errors } else { &mut findings.notes };
                 list.push(

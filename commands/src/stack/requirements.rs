@@ -44,8 +44,10 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
             )));
         }
     }
-    let lacking = agents.iter().find(|state| state.has_dns() == Some(false));
-    if let Some(state) = lacking.filter(|_| checks_dns && stack.needs_dns) {
+    if checks_dns
+        && stack.needs_dns
+        && let Some(state) = agents.iter().find(|state| state.has_dns() == Some(false))
+    {
         let host = &state.agent.hostname;
         let problem = Location::default().problem(format!(
             "services can't resolve each other's names on agents without --dns, such as {host}; start `tepui dns`, and \

@@ -67,13 +67,18 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     create_resources(clients, plan).await?;
     Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
-    for one in plan.blockers.iter().chain(&plan.predecessors) {
-        teardown::stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
+    for app in plan.blockers.iter().chain(&plan.predecessors) {
+        teardown::stop(marathon, app).await.with_context(|| format!("failed to stop {}", app.key))?;
     }
-    for one in &plan.predecessors {
-        print::note(format_args!("{}: stops first, to free its volumes and ports", one.key.id));
+    for predecessor in &plan.predecessors {
+        print::note(format_args!("{}: stops first, to free its volumes and ports", predecessor.key.id));
     }
-    watch::stopped(marathon, name, plan.predecessors.iter().map(|one| one.key.id.as_str()).collect()).await?;
+    watch::stopped(
+        marathon,
+        name,
+        plan.predecessors.iter().map(|predecessor| predecessor.key.id.as_str()).collect(),
+    )
+    .await?;
     let early = early_starters(plan);
     let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
     let mut started = BTreeMap::new();
@@ -83,14 +88,14 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         (id.clone(), target.ignoring_health(!awaited.contains(id)))
     };
     for &phase in &phases {
-        let own = deploy(marathon, plan, phase, reruns).await?;
+        let phase_started = deploy(marathon, plan, phase, reruns).await?;
         let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
         if has_jobs {
-            let targets = own.iter().map(|(id, sent)| target(id, sent.clone())).collect();
+            let targets = phase_started.iter().map(|(id, sent)| target(id, sent.clone())).collect();
             Box::pin(watch::apps(marathon, name, targets, wait.max(Wait::Healthy))).await?;
             run_jobs(clients, plan, phase, reruns).await?;
         }
-        started.extend(own);
+        started.extend(phase_started);
     }
     // Unchanged apps count only now, since a later phase may have repaired them.
     let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
@@ -142,12 +147,13 @@ async fn deploy(
     phase: usize,
     reruns: bool,
 ) -> anyhow::Result<BTreeMap<String, Option<String>>> {
-    let of_phase = || selected(plan).filter(move |(object, _)| object.phase == phase);
-    let changed = |kind| of_phase().filter(move |(object, action)| object.kind == kind && action.is_change());
+    let phase_steps = || selected(plan).filter(move |(object, _)| object.phase == phase);
+    let changed =
+        |kind| phase_steps().filter(move |(object, action)| object.kind == kind && action.is_change());
     let force = plan.is_resumed;
     let mut started = BTreeMap::new();
     let kept: BTreeSet<&String> =
-        of_phase().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
+        phase_steps().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
     let live =
         if kept.is_empty() { Vec::new() } else { Feed::new(marathon, &plan.stack.name).next().await?.apps };
     for app in live.iter().filter(|app| kept.contains(&app.id)) {
@@ -201,7 +207,7 @@ fn early_starters(plan: &Plan) -> Vec<PathId> {
         dependencies.map(String::as_str).any(|id| {
             changed.get(id).is_some_and(|other| {
                 other.app().is_none_or(|app| app.health_checks.items().is_empty())
-                    || started.split(',').any(|own| own == id)
+                    || started.split(',').any(|started_id| started_id == id)
             })
         })
     };

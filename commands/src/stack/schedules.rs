@@ -75,19 +75,25 @@ mod tests {
     #[test]
     fn only_schedules_from_the_files_are_removed() {
         let manual = Some(Schedule::default());
-        let own = Some(Schedule { is_from_stack: true, ..Schedule::default() });
-        let signs =
-            [(None, own), (manual, own), (own, None), (own, own), (manual, None)].map(|(old, backup)| {
-                let volume =
-                    Volume { path: "/a".to_owned(), backup, external: false, location: Location::default() };
-                let mut stack = Stack::default();
-                stack.volumes.insert("/a".to_owned(), volume);
-                let mut known = BackupOverview::default();
-                known.schedules.extend(old.map(|old| ("/a".to_owned(), old)));
-                plan(&stack, Some(&known), &mut Findings::default())
-                    .pop()
-                    .map(|change| change.describe().remove(0))
-            });
+        let from_stack = Some(Schedule { is_from_stack: true, ..Schedule::default() });
+        let signs = [
+            (None, from_stack),
+            (manual, from_stack),
+            (from_stack, None),
+            (from_stack, from_stack),
+            (manual, None),
+        ]
+        .map(|(old, backup)| {
+            let volume =
+                Volume { path: "/a".to_owned(), backup, external: false, location: Location::default() };
+            let mut stack = Stack::default();
+            stack.volumes.insert("/a".to_owned(), volume);
+            let mut known = BackupOverview::default();
+            known.schedules.extend(old.map(|old| ("/a".to_owned(), old)));
+            plan(&stack, Some(&known), &mut Findings::default())
+                .pop()
+                .map(|change| change.describe().remove(0))
+        });
         assert_eq!(signs, [Some('+'), Some('~'), Some('-'), None, None]);
     }
 }

@@ -48,7 +48,8 @@ impl ServiceSelection {
         let mut selected = BTreeSet::new();
         while let Some(name) = open.pop() {
             if selected.insert(name)
-                && let Some(node) = project.services.get(name).filter(|_| !self.no_deps)
+                && !self.no_deps
+                && let Some(node) = project.services.get(name)
             {
                 open.extend(node.map("depends_on").map(|(name, _)| name));
             }
@@ -68,8 +69,9 @@ impl ServiceSelection {
             {
                 object.definition.set_label(GENERATION_LABEL, generation);
             }
-            let has_address =
-                |one: &Network| one.labels.get().is_some_and(|labels| labels.contains_key(IP_ADDRESS));
+            let has_address = |network: &Network| {
+                network.labels.get().is_some_and(|labels| labels.contains_key(IP_ADDRESS))
+            };
             let is_single = [0, 1].map(api::Count::from).contains(&object.definition.count());
             if !is_single && object.definition.networks().iter().any(has_address) {
                 anyhow::bail!("service {name} has an ipv4_address, so it can have only one replica");
@@ -93,10 +95,9 @@ impl ServiceSelection {
                 continue;
             }
             let other_kind = other_kind(&plan.stack, name, index);
-            plan.former_kinds.extend(
-                (snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name))
-                    .then_some(other_kind),
-            );
+            if snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name) {
+                plan.former_kinds.push(other_kind);
+            }
             if runs && self.no_recreate && plan.actions[index].replaces() {
                 plan.actions[index] = Action::Keep;
             } else if self.recreates(name) {

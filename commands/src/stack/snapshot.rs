@@ -120,7 +120,7 @@ impl Snapshot {
             let group = job.definition.job().and_then(|job| job.group.get()).unwrap_or(&stack.name);
             let team = group.trim_start_matches('/').split('/').next().unwrap_or_default();
             let listed = Key::new(Kind::Job, &format!("{team}.{}", job.id));
-            if self.objects.get(&listed).is_some_and(|it| it.owner() == Some(&stack.name))
+            if self.objects.get(&listed).is_some_and(|deployed| deployed.owner() == Some(&stack.name))
                 && stack.objects.iter().all(|other| Key::of(other) != listed)
                 && let Some(deployed) = self.objects.remove(&listed)
             {

@@ -25,19 +25,26 @@ pub(super) fn predecessors(
     let volumes: BTreeMap<String, &Object> = (stack.objects.iter().filter(is_new))
         .flat_map(|app| app.definition.named_volumes().into_iter().map(move |path| (path, app)))
         .collect();
-    let published = stack.fixed_host_ports.iter().filter(|one| is_new(&&stack.objects[one.object]));
-    let mut ports: BTreeSet<u16> = published.map(|one| one.port).collect();
+    let published = stack.fixed_host_ports.iter().filter(|fixed| is_new(&&stack.objects[fixed.object]));
+    let mut ports: BTreeSet<u16> = published.map(|fixed| fixed.port).collect();
     ports.extend(
-        stack.objects.iter().flat_map(|app| of_mappings(app.definition.port_mappings())).map(|one| one.port),
+        stack
+            .objects
+            .iter()
+            .flat_map(|app| of_mappings(app.definition.port_mappings()))
+            .map(|published| published.port),
     );
     let mut stops = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].definition;
         let shared = snapshot.data_of(old).into_iter().find_map(|path| volumes.get_key_value(&path));
-        let has_port = of_mappings(old.port_mappings()).iter().any(|one| ports.contains(&one.port));
+        let has_port =
+            of_mappings(old.port_mappings()).iter().any(|published| ports.contains(&published.port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
-        } else if let Some((path, new)) = shared.filter(|_| old.count() != 0.into()) {
+        } else if let Some((path, new)) = shared
+            && old.count() != 0.into()
+        {
             findings.errors.push(new.location.problem(format!(
                 "{} would use the volume {path} together with {}, which is no longer in the files; --prune stops that \
                  one first",
@@ -76,8 +83,8 @@ pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut 
 
 /// The name of the volume that takes over the mount point of the one with this path.
 fn successor(path: &str, old: &Definition, new: &Definition) -> Option<String> {
-    let before = old.volumes().iter().find(|one| one.external_name() == path.strip_prefix('/'))?;
-    let after = new.volumes().iter().find(|one| one.container_path == before.container_path)?;
+    let before = old.volumes().iter().find(|volume| volume.external_name() == path.strip_prefix('/'))?;
+    let after = new.volumes().iter().find(|volume| volume.container_path == before.container_path)?;
     after.external_name().filter(|name| name.contains('/')).map(str::to_owned)
 }
 

@@ -77,10 +77,10 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
 pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
     let Clients { marathon, master, .. } = clients;
     Box::pin(delete_workloads(clients, name, &removal.deleted)).await?;
-    for one in &removal.stopped {
-        stop(marathon, one).await.with_context(|| format!("failed to stop {}", one.key))?;
+    for app in &removal.stopped {
+        stop(marathon, app).await.with_context(|| format!("failed to stop {}", app.key))?;
     }
-    watch::stopped(marathon, name, removal.stopped.iter().map(|one| one.key.id.as_str()).collect()).await?;
+    watch::stopped(marathon, name, removal.stopped.iter().map(|app| app.key.id.as_str()).collect()).await?;
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
         if master.remove_network(&key.id).await.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
@@ -92,8 +92,8 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
                 .with_context(|| format!("failed to delete {key}"))?;
         }
     }
-    for one in &removal.volumes {
-        retry(async || volume::named::move_to_trash(master, &one.agent_id, &one.path).await).await?;
+    for placed in &removal.volumes {
+        retry(async || volume::named::move_to_trash(master, &placed.agent_id, &placed.path).await).await?;
     }
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));

@@ -97,7 +97,7 @@ impl<'a> Feed<'a> {
             apps,
             unfinished: deployments
                 .into_iter()
-                .flat_map(|one| one.current_actions)
+                .flat_map(|deployment| deployment.current_actions)
                 .filter_map(|action| action.app.or(action.pod))
                 .collect(),
         })
@@ -113,8 +113,10 @@ pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str
     while !open.is_empty() {
         let running = feed.next().await?.unfinished;
         open.retain(|id| running.iter().any(|other| other == id));
-        for app in open.iter().filter(|_| began.elapsed() > QUIET_TIME) {
-            notes.print(app, "progress", "stopping its instances".to_owned());
+        if began.elapsed() > QUIET_TIME {
+            for app in &open {
+                notes.print(app, "progress", "stopping its instances".to_owned());
+            }
         }
         if !open.is_empty() && explained.elapsed() > EXPLAIN_INTERVAL {
             Box::pin(notes.explain_stop(marathon, &open)).await;
@@ -230,11 +232,9 @@ impl Target {
         if self.failures.len() >= MAX_FAILURES && !is_update && !self.is_tolerated() {
             return Verdict::Failed(format!("its instances keep failing{cause}"));
         }
-        if let Some(lost) = app
-            .tasks
-            .iter()
-            .find(|task| task.state == "TASK_UNREACHABLE")
-            .filter(|_| !is_complete && progress.state != "waiting")
+        if !is_complete
+            && progress.state != "waiting"
+            && let Some(lost) = app.tasks.iter().find(|task| task.state == "TASK_UNREACHABLE")
         {
             if self.has_stalled(MAX_STALL) {
                 return Verdict::Failed(format!("its agent {} is unreachable", lost.host));
@@ -285,9 +285,10 @@ impl Notes {
             ));
         }
         if let Some(failure) = app.failure_since(&target.since) {
-            let text = match failure.is_pull() {
-                true => format!("the pull failed on {}: {}", failure.host, failure.message),
-                false => format!("an instance failed: {failure}"),
+            let text = if failure.is_pull() {
+                format!("the pull failed on {}: {}", failure.host, failure.message)
+            } else {
+                format!("an instance failed: {failure}")
             };
             self.print(&app.id, "failure", text);
             if target.is_early && app.progress.rolled_back.is_none() {
@@ -329,7 +330,7 @@ impl Notes {
         let waits = details.apps.iter().any(|row| row.waiting > 0 && row.state != "delayed");
         if let Some(pull) = pull {
             self.print(id, "pull", pull);
-        } else if let Some(why) = details.explanation.filter(|_| waits) {
+        } else if waits && let Some(why) = details.explanation {
             self.print(id, "reason", format!("{}; `tepui app explain {id}` says more", why.headline));
         }
     }
@@ -398,7 +399,9 @@ pub(crate) async fn apps(
         for (id, target) in &mut targets {
             let Some(&app) = by_id.get(id) else {
                 // The rollback of a deployment deletes its new apps. Its cause is reported when it has finished.
-                errors.extend((!is_rolling_back).then(|| format!("{id}: it was deleted meanwhile")));
+                if !is_rolling_back {
+                    errors.push(format!("{id}: it was deleted meanwhile"));
+                }
                 continue;
             };
             let is_blocking = needed.contains(id)

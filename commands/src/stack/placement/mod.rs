@@ -128,8 +128,8 @@ impl Placed {
     pub fn unpin_changed(&self, stack: &mut Stack, changes: &[Vec<FieldChange>]) -> bool {
         let is_replaced = |index: usize| changes[index].iter().any(|change| change.field != "instances");
         let pins: Vec<_> = self.needless_pins.iter().filter(|(index, _)| is_replaced(*index)).collect();
-        for (index, own) in &pins {
-            copy_constraints(own, &mut stack.objects[*index].definition);
+        for (index, unpinned) in &pins {
+            copy_constraints(unpinned, &mut stack.objects[*index].definition);
         }
         !pins.is_empty()
     }
@@ -151,9 +151,10 @@ impl<'a> Cluster<'a> {
     /// The host with the data that a service has written to a host path.
     fn host_with_data(self, object: &Object) -> Option<&'a str> {
         let deployed = self.snapshot.find(object).map(|deployed| &deployed.definition);
-        let of_deployed = deployed.filter(|one| one.writes_to_host()).and_then(Definition::pinned_host);
+        let deployed_host =
+            deployed.filter(|definition| definition.writes_to_host()).and_then(Definition::pinned_host);
         let mut written = object.definition.written_host_paths();
-        written.find_map(|path| of_deployed.or(self.hosts.last_host_of(path)))
+        written.find_map(|path| deployed_host.or(self.hosts.last_host_of(path)))
     }
 
     fn host_of(self, object: &Object) -> Option<&'a str> {
@@ -169,11 +170,15 @@ impl<'a> Cluster<'a> {
         let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
         let paths: Vec<String> = users().flat_map(|object| object.definition.named_volumes()).collect();
         let holders = paths.iter().flat_map(|path| map.copies(path)).map(|copy| copy.host.as_str());
-        let own = users()
+        let user_hosts = users()
             .filter_map(|object| self.host_of(object))
             .chain(self.hosts.kept.values().map(String::as_str));
         let find = |host: &str| self.agents.iter().find(|state| state.agent.hostname == host);
-        own.filter_map(find).chain(holders.filter_map(find)).next().map(|state| state.agent.hostname.as_str())
+        user_hosts
+            .filter_map(find)
+            .chain(holders.filter_map(find))
+            .next()
+            .map(|state| state.agent.hostname.as_str())
     }
 }
 
@@ -183,11 +188,12 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
     let sets = stack.placement_sets.clone();
     let users = stack.host_users.clone();
     let uses_host = |set: &PlacementSet| set.members.iter().any(|member| users.contains(member));
-    let own = || sets.iter().filter(|set| uses_host(set));
-    let paths = own().flat_map(|set| &set.members).flat_map(|member| host_paths(&stack.objects[*member]));
+    let host_sets = || sets.iter().filter(|set| uses_host(set));
+    let paths =
+        host_sets().flat_map(|set| &set.members).flat_map(|member| host_paths(&stack.objects[*member]));
     let at_home = (
         paths.map(str::to_owned).collect(),
-        [own().map(|set| set.cpus).sum(), own().map(|set| set.mem).sum()],
+        [host_sets().map(|set| set.cpus).sum(), host_sets().map(|set| set.mem).sum()],
     );
     let map = records.to_map();
     let home = cluster.find_home(stack, &map);
@@ -224,21 +230,26 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
         let written = demand.members.iter().flat_map(|member| member.definition.written_host_paths());
         placed.hosts.extend(written.map(|path| (path.to_owned(), host.clone())));
         if state.volumes.is_none() {
-            let has_data =
-                !set.volumes.is_empty() || demand.members.iter().any(|one| one.definition.writes_to_host());
+            let has_data = !set.volumes.is_empty()
+                || demand.members.iter().any(|member| member.definition.writes_to_host());
             let what = if has_data { "has its data" } else { "is its host" };
             findings.notes.push(set.location.problem(format!("{host}, which {what}, is unreachable")));
-        }
-        for volume in set.volumes.iter().filter(|_| state.volumes.is_some()) {
-            let replaces: Vec<_> = given_up.iter().filter(|copy| copy.path == volume.path).cloned().collect();
-            if !state.has_volume(&volume.path) || !replaces.is_empty() {
-                placed.volumes.push(PlacedVolume { replaces, ..PlacedVolume::new(&volume.path, state) });
+        } else {
+            for volume in &set.volumes {
+                let replaces: Vec<_> =
+                    given_up.iter().filter(|copy| copy.path == volume.path).cloned().collect();
+                if !state.has_volume(&volume.path) || !replaces.is_empty() {
+                    placed.volumes.push(PlacedVolume { replaces, ..PlacedVolume::new(&volume.path, state) });
+                }
             }
         }
-        let own = set.members.iter().map(|member| (*member, stack.objects[*member].definition.clone()));
-        let own: Vec<_> = own.filter(|_| !needs_pin).collect();
+        let unpinned = if needs_pin {
+            Vec::new()
+        } else {
+            set.members.iter().map(|member| (*member, stack.objects[*member].definition.clone())).collect()
+        };
         stack.pin(index, host);
-        for (member, constraints) in own {
+        for (member, constraints) in unpinned {
             if cluster.deployed_pin(&stack.objects[member]) == Some(host) {
                 placed.needless_pins.push((member, constraints));
             } else {
@@ -296,7 +307,7 @@ impl<'a> Placer<'a> {
         if let Some(volume) = new.iter().find(|volume| volume.external) {
             return Err(PlacementError::MissingExternal(volume.path.clone()));
         }
-        let away = pinned.filter(|_| home.is_none() && found.is_none()).or(unlisted);
+        let away = if home.is_none() && found.is_none() { pinned.or(unlisted) } else { unlisted };
         if let (Some(volume), Some(host), false) = (new.first(), away, self.force) {
             return Err(PlacementError::Unreachable { volume: volume.path.clone(), host: host.to_owned() });
         }
@@ -323,8 +334,8 @@ impl<'a> Placer<'a> {
             {
                 let former = self.agents.iter().find(|state| state.agent.hostname == before);
                 // A host that has the volumes under another name was renamed.
-                let is_renamed =
-                    former.is_none() && demand.set.volumes.iter().any(|one| state.has_volume(&one.path));
+                let is_renamed = former.is_none()
+                    && demand.set.volumes.iter().any(|volume| state.has_volume(&volume.path));
                 let is_moved_by_file =
                     !Agent { hostname: before.to_owned(), ..former.unwrap_or(state).agent.clone() }
                         .meets_all(&demand.set.constraints);
@@ -370,10 +381,11 @@ impl<'a> Placer<'a> {
             wanted
                 .mounts
                 .extend(replica_volumes::in_use(member, &self.map).into_iter().map(|path| (path, false)));
-            // Likewise for the project files that it has changed.
-            let own = member.definition.path().to_string();
-            let is_changed =
-                |path: &String| self.map.copies(path).iter().any(|copy| copy.workloads.contains(&own));
+            // They must also be where the member has changed project files.
+            let member_path = member.definition.path().to_string();
+            let is_changed = |path: &String| {
+                self.map.copies(path).iter().any(|copy| copy.workloads.contains(&member_path))
+            };
             wanted.mounts.extend(
                 member
                     .definition
@@ -435,13 +447,14 @@ impl<'a> Placer<'a> {
             let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);
             let has = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
             let exists = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
-            let own = || demand.members.iter().flat_map(|member| host_paths(member));
-            let shared = || all_paths.iter().map(String::as_str).filter(|_| demand.uses_host);
+            let member_paths = || demand.members.iter().flat_map(|member| host_paths(member));
+            let shared_paths = if demand.uses_host { all_paths.as_slice() } else { &[] };
+            let shared = || shared_paths.iter().map(String::as_str);
             let order = [
-                own().filter(has).count(),
+                member_paths().filter(has).count(),
                 usize::from(demand.uses_host && self.home == Some(state.agent.hostname.as_str())),
                 shared().filter(has).count(),
-                own().filter(exists).count(),
+                member_paths().filter(exists).count(),
                 shared().filter(exists).count(),
                 usize::from(demand.mounted.iter().any(|path| state.has_volume(path))),
                 usize::from(has_room),

@@ -17,7 +17,9 @@ fn records(agents: &[AgentState]) -> Records {
     let mut records = Records::default();
     for state in agents {
         let host = &state.agent.hostname;
-        records.list.unlisted.extend(state.volumes.is_none().then(|| (host.clone(), host.clone())));
+        if state.volumes.is_none() {
+            records.list.unlisted.insert(host.clone(), host.clone());
+        }
         for path in state.volumes.iter().flatten().cloned() {
             let record =
                 VolumeRecord { path, agent_id: host.clone(), host: host.clone(), ..VolumeRecord::default() };
