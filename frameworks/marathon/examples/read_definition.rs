@@ -37,9 +37,10 @@ fn answer(body: &[u8], is_group: bool) -> Result<Value, Refusal> {
     let cluster = Cluster { role: "*".to_owned(), ..Cluster::default() };
     let mut state = State::new(Settings::default(), 1);
     let (view, body) = (state.view(), read_body(body)?);
-    let change = match is_group {
-        true => create_group(&view, &cluster, None, &body)?,
-        false => create_app(&view, &cluster, &body)?,
+    let change = if is_group {
+        create_group(&view, &cluster, None, &body)?
+    } else {
+        create_app(&view, &cluster, &body)?
     };
     let (now, mut out) = (Moment::ZERO, Vec::new());
     state.step(now, Event::Request(1, Request::Change(change)), &mut out);

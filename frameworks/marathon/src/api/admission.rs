@@ -82,7 +82,7 @@ impl Admission<'_> {
         let restrictions = self.grants.restrictions_at(&Path::of(id.as_str()));
         restrictions.and_then(|restrictions| restrictions.policy.role.clone()).or_else(|| {
             let group =
-                id.top().filter(|top| self.view.groups.get(top).is_some_and(|one| one.enforce_role))?;
+                id.top().filter(|top| self.view.groups.get(top).is_some_and(|group| group.enforce_role))?;
             let role = group.as_str().trim_start_matches('/');
             (self.quotas.contains_key(role) && !is_admin(self.rights)).then(|| role.to_owned())
         })
@@ -105,7 +105,10 @@ impl Admission<'_> {
         let resident = self.view.run_spec(id).map(|(_, goal)| &goal.spec).filter(|spec| spec.is_resident());
         if let Some(role) = resident.map(|spec| self.view.settings.role_of(spec))
             && *role != required
-            && self.grants.restrictions_at(&Path::of(id.as_str())).is_some_and(|it| it.policy.role.is_some())
+            && self
+                .grants
+                .restrictions_at(&Path::of(id.as_str()))
+                .is_some_and(|restrictions| restrictions.policy.role.is_some())
         {
             let why = format!(
                 "{id} must run in the role {required}, but its volumes are reserved for {role}. An admin of the cluster \
@@ -180,7 +183,7 @@ pub fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec
     // The master never sees the checks that Marathon runs. With `port` they go to that port of the agent's host.
     let own_checks = spec.health_checks.iter().filter(|check| !spec.is_checked_by_agent(check));
     for port in own_checks.filter_map(|check| check.port) {
-        if spec.host_ports().all(|own| own != PortRequest::Fixed(port)) {
+        if spec.host_ports().all(|requested| requested != PortRequest::Fixed(port)) {
             let what = format_args!("a health check has the host's port {port} instead of a portIndex");
             restrictions.require(Rule::AgentLoopback, what)?;
         }

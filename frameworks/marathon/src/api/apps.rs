@@ -102,9 +102,10 @@ impl Api {
         for id in apps {
             let Some((_, goal)) = view.run_spec(id) else { continue };
             // The stored definition, since a change may name a few fields only.
-            let values = match goal.spec.is_pod() {
-                true => ignored_pod_values(&view.pod_json(id, goal), &self.cluster),
-                false => ignored_values(&view.goal_json(id, goal), &self.cluster),
+            let values = if goal.spec.is_pod() {
+                ignored_pod_values(&view.pod_json(id, goal), &self.cluster)
+            } else {
+                ignored_values(&view.goal_json(id, goal), &self.cluster)
             };
             let with_id = |value| if apps.len() == 1 { value } else { format!("{id}: {value}") };
             ignored.extend(values.into_iter().map(with_id));
@@ -180,7 +181,9 @@ impl ApiRequest {
     /// The response for one app. The CLI and the console get the volumes of terminated tasks from the overview, and
     /// would mistake these tasks for instances, so they are omitted for them.
     pub(super) fn one_app(&self, mut app: Value) -> Response {
-        if let Some(Value::Array(tasks)) = app.get_mut("tasks").filter(|_| self.treats_pods_as_apps()) {
+        if self.treats_pods_as_apps()
+            && let Some(Value::Array(tasks)) = app.get_mut("tasks")
+        {
             tasks.retain(|task| task.get("stagedAt").is_some());
         }
         ok(&json!({"app": app}))
@@ -237,10 +240,13 @@ impl ApiRequest {
 
     /// The response with a version's definition. On request it has the version's images, which it keeps if sent back.
     pub(super) fn past_version(&self, id: &PathId, version: Version, mut definition: Value) -> Response {
-        let past =
-            self.view().past_app(id, version).filter(|_| self.parameters.embed(Embed::default()).images);
-        if let Some(images) = past.map(|(spec, _)| spec.resolved_images()).filter(|all| !all.is_empty()) {
-            definition[RESOLVED_FIELD] = json!(images);
+        if let Some((spec, _)) = self.view().past_app(id, version)
+            && self.parameters.embed(Embed::default()).images
+        {
+            let images = spec.resolved_images();
+            if !images.is_empty() {
+                definition[RESOLVED_FIELD] = json!(images);
+            }
         }
         ok(&definition)
     }

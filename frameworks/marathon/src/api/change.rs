@@ -30,7 +30,8 @@ fn seen(view: &View, id: &PathId) -> Option<Version> {
     view.run_spec(id).map(|(_, goal)| goal.version)
 }
 
-fn one(view: &View, id: &PathId, mut target: Option<Target>) -> Change {
+/// A change of a single app or pod. Without a `target` it is deleted.
+fn single_change(view: &View, id: &PathId, mut target: Option<Target>) -> Change {
     target.iter_mut().for_each(|target| pins::inherit(view, id, &mut target.spec));
     let change = AppChange { seen: seen(view, id), target };
     Change { apps: [(id.clone(), change)].into(), ..Change::default() }
@@ -43,7 +44,7 @@ pub fn create_app(view: &View, cluster: &Cluster, body: &Value) -> Result<Change
     if view.app(&id).is_some() {
         return Err(Refusal::new(409, format!("An app with id [{id}] already exists.")));
     }
-    Ok(one(view, &id, target(definition)))
+    Ok(single_change(view, &id, target(definition)))
 }
 
 /// `PUT` and `PATCH /v2/apps/{id}`.
@@ -58,11 +59,11 @@ pub fn update_app(
         if !update.create {
             return Err(Refusal::no_app(id, None));
         }
-        return Ok(one(view, id, target(read_named(body, id, cluster)?)));
+        return Ok(single_change(view, id, target(read_named(body, id, cluster)?)));
     };
     if let Some(version) = requested_version(body, goal.version)? {
         let (spec, count) = view.past_app(id, version).ok_or_else(|| Refusal::no_app(id, Some(version)))?;
-        return Ok(one(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
+        return Ok(single_change(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
     }
     let mut definition = match (view.goal_json(id, goal), body) {
         (Value::Object(mut old), Value::Object(new)) => {
@@ -80,7 +81,7 @@ pub fn update_app(
     {
         definition.spec.pins = goal.spec.pins.clone();
     }
-    Ok(one(view, id, target(definition)))
+    Ok(single_change(view, id, target(definition)))
 }
 
 /// Reads an app whose path comes from the URL. Marathon: relative paths begin at the root, as in a POST.
@@ -128,8 +129,9 @@ pub fn update_apps(view: &View, cluster: &Cluster, body: &Value, update: Update)
         if change.apps.contains_key(&id) {
             return Err(Refusal::rule(&format!("({i})/id"), format!("{id} is listed twice")));
         }
-        let one = update_listed_app(view, cluster, &id, app, update).map_err(|refusal| refusal.in_item(i))?;
-        change.apps.extend(one.apps);
+        let app_change =
+            update_listed_app(view, cluster, &id, app, update).map_err(|refusal| refusal.in_item(i))?;
+        change.apps.extend(app_change.apps);
     }
     Ok(change)
 }
@@ -142,9 +144,10 @@ pub(super) fn update_listed_app(
     app: &Value,
     update: Update,
 ) -> Result<Change, Refusal> {
-    match update.partial && view.app(id).is_none() {
-        true => update_app(view, cluster, id, &without_default_port(app), update),
-        false => update_app(view, cluster, id, app, update),
+    if update.partial && view.app(id).is_none() {
+        update_app(view, cluster, id, &without_default_port(app), update)
+    } else {
+        update_app(view, cluster, id, app, update)
     }
 }
 
@@ -153,7 +156,7 @@ fn without_default_port(app: &Value) -> Value {
     let mut app = app.clone();
     let names = ["ports", "portDefinitions", "healthChecks", "readinessChecks"];
     let needs_ports = names.iter().any(|name| merge::is_given(app.get(*name)));
-    if let Some(fields) = app.as_object_mut().filter(|_| !needs_ports) {
+    if !needs_ports && let Some(fields) = app.as_object_mut() {
         fields.insert("portDefinitions".to_owned(), Value::Array(Vec::new()));
     }
     app
@@ -162,7 +165,7 @@ fn without_default_port(app: &Value) -> Value {
 /// `DELETE /v2/apps/{id}`.
 pub fn delete_app(view: &View, id: &PathId) -> Result<Change, Refusal> {
     view.app(id).ok_or_else(|| Refusal::no_app(id, None))?;
-    Ok(one(view, id, None))
+    Ok(single_change(view, id, None))
 }
 
 /// `POST /v2/apps/{id}/restart`.
@@ -172,7 +175,7 @@ pub fn restart_app(view: &View, id: &PathId) -> Result<Change, Refusal> {
 }
 
 fn restart(view: &View, id: &PathId, goal: &Goal) -> Change {
-    one(view, id, Some(Target { spec: (*goal.spec).clone(), count: goal.count, restart: true }))
+    single_change(view, id, Some(Target { spec: (*goal.spec).clone(), count: goal.count, restart: true }))
 }
 
 /// `POST /v2/pods`.
@@ -182,7 +185,7 @@ pub fn create_pod(view: &View, cluster: &Cluster, body: &Value) -> Result<Change
     if view.pod(&id).is_some() {
         return Err(Refusal::new(409, format!("A pod with id [{id}] already exists.")));
     }
-    Ok(one(view, &id, target(definition)))
+    Ok(single_change(view, &id, target(definition)))
 }
 
 /// `PUT /v2/pods/{id}`. Marathon: the new definition replaces the old one as a whole, and a missing pod is created.
@@ -207,7 +210,7 @@ pub fn update_pod(view: &View, cluster: &Cluster, id: &PathId, body: &Value) -> 
             definition = plain;
         }
     }
-    Ok(one(view, id, target(definition)))
+    Ok(single_change(view, id, target(definition)))
 }
 
 /// `DELETE /v2/deployments/{id}` as a change, for its checks only: the logic rolls the deployment back itself.
@@ -216,7 +219,7 @@ pub fn rollback(view: &View, deployment: &DeploymentId) -> Change {
     for id in view.deployments.get(deployment).into_iter().flat_map(|deployment| deployment.apps.iter()) {
         let Some(rollout) = view.apps.get(id).and_then(|app| app.record.rollout.as_ref()) else { continue };
         let target = |goal: &Goal| Target { spec: (*goal.spec).clone(), count: goal.count, restart: false };
-        change.apps.extend(one(view, id, rollout.goal_before().map(target)).apps);
+        change.apps.extend(single_change(view, id, rollout.goal_before().map(target)).apps);
         // With this setting the logic keeps `enforceRole`, which is all that is checked of groups.
         if !view.settings.new_groups_enforce_role {
             change.groups.extend(rollout.groups.clone());
@@ -235,13 +238,13 @@ pub fn adjust_pod(view: &View, id: &PathId, body: &Value) -> Result<Change, Refu
         None => (goal.spec.clone(), goal.count),
     };
     let count = instances.unwrap_or(count);
-    Ok(one(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })))
+    Ok(single_change(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })))
 }
 
 /// `DELETE /v2/pods/{id}`.
 pub fn delete_pod(view: &View, id: &PathId) -> Result<Change, Refusal> {
     view.pod(id).ok_or_else(|| Refusal::no_pod(id, None))?;
-    Ok(one(view, id, None))
+    Ok(single_change(view, id, None))
 }
 
 /// `POST /v2/pods/{id}::restart`.

@@ -56,8 +56,8 @@ impl Api {
         if request.is_dry_run() {
             // The master's objection is only a text, so the app is found by asking for each one.
             for (id, claims) in added {
-                let one = AppClaims::from([(id.clone(), claims)]);
-                if let Some(why) = client.refusal(&one).await {
+                let app_claims = AppClaims::from([(id.clone(), claims)]);
+                if let Some(why) = client.refusal(&app_claims).await {
                     return Err(Refusal::rule("/", why).about(&id));
                 }
             }

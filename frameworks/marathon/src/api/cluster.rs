@@ -28,10 +28,12 @@ impl Api {
     pub(super) fn info(&self, request: &ApiRequest) -> Response {
         let Config { service, settings, default_network, .. } = &self.config;
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (own, problem) = (self.context.leadership.own_address(), request.leader.event_loop.problem());
+        let local_address = self.context.leadership.own_address();
+        let problem = request.leader.event_loop.problem();
         // Marathon reports one port for HTTP and one for HTTPS.
-        let port =
-            |scheme: &str| own.filter(|_| self.config.service.scheme() == scheme).map(|own| own.address.port);
+        let port = |scheme: &str| {
+            if service.scheme() == scheme { local_address.map(|local| local.address.port) } else { None }
+        };
         let marathon_config = json!({
             "checkpoint": true,
             "default_network_name": default_network,
@@ -41,7 +43,7 @@ impl Api {
             "features": problem.iter().collect::<Vec<_>>(),
             "framework_name": service.framework_name,
             "ha": service.zk.is_some(),
-            "hostname": own.map(|own| &own.hostname),
+            "hostname": local_address.map(|local| &local.hostname),
             "local_port_min": settings.service_ports.start(),
             "local_port_max": u32::from(*settings.service_ports.end()) + 1,
             "master": service.master.to_string(),

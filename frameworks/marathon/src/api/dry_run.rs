@@ -76,10 +76,11 @@ impl DryRun {
     pub(super) fn of_app(&self, before: &View, now: Moment, id: &PathId, mut ignored: Vec<String>) -> Value {
         let old = before.run_spec(id).map(|(_, goal)| goal);
         let new = self.after.run_spec(id).map(|(_, goal)| goal);
-        let warning =
-            |one: &VolumeRow| format!("the volume {} on {} would be destroyed", one.persistence_id, one.host);
+        let warning = |volume: &VolumeRow| {
+            format!("the volume {} on {} would be destroyed", volume.persistence_id, volume.host)
+        };
         if old.is_none() {
-            ignored.extend(before.volumes(id).into_iter().map(|one| warning(&one)));
+            ignored.extend(before.volumes(id).into_iter().map(|volume| warning(&volume)));
         }
         json!({
             "changes": new.map_or_else(Vec::new, |new| goal_changes(old, new)),
@@ -107,10 +108,10 @@ impl Api {
         route: &Route,
     ) -> Result<Option<Response>, Refusal> {
         if !request.is_dry_run() {
-            return match request.parameters.all("dryRun").all(|value| value.eq_ignore_ascii_case("false")) {
-                true => Ok(None),
-                false => Err(Refusal::new(400, "dryRun must be true or false; nothing was changed")),
-            };
+            if request.parameters.all("dryRun").all(|value| value.eq_ignore_ascii_case("false")) {
+                return Ok(None);
+            }
+            return Err(Refusal::new(400, "dryRun must be true or false; nothing was changed"));
         }
         let view = request.view();
         let change = match (method, route) {

@@ -63,7 +63,7 @@ fn filter(parameters: &Parameters) -> impl Fn(&str) -> bool + Send + use<> {
     let wanted = if parameters.all("plan-format").any(|format| format == LIGHT) { LIGHT } else { FULL };
     move |key| {
         let (name, format) = key.split_once(' ').unwrap_or((key, wanted));
-        let is_named = || types.iter().any(|one| one == name);
+        let is_named = || types.iter().any(|event_type| event_type == name);
         format == wanted && (types.is_empty() && !name.starts_with(OPTIONAL_PREFIX) || is_named())
     }
 }
@@ -129,8 +129,8 @@ impl ApiRequest {
 
 /// The changed group, or the group of the first changed app.
 pub(super) fn group_of(change: &Change) -> PathId {
-    let of_app = || change.apps.keys().next()?.parent();
-    change.whole_group.clone().or_else(of_app).unwrap_or_else(PathId::root)
+    let app_group = || change.apps.keys().next()?.parent();
+    change.whole_group.clone().or_else(app_group).unwrap_or_else(PathId::root)
 }
 
 #[cfg(test)]

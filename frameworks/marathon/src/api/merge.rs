@@ -91,7 +91,9 @@ fn merged(mut old: Fields, new: &Fields) -> Fields {
     }
     replaced.iter().for_each(|key| drop(old.remove(*key)));
     // A number without labels was set by the user. With labels it may have been copied from a response.
-    if let Some(Value::Object(labels)) = old.get_mut("labels").filter(|_| given("instances").is_some()) {
+    if given("instances").is_some()
+        && let Some(Value::Object(labels)) = old.get_mut("labels")
+    {
         labels.remove(INSTANCES_LABEL);
     }
     old.extend(

@@ -72,7 +72,7 @@ impl Api {
         let mut lookups = super::pins::lookups(view, &mut change, request.parameters.is_set("pull", false))?;
         self.admit(request, &mut change).await?;
         // Agents resolve names with the credentials of the app's path.
-        lookups.retain(|one| request.require(Action::EditApp, &one.order.app).is_ok());
+        lookups.retain(|lookup| request.require(Action::EditApp, &lookup.order.app).is_ok());
         Box::pin(request.pin_images(view, &lookups, &mut change)).await?;
         if !lookups.is_empty() {
             // A new digest makes a change of what was none.

@@ -41,9 +41,10 @@ impl Api {
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
         let (framework, gateway) = (&self.config.service.framework_name, self.config.gateway.get().copied());
-        let known = match vip_ports(&goal.spec, framework).is_empty() {
-            true => VirtualAddresses::default(),
-            false => self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default(),
+        let known = if vip_ports(&goal.spec, framework).is_empty() {
+            VirtualAddresses::default()
+        } else {
+            self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default()
         };
         let mut answer = addresses(&goal.spec, framework, gateway, &known);
         mark_lost_addresses(&view, &id, &mut answer["addresses"]);
@@ -69,7 +70,9 @@ impl ApiRequest {
             };
         }
         let mut body = json!(overview);
-        if let Some(id) = id.filter(|_| overview.details.is_some()) {
+        if overview.details.is_some()
+            && let Some(id) = id
+        {
             body["waits_for_quota_or_volumes"] = self.view().waits_for_quota_or_volumes(self.now, &id).into();
         }
         ok(&body)

@@ -68,9 +68,10 @@ impl ApiRequest {
         let mut refusal = ApiError::from(denied);
         // The user probably omitted the team's path.
         if let (Some(name), None) = (id.segments().next(), id.top())
-            && let Some(own) = editable_paths(&self.rights).first()
+            && let Some(editable_path) = editable_paths(&self.rights).first()
         {
-            refusal.message = format!("{}; ids that you may edit look like {own}/{name}", refusal.message);
+            refusal.message =
+                format!("{}; ids that you may edit look like {editable_path}/{name}", refusal.message);
         }
         Err(Refusal::from(refusal).about(id))
     }
@@ -97,8 +98,10 @@ impl ApiRequest {
             Request::AdoptVolumes(adoption) => {
                 // The volumes may have been restored to a third app before.
                 let whole = self.leader.event_loop.view();
-                let owners =
-                    whole.reservations.iter().filter(|(id, one)| one.record.label(id) == adoption.label);
+                let owners = whole
+                    .reservations
+                    .iter()
+                    .filter(|(id, reservation)| reservation.record.label(id) == adoption.label);
                 let mut apps = owners.map(|(id, _)| &id.app).chain([&adoption.app, &adoption.label.app]);
                 apps.try_for_each(|app| self.require(EditApp, app))
             }

@@ -59,24 +59,29 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
                     || target.count == Count::Number(0) && has_name(&goal.spec)
             });
             let force = (is_pull || image.force && !is_scaled) && is_tag(&image.name) && spec.pins_images();
-            let current =
-                spec.pins.images.get(&image.name).filter(|_| !spec.lacks_digest(&image.name)).cloned();
+            let current = if spec.lacks_digest(&image.name) {
+                None
+            } else {
+                spec.pins.images.get(&image.name).cloned()
+            };
             if !force && (current.is_some() || !replaces || is_scaled) {
                 continue;
             }
             model::cluster_images::check_use(&image.name, &id.to_string())
                 .map_err(|why| Refusal::new(422, why.to_string()).about(id))?;
-            let started = || view.instances_of(id).map(|(_, one)| one).filter(|one| one.has_started());
-            let is_running = started().any(|one| has_name(&one.spec));
-            let hosts = started().filter(|one| !is_running || has_name(&one.spec)).take(MAX_AGENTS);
+            let started = || {
+                view.instances_of(id).map(|(_, instance)| instance).filter(|instance| instance.has_started())
+            };
+            let is_running = started().any(|instance| has_name(&instance.spec));
+            let hosts = started().filter(|instance| !is_running || has_name(&instance.spec)).take(MAX_AGENTS);
             let order = PullOrder {
                 app: id.clone(),
                 config: goal.map(|goal| goal.config).unwrap_or_default(),
-                agents: hosts.map(|one| one.record.agent.id.clone()).collect(),
+                agents: hosts.map(|instance| instance.record.agent.id.clone()).collect(),
                 image: WantedImage { force, ..image },
             };
-            let is_running =
-                is_running && goal.is_some_and(|goal| goal.spec.images().any(|it| it == order.image.name));
+            let is_running = is_running
+                && goal.is_some_and(|goal| goal.spec.images().any(|name| name == order.image.name));
             lookups.push(Lookup { order, current, is_running, is_pull, replaces });
         }
     }
@@ -93,7 +98,7 @@ impl Lookup {
         let Some(target) = change.apps.get_mut(id).and_then(|app| app.target.as_mut()) else { return Ok(()) };
         if self.replaces || choice.is_moved {
             // Without a digest, the agents' forced pulls fail in the same way, and the old instances stay.
-            let image = choice.image.filter(|_| !choice.is_refused);
+            let image = if choice.is_refused { None } else { choice.image };
             target.spec.set_image(wanted.name.clone(), image.unwrap_or_default());
         }
         Ok(())
@@ -116,13 +121,21 @@ fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
     let Some(docker) = spec.docker() else { return BTreeSet::new() };
     let stack = spec.labels.get(STACK_LABEL).map_or("", String::as_str);
     // The translation of a Compose service has dealt with them.
-    if docker.parameters.iter().any(|one| model::services::searches_stack(stack, &one.key, &one.value)) {
+    if docker
+        .parameters
+        .iter()
+        .any(|parameter| model::services::searches_stack(stack, &parameter.key, &parameter.value))
+    {
         return BTreeSet::new();
     }
-    let volumes = spec.container.iter().flat_map(|it| &it.volumes).map(|it| it.container_path.as_str());
-    let by_parameter = docker.parameters.iter().filter_map(|one| match one.key.as_str() {
-        "tmpfs" => one.value.split(':').next(),
-        "volume" => one.value.split(':').nth(1),
+    let volumes = spec
+        .container
+        .iter()
+        .flat_map(|container| &container.volumes)
+        .map(|volume| volume.container_path.as_str());
+    let by_parameter = docker.parameters.iter().filter_map(|parameter| match parameter.key.as_str() {
+        "tmpfs" => parameter.value.split(':').next(),
+        "volume" => parameter.value.split(':').nth(1),
         _ => None,
     });
     let mounts: Vec<&str> = volumes.chain(by_parameter).collect();

@@ -22,7 +22,10 @@ impl Api {
         method: &str,
         route: &Route,
     ) -> Option<Result<Response, Refusal>> {
-        let id = route.app().filter(|_| request.treats_pods_as_apps())?;
+        if !request.treats_pods_as_apps() {
+            return None;
+        }
+        let id = route.app()?;
         request.view().pod(id)?;
         Some(match (method, route) {
             ("GET", Route::App(_)) => Ok(request.show_as_app(id)),

@@ -75,10 +75,11 @@ impl AgentState {
         let mut free = read_resources([&agent["unreserved_resources_full"]]);
         free.subtract_up_to(&used);
         let by_role = agent["reserved_resources_full"].as_object();
+        let is_active = agent["active"] == true;
         Some(AgentState {
             host: agent["hostname"].as_str()?.to_owned(),
             is_deactivated: agent["deactivated"] == true,
-            problem: agent["problem"].as_str().filter(|_| agent["active"] == true).map(str::to_owned),
+            problem: if is_active { agent["problem"].as_str().map(str::to_owned) } else { None },
             free,
             used,
             reserved: read_resources(by_role.into_iter().flat_map(|roles| roles.values())),
@@ -106,8 +107,9 @@ impl AgentState {
 }
 
 fn read_resources<'a>(lists: impl IntoIterator<Item = &'a Value>) -> Resources {
-    let read =
-        |one: &Value| Resource::from_wire(&wire::json::from_slice(one.to_string().as_bytes()).ok()?).ok();
+    let read = |resource: &Value| {
+        Resource::from_wire(&wire::json::from_slice(resource.to_string().as_bytes()).ok()?).ok()
+    };
     lists.into_iter().filter_map(Value::as_array).flatten().filter_map(read).collect()
 }
 
@@ -123,8 +125,8 @@ fn kills_first(target: &Target) -> bool {
 /// Why the master can't give an app its secrets, according to its `/secrets`.
 fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String]) -> Option<String> {
     let listed = answer["secrets"].as_array()?;
-    spec.tasks().flat_map(|container| spec.secret_uses(container)).find_map(|one| {
-        let path: SecretPath = one.source.parse().ok()?;
+    spec.tasks().flat_map(|container| spec.secret_uses(container)).find_map(|secret_use| {
+        let path: SecretPath = secret_use.source.parse().ok()?;
         // First, so that the client learns nothing about the secrets of others.
         if let Err(why) = path.check_use(id.as_str()) {
             return Some(why.to_string());
@@ -132,10 +134,10 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
         let find = |path: &SecretPath| listed.iter().find(|secret| secret["path"] == path.as_str());
         match find(&path).or_else(|| find(&path.in_top_level_of(id.as_str())?)) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
-            None if answer["partial"] == true || planned.contains(&one.source) => None,
+            None if answer["partial"] == true || planned.contains(&secret_use.source) => None,
             // As the app names it: a member's plain name is in the team's path.
             None => {
-                let name = if path.folder() == "/" { one.source.as_str() } else { path.as_str() };
+                let name = if path.folder() == "/" { secret_use.source.as_str() } else { path.as_str() };
                 Some(format!("there is no secret {path}; create it with `tepui secret set {name}`"))
             }
         }
@@ -146,7 +148,9 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
 fn may_meet_quota(view: &View, grants: &AccessRecord, change: &Change) -> bool {
     let enforces_role = |group: PathId| match change.groups.get(&group) {
         Some(changed) => changed.as_ref().is_some_and(|group| group.enforce_role),
-        None => view.groups.get(&group).map_or(view.settings.new_groups_enforce_role, |one| one.enforce_role),
+        None => {
+            view.groups.get(&group).map_or(view.settings.new_groups_enforce_role, |group| group.enforce_role)
+        }
     };
     let mut targets = change.apps.iter().filter_map(|(id, app)| Some((id, app.target.as_ref()?)));
     targets.any(|(id, target)| {
@@ -237,7 +241,8 @@ impl Api {
         // Nothing is lost if no instance of the new definition runs.
         change.apps.retain(|app, _| {
             let config = view.run_spec(app).map(|(_, goal)| goal.config);
-            view.instances_of(app).any(|(_, one)| one.has_started() && Some(one.record.config) == config)
+            view.instances_of(app)
+                .any(|(_, instance)| instance.has_started() && Some(instance.record.config) == config)
         });
         Box::pin(self.check_earlier_versions(&view, &change, &Planned::default())).await?;
         self.check_successors(&view, &change, &[]).await
@@ -328,10 +333,11 @@ impl Api {
         grows: bool,
         room: &mut Room,
     ) -> Result<Option<String>, Refusal> {
-        let active = |one: &crate::logic::Reservation| {
-            one.is_usable(spec) && !one.suspended && one.stage > Stage::Requested
+        let active = |reservation: &crate::logic::Reservation| {
+            reservation.is_usable(spec) && !reservation.suspended && reservation.stage > Stage::Requested
         };
-        let reservations: Vec<_> = view.reservations_of(app).filter(|(_, one)| active(one)).collect();
+        let reservations: Vec<_> =
+            view.reservations_of(app).filter(|(_, reservation)| active(reservation)).collect();
         for (id, reservation) in reservations {
             let agent = match room.agents.entry(reservation.agent.id.clone()) {
                 Entry::Occupied(known) => known.into_mut(),

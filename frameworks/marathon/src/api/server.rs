@@ -86,7 +86,7 @@ impl Api {
     ) -> Result<Response, Refusal> {
         let route = Route::read(request.uri().path()).ok_or_else(|| Refusal::new(404, "URI not found"))?;
         // Every process answers these routes itself, leader or not.
-        let own = match route {
+        let local_response = match route {
             Route::Ping => Some(Ok(ping(request.headers()))),
             Route::Metrics => Some(Ok(ok(&metrics::to_json("4.0.0", &self.gauges())))),
             Route::Prometheus => Some(Ok(metrics::prometheus(&self.gauges()))),
@@ -97,7 +97,7 @@ impl Api {
         if route == Route::Audit {
             return Ok(self.context.permissions.show_audit_log(request).await?);
         }
-        if let Some(response) = own {
+        if let Some(response) = local_response {
             self.context.permissions.admit(subject, check).await?;
             return response;
         }

@@ -66,7 +66,7 @@ impl Stack {
         let mut details = Vec::new();
         for (list, definitions) in [("apps", &self.apps), ("pods", &self.pods)] {
             for (i, definition) in definitions.iter().enumerate() {
-                let one = match id_of(definition) {
+                let outcome = match id_of(definition) {
                     None => Err(Refusal::rule("/id", "an id is needed")),
                     Some(id) if change.apps.contains_key(&id) => {
                         Err(Refusal::rule("/id", format!("{id} is listed twice")))
@@ -74,8 +74,8 @@ impl Stack {
                     Some(id) if list == "pods" => update_pod(view, cluster, &id, definition),
                     Some(id) => update_listed_app(view, cluster, &id, definition, update),
                 };
-                match one {
-                    Ok(one) => change.apps.extend(one.apps),
+                match outcome {
+                    Ok(app_change) => change.apps.extend(app_change.apps),
                     Err(refusal) => details.extend(details_below(&format!("/{list}({i})"), &refusal)),
                 }
             }

@@ -50,9 +50,9 @@ impl ApiRequest {
 fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
     let is_own = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
-    let own = changing
+    let stack_apps = changing
         .filter(|id| view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_own(spec))));
-    let unfinished: Vec<&str> = own.map(PathId::as_str).collect();
+    let unfinished: Vec<&str> = stack_apps.map(PathId::as_str).collect();
     let mut hasher = DefaultHasher::new();
     unfinished.hash(&mut hasher);
     let mut changes_in = MAX_WAIT;

@@ -23,10 +23,16 @@ impl Api {
         let listed: Reservations = self.context.master.get(page, MASTER_TIMEOUT).await.unwrap_or_default();
         // Read afterwards, since a record exists before its volume does.
         let view = request.leader.event_loop.view();
-        let records: BTreeMap<String, _> =
-            view.reservations.iter().map(|(id, one)| (one.record.label(id).name(), &one.record)).collect();
+        let records: BTreeMap<String, _> = view
+            .reservations
+            .iter()
+            .map(|(id, reservation)| (reservation.record.label(id).name(), &reservation.record))
+            .collect();
         let problem = |row: &Reservation| {
-            let volume = row.volume.as_ref().filter(|_| row.used_by.is_empty())?;
+            if !row.used_by.is_empty() {
+                return None;
+            }
+            let volume = row.volume.as_ref()?;
             if label(row, FRAMEWORK_LABEL)? != view.framework.as_ref()?.as_str() {
                 return None;
             }

@@ -14,9 +14,10 @@ use crate::logic::{InstanceId, InstanceState, PathId, Request, View};
 /// Whether the response is text. Marathon sends JSON to all clients that accept it.
 fn wants_text(headers: &HeaderMap) -> bool {
     let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let accepted = accepted.split(',').map(|one| one.split(';').next().unwrap_or_default().trim());
+    let accepted =
+        accepted.split(',').map(|media_range| media_range.split(';').next().unwrap_or_default().trim());
     let accepted: Vec<String> = accepted.map(str::to_ascii_lowercase).collect();
-    let takes = |kind: &str| accepted.iter().any(|one| one == kind);
+    let takes = |kind: &str| accepted.iter().any(|media_type| media_type == kind);
     takes("text/plain") && !["application/json", "application/*", "*/*"].iter().any(|kind| takes(kind))
 }
 
@@ -92,7 +93,9 @@ impl ApiRequest {
         view.app(id).ok_or_else(|| Refusal::no_app(id, None))?;
         let host = self.parameters.get("host").filter(|host| !host.is_empty() && *host != "*");
         let running = view.instances_of(id).map(|(id, instance)| (id.clone(), &instance.record.agent));
-        let ended = view.idle_reservations(id).map(|(id, one)| (one.instance_id(id), &one.agent));
+        let ended = view
+            .idle_reservations(id)
+            .map(|(id, reservation)| (reservation.instance_id(id), &reservation.agent));
         let chosen =
             running.chain(ended).filter(|(_, at)| host.is_none_or(|host| at.host.eq_ignore_ascii_case(host)));
         let chosen: Vec<InstanceId> = chosen.map(|(id, _)| id).collect();
@@ -123,7 +126,9 @@ impl ApiRequest {
                 return Err(Refusal::new(400, format!("Invalid task id '{id}'. [not a valid task id]")));
             }
             let is_of_app = |id: &InstanceId| {
-                view.instances.get(id).map_or_else(|| view.app(&id.app).is_some(), |one| !one.spec.is_pod())
+                view.instances
+                    .get(id)
+                    .map_or_else(|| view.app(&id.app).is_some(), |instance| !instance.spec.is_pod())
             };
             chosen.extend(instance_of(&id).filter(is_of_app));
         }
@@ -144,9 +149,10 @@ impl ApiRequest {
         self.check_scale_and_wipe()?;
         let scale = self.parameters.is_set("scale", false);
         let force = self.parameters.is_set("force", false);
-        let request = match self.parameters.is_set("wipe", false) {
-            true => Request::Wipe(instances),
-            false => Request::Kill { instances, scale, force, author: self.author() },
+        let request = if self.parameters.is_set("wipe", false) {
+            Request::Wipe(instances)
+        } else {
+            Request::Kill { instances, scale, force, author: self.author() }
         };
         if let Request::Kill { instances, scale: false, .. } | Request::Wipe(instances) = &request {
             self.check_request(&request)?;

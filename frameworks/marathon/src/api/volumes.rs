@@ -56,7 +56,7 @@ impl Api {
         });
         // This includes the reservations of deleted apps.
         let whole = request.leader.event_loop.view();
-        let labels = whole.reservations.iter().map(|(id, one)| one.record.label(id).name());
+        let labels = whole.reservations.iter().map(|(id, reservation)| reservation.record.label(id).name());
         ok(&json!({
             "frameworkId": view.framework.as_ref().map(|id| id.as_str()),
             "takesHandovers": true,
@@ -134,7 +134,12 @@ impl Target {
         if let Some((id, replaced)) =
             self.replaces.as_ref().and_then(|id| Some((id, view.reservations.get(id)?)))
         {
-            held.add(&self.state.held_by(&replaced.record.label(id)).filter(|one| one.volume_id().is_none()));
+            held.add(
+                &self
+                    .state
+                    .held_by(&replaced.record.label(id))
+                    .filter(|resource| resource.volume_id().is_none()),
+            );
         }
         take_room(&goal.spec, &held, &mut self.state.free).map_err(|why| {
             Refusal::rule("/", format!("{} lacks resources for an instance: {why}", self.agent.host))

@@ -97,7 +97,7 @@ impl InstanceState {
         let names = self.spec.networks.iter().map(|network| network.name.as_deref());
         let names = names.chain(std::iter::repeat(None));
         let networks = self.networks.iter().zip(names);
-        networks.map(|(one, name)| (one.network.as_deref().or(name), one.addresses.as_slice()))
+        networks.map(|(reported, name)| (reported.network.as_deref().or(name), reported.addresses.as_slice()))
     }
 }
 
@@ -125,7 +125,8 @@ mod tests {
         let mut hold = |network: &str, last| {
             state.held_addresses.insert((network.to_owned(), address(last)), holder.clone());
             let next = state.next_addresses(&spec, 3);
-            let next = next.map(|all| all.into_values().map(|one| one.octets()[3]).collect::<Vec<u8>>());
+            let next =
+                next.map(|all| all.into_values().map(|address| address.octets()[3]).collect::<Vec<u8>>());
             (free_places(&state.held_addresses, &spec, 3), next)
         };
         assert_eq!(hold("red", 5), (Some(3), Some(vec![5, 5])));

@@ -74,9 +74,9 @@ impl State {
         instance.save(id, out);
         self.instances.insert(id.clone(), instance);
         // The instance of the backup that it has replaced is probably on the same agent.
-        let here =
-            instances_of(&self.instances, &id.app).filter(|(_, one)| one.record.agent.id == survivor.agent);
-        let unconfirmed = here.filter(|(_, one)| !one.is_confirmed(self.session));
+        let here = instances_of(&self.instances, &id.app)
+            .filter(|(_, instance)| instance.record.agent.id == survivor.agent);
+        let unconfirmed = here.filter(|(_, instance)| !instance.is_confirmed(self.session));
         out.extend(Effect::reconcile(&unconfirmed.flat_map(tasks_and_agent).collect::<Vec<_>>()));
         Some(())
     }
@@ -91,14 +91,14 @@ impl State {
     ) -> Option<(ReservationId, Reservation)> {
         let volume = facts.resources.volumes().next()?;
         let labelled = ReservationId::of_name(label(volume, RESERVATION_LABEL)?)?;
-        let own = ReservationId { app: id.app.clone(), uuid: labelled.uuid };
+        let reservation_id = ReservationId { app: id.app.clone(), uuid: labelled.uuid };
         let recorded = self.reservation_with_label(labelled.clone());
         let role = volume.reserved_for().to_string();
-        let mut record = Reservation::requested(now, &own, goal, facts.agent.clone(), role);
+        let mut record = Reservation::requested(now, &reservation_id, goal, facts.agent.clone(), role);
         let sizes = volume_sizes(&facts.resources);
         let known = self.reservations.get(&recorded).map(|known| &known.record);
         if !record.volumes.keys().eq(sizes.keys())
-            || known.is_some_and(|known| recorded != own || known.released.is_some())
+            || known.is_some_and(|known| recorded != reservation_id || known.released.is_some())
         {
             return None;
         }
@@ -107,7 +107,7 @@ impl State {
         record.instance = id.uuid;
         record.origin = Some(labelled.app).filter(|origin| *origin != id.app);
         record.set_sizes(&sizes);
-        Some((own, record))
+        Some((reservation_id, record))
     }
 }
 
@@ -138,7 +138,7 @@ fn host_ports(spec: &Spec, facts: &TaskFacts) -> Vec<u16> {
 
 fn chosen_addresses(spec: &Spec, survivor: &Survivor) -> BTreeMap<String, core::net::Ipv4Addr> {
     let found = spec.chosen_addresses().filter_map(|(name, _)| {
-        let network = survivor.networks.iter().find(|one| one.network.as_deref() == Some(name))?;
+        let network = survivor.networks.iter().find(|reported| reported.network.as_deref() == Some(name))?;
         Some((name.to_owned(), network.addresses.first()?.parse().ok()?))
     });
     found.collect()

@@ -54,7 +54,7 @@ impl State {
     pub(super) fn matching_agents(&self, now: Moment, app: &PathId, goal: &Goal) -> u32 {
         let fits = |known: &LastOffer| known.unfit(now, &self.settings, &goal.spec).is_none();
         let instances = instances_of(&self.instances, app).map(|(_, instance)| instance);
-        let reachable = instances.filter(|one| !one.is_leaving && !one.is_unreachable());
+        let reachable = instances.filter(|instance| !instance.is_leaving && !instance.is_unreachable());
         // An agent where the app runs already has enough resources for it. A full agent sends no offers.
         let remaining = reachable.filter(|instance| {
             let known = self.last_offers.get(&instance.record.agent.id);

@@ -26,16 +26,20 @@ pub(super) fn awaited_backups(
 ) -> Vec<String> {
     let mut awaited = Vec::new();
     let mut known = Vec::new();
-    for (id, one) in reservations_of(reservations, app) {
+    for (id, reservation) in reservations_of(reservations, app) {
         known.push(id.uuid.to_string());
-        if one.lost && one.released.is_none() && !one.replaced && !one.suspended {
-            let mut ids = one.volumes.keys().map(|name| one.label(id).volume_id(name));
+        if reservation.lost
+            && reservation.released.is_none()
+            && !reservation.replaced
+            && !reservation.suspended
+        {
+            let mut ids = reservation.volumes.keys().map(|name| reservation.label(id).volume_id(name));
             awaited.extend(ids.find(|volume| backed_up.contains_key(volume)));
         }
     }
     let prefix = format!("{}#", app.flat());
-    let own = backed_up.range(prefix.clone()..).take_while(|(volume, _)| volume.starts_with(&prefix));
-    for (volume, _) in own.filter(|(_, is_foreign)| **is_foreign) {
+    let app_volumes = backed_up.range(prefix.clone()..).take_while(|(volume, _)| volume.starts_with(&prefix));
+    for (volume, _) in app_volumes.filter(|(_, is_foreign)| **is_foreign) {
         let uuid = volume.rsplit('#').next().unwrap_or_default().to_owned();
         if !known.contains(&uuid) {
             known.push(uuid);
@@ -66,13 +70,14 @@ impl State {
         if map.context.held.is_empty() {
             return false;
         }
-        let own = instance.record.reservation_id(id);
+        let reservation_id = instance.record.reservation_id(id);
         let is_held = |id: &ReservationId| self.reservations.get(id)?.record.find_hold(id, &map.context);
         let named = self.volumes.resolve(&self.settings, &id.app, &instance.spec).mounts;
         let mut copies = named
             .keys()
             .flat_map(|path| map.copies(&for_replica(path, instance.record.replica.unwrap_or(1))));
-        own.as_ref().and_then(is_held).is_some() || copies.any(|copy| map.context.held.contains_key(&copy.id))
+        reservation_id.as_ref().and_then(is_held).is_some()
+            || copies.any(|copy| map.context.held.contains_key(&copy.id))
     }
 
     pub(super) fn follow_arrivals(&mut self, now: Moment, out: &mut Vec<Effect>) {

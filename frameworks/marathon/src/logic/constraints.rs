@@ -49,7 +49,8 @@ impl Spread {
     ) -> Spread {
         let mut spread = Spread::empty(goal);
         if goal.spec.is_resident() {
-            let usable = reservations_of(reservations, id).filter(|(_, one)| one.is_usable(&goal.spec));
+            let usable = reservations_of(reservations, id)
+                .filter(|(_, reservation)| reservation.is_usable(&goal.spec));
             usable.for_each(|(_, reservation)| spread.add(&goal.spec, &reservation.agent, true));
             return spread;
         }

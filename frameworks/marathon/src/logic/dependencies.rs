@@ -47,9 +47,9 @@ impl<'a> After<'a> {
     }
 
     fn dependencies(&self, app: &PathId) -> Vec<PathId> {
-        let own = self.spec(app).into_iter().flat_map(|spec| &spec.dependencies);
+        let direct = self.spec(app).into_iter().flat_map(|spec| &spec.dependencies);
         let inherited = app.ancestors().filter_map(|group| self.group(&group));
-        own.chain(inherited.flat_map(|group| &group.dependencies)).cloned().collect()
+        direct.chain(inherited.flat_map(|group| &group.dependencies)).cloned().collect()
     }
 }
 

@@ -128,7 +128,10 @@ impl State {
         status: &Status,
         out: &mut Vec<Effect>,
     ) {
-        let Some(healthy) = status.healthy.filter(|_| status.state == TaskState::Running) else { return };
+        if status.state != TaskState::Running {
+            return;
+        }
+        let Some(healthy) = status.healthy else { return };
         let Some(instance) = self.instances.get(id) else { return };
         // A status without an id comes from the master, which repeats the last known state.
         let is_repeated = status.acknowledge.is_empty();
@@ -141,8 +144,8 @@ impl State {
         };
         let container = instance.container_of(task);
         let all = instance.spec.health_checks.iter().enumerate();
-        let of_task = all.filter(|(_, check)| check.container.as_deref() == container);
-        let by_agent = of_task.filter(|(i, _)| instance.is_checked_by_agent(*i) && is_news(*i));
+        let task_checks = all.filter(|(_, check)| check.container.as_deref() == container);
+        let by_agent = task_checks.filter(|(i, _)| instance.is_checked_by_agent(*i) && is_news(*i));
         for check in by_agent.map(|(i, _)| i).collect::<Vec<_>>() {
             let message = status.message.as_str();
             let why = if message.is_empty() { "the agent's check failed" } else { message };

@@ -38,11 +38,12 @@ impl InstanceTask {
     /// The tasks of an instance that was launched or read from its record.
     pub(super) fn all(record: &Instance, spec: &Spec, session: u64) -> Vec<InstanceTask> {
         let has_finished = |container: &PodContainer| record.finished.contains(&container.name);
-        let state = |container: Option<&PodContainer>| match container.is_some_and(has_finished) {
-            true => TaskState::Finished,
-            false => TaskState::Staging,
+        let state = |container: Option<&PodContainer>| {
+            if container.is_some_and(has_finished) { TaskState::Finished } else { TaskState::Staging }
         };
-        spec.tasks().map(|one| InstanceTask { state: state(one), confirmed_session: session }).collect()
+        spec.tasks()
+            .map(|container| InstanceTask { state: state(container), confirmed_session: session })
+            .collect()
     }
 
     /// Whether it is known to have terminated.
@@ -61,7 +62,7 @@ impl Spec {
 impl InstanceState {
     /// The state of the instance: the task state with the highest precedence.
     pub fn state(&self) -> TaskState {
-        let rank = |state: &TaskState| PRECEDENCE.iter().position(|one| one == state);
+        let rank = |state: &TaskState| PRECEDENCE.iter().position(|ranked| ranked == state);
         self.tasks.iter().map(|task| task.state).min_by_key(rank).unwrap_or(TaskState::Staging)
     }
 
@@ -81,7 +82,9 @@ impl InstanceState {
         id: &InstanceId,
     ) -> impl Iterator<Item = (TaskId, Option<&PodContainer>)> {
         let open = self.spec.tasks().zip(&self.tasks).filter(|(_, task)| !task.has_ended());
-        open.map(move |(one, _)| (id.task_id_of(one.map(|container| container.name.as_str())), one))
+        open.map(move |(container, _)| {
+            (id.task_id_of(container.map(|container| container.name.as_str())), container)
+        })
     }
 
     /// The name of a task's container; `None` for the task of an app.

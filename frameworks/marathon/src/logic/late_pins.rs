@@ -20,11 +20,15 @@ impl View {
             if !goal.spec.images().any(|name| goal.spec.lacks_digest(name)) {
                 continue;
             }
-            let own = self
+            let started = self
                 .instances_of(id)
-                .filter(|(_, one)| one.record.config == goal.config && one.has_started());
-            let Some((_, first)) = own.min_by_key(|(_, one)| one.record.launched) else { continue };
-            for image in goal.spec.wanted_images().into_iter().filter(|it| goal.spec.lacks_digest(&it.name)) {
+                .filter(|(_, instance)| instance.record.config == goal.config && instance.has_started());
+            let Some((_, first)) = started.min_by_key(|(_, instance)| instance.record.launched) else {
+                continue;
+            };
+            for image in
+                goal.spec.wanted_images().into_iter().filter(|image| goal.spec.lacks_digest(&image.name))
+            {
                 let agents = vec![first.record.agent.id.clone()];
                 orders.push(PullOrder { app: id.clone(), config: goal.config, image, agents });
             }
@@ -35,7 +39,7 @@ impl View {
     /// The digests of an app's definition and of those of its instances, by config and image name.
     pub fn digests(&self, id: &PathId) -> BTreeMap<String, BTreeMap<String, String>> {
         let mut specs: BTreeMap<_, _> =
-            self.instances_of(id).map(|(_, one)| (one.record.config, &one.spec)).collect();
+            self.instances_of(id).map(|(_, instance)| (instance.record.config, &instance.spec)).collect();
         specs.extend(self.run_spec(id).map(|(_, goal)| (goal.config, &goal.spec)));
         let all = specs.into_iter().map(|(config, spec)| (config.to_string(), spec.digests()));
         all.filter(|(_, digests)| !digests.is_empty()).collect()
@@ -53,10 +57,13 @@ impl State {
 
     /// Gives a restored app the digests of its newest instance, so that no restart downgrades it on its data.
     pub(super) fn follow_survivor(&mut self, id: &PathId, facts: &TaskFacts, out: &mut Vec<Effect>) {
-        let Some(goal) = self.desired(id).filter(|_| self.is_as_restored(id)).cloned() else { return };
-        if instances_of(&self.instances, id)
-            .any(|(_, one)| one.record.adopted && Some(one.record.launched.time()) > facts.since)
-        {
+        if !self.is_as_restored(id) {
+            return;
+        }
+        let Some(goal) = self.desired(id).cloned() else { return };
+        if instances_of(&self.instances, id).any(|(_, instance)| {
+            instance.record.adopted && Some(instance.record.launched.time()) > facts.since
+        }) {
             return;
         }
         for name in goal.spec.images() {
@@ -86,16 +93,19 @@ impl State {
         app.specs.insert(config, spec.clone());
         let record = &mut app.record;
         let earlier = record.rollout.iter_mut().flat_map(|rollout| {
-            rollout.previous.iter_mut().chain(rollout.replaced.iter_mut().filter_map(|it| it.goal.as_mut()))
+            rollout
+                .previous
+                .iter_mut()
+                .chain(rollout.replaced.iter_mut().filter_map(|replaced| replaced.goal.as_mut()))
         });
         for goal in record.desired.iter_mut().chain(&mut record.active).chain(earlier) {
             if goal.config == config {
                 goal.spec = spec.clone();
             }
         }
-        let own = instances_of(&self.instances, id)
-            .filter(|(_, one)| one.record.config == config && one.spec == old);
-        for instance in own.map(|(instance, _)| instance.clone()).collect::<Vec<_>>() {
+        let affected = instances_of(&self.instances, id)
+            .filter(|(_, instance)| instance.record.config == config && instance.spec == old);
+        for instance in affected.map(|(instance, _)| instance.clone()).collect::<Vec<_>>() {
             if let Some(instance) = self.instances.get_mut(&instance) {
                 instance.spec = spec.clone();
             }

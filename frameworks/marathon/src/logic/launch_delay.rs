@@ -58,11 +58,10 @@ impl State {
         if self.apps.get_mut(id).is_some_and(|app| app.record.rolled_back.take().is_some()) {
             self.store_app(id, out);
         }
-        let own = self.apps.get(id).map(|app| (id, app));
-        let waiting = own
-            .into_iter()
-            .chain(self.apps.range(id.below()))
-            .filter(|(own, app)| app.missing.is_some() || *own == id && app.record.exits.finished() > 0);
+        let exact_match = self.apps.get(id).map(|app| (id, app));
+        let waiting = exact_match.into_iter().chain(self.apps.range(id.below())).filter(|(app_id, app)| {
+            app.missing.is_some() || *app_id == id && app.record.exits.finished() > 0
+        });
         let waiting: Vec<PathId> = waiting.map(|(id, _)| id.clone()).collect();
         if waiting.is_empty() {
             return Err(RequestError::NotQueued(id.clone()));

@@ -210,7 +210,7 @@ impl State {
         while let Some(app) = self.dirty.pop_first() {
             self.published_ports.update(
                 &app,
-                self.apps.get(&app).and_then(|it| it.record.desired.as_ref()).map(|goal| &*goal.spec),
+                self.apps.get(&app).and_then(|state| state.record.desired.as_ref()).map(|goal| &*goal.spec),
             );
             self.settle_survivors(now, &app, out);
             self.reconcile_app(now, &app, out);

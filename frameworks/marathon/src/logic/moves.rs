@@ -100,7 +100,8 @@ impl State {
             }
         }
         let changed = self.instances.iter();
-        let changed = changed.filter(|(_, one)| one.is_leaving != agents.contains(&one.record.agent.id));
+        let changed =
+            changed.filter(|(_, instance)| instance.is_leaving != agents.contains(&instance.record.agent.id));
         for id in changed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             if let Some(instance) = self.instances.get_mut(&id) {
                 instance.is_leaving = !instance.is_leaving;
@@ -128,11 +129,14 @@ impl State {
         for i in &leaving {
             (views[*i].moving, views[*i].up_to_date) = (false, count != Count::All);
         }
-        let Some(count) = count.number().filter(|_| !goal.spec.is_resident()) else { return };
+        if goal.spec.is_resident() {
+            return;
+        }
+        let Some(count) = count.number() else { return };
         self.moves.apps.insert(id.clone());
         let present = || views.iter().filter(|view| !view.inactive);
         let is_steady =
-            present().count() == count as usize && present().all(|one| one.up_to_date && !one.stopping);
+            present().count() == count as usize && present().all(|view| view.up_to_date && !view.stopping);
         let is_starting = |(i, view): (usize, &InstanceView)| {
             !view.inactive && view.availability != Availability::Serving && !leaving.contains(&i)
         };

@@ -50,8 +50,8 @@ impl VolumePlaces {
 
     /// The replica to launch on an agent. One whose volumes are there goes first.
     pub fn replica_on(&self, agent: &Agent) -> Option<u32> {
-        let possible = std::iter::once(self).chain(&self.others).filter(|one| one.allows_own(agent));
-        possible.min_by_key(|one| !one.is_bound()).map(|one| one.replica)
+        let possible = std::iter::once(self).chain(&self.others).filter(|places| places.allows_own(agent));
+        possible.min_by_key(|places| !places.is_bound()).map(|places| places.replica)
     }
 
     fn allows_own(&self, agent: &Agent) -> bool {
@@ -85,7 +85,9 @@ impl VolumePlaces {
 }
 
 fn excludes(spec: &Spec, host: &str) -> bool {
-    spec.constraints.iter().any(|one| is_hostname(&one.field) && !one.rule.allows(Some(host)))
+    spec.constraints
+        .iter()
+        .any(|constraint| is_hostname(&constraint.field) && !constraint.rule.allows(Some(host)))
 }
 
 /// The least number of hosts on which the definition allows `count` instances.
@@ -139,7 +141,10 @@ impl NamedVolumes {
         let mut demand = self.resolve(settings, id, &goal.spec);
         demand.mounts =
             demand.mounts.iter().map(|(path, creates)| (for_replica(path, replica), *creates)).collect();
-        let Some(count) = goal.count.number().filter(|_| !demand.mounts.is_empty()) else { return demand };
+        if demand.mounts.is_empty() {
+            return demand;
+        }
+        let Some(count) = goal.count.number() else { return demand };
         demand.terms.copies =
             Some(if goal.spec.has_replica_volumes() { 1 } else { hosts_needed(&goal.spec, count) });
         demand.terms.never_guesses = true;
@@ -160,7 +165,7 @@ impl NamedVolumes {
 
     /// The recorded hosts of those volumes for which they suffice.
     fn usable_last_hosts(&self, id: &PathId, spec: &Spec, demand: &Demand) -> VolumeHosts {
-        let mut last = self.last_hosts.get(id).map(|own| VolumeHosts::clone(own)).unwrap_or_default();
+        let mut last = self.last_hosts.get(id).map(|hosts| VolumeHosts::clone(hosts)).unwrap_or_default();
         last.retain(|path, hosts| {
             hosts.retain(|host| !excludes(spec, host));
             demand.mounts.contains_key(path)
@@ -212,8 +217,11 @@ impl View {
         goal: &Goal,
         target: &Target,
     ) -> Result<BTreeSet<AgentId>, Obstacle> {
-        let running = self.instances_of(id).filter(|(_, one)| one.has_started() && !one.is_unreachable());
-        let mut agents: BTreeSet<AgentId> = running.map(|(_, one)| one.record.agent.id.clone()).collect();
+        let running = self
+            .instances_of(id)
+            .filter(|(_, instance)| instance.has_started() && !instance.is_unreachable());
+        let mut agents: BTreeSet<AgentId> =
+            running.map(|(_, instance)| instance.record.agent.id.clone()).collect();
         if !agents.is_empty() {
             let next =
                 Goal { spec: SharedSpec::new(target.spec.clone()), count: target.count, ..goal.clone() };
@@ -234,7 +242,7 @@ impl State {
     pub(super) fn on_volumes(&mut self, now: Moment, update: VolumeUpdate, out: &mut Vec<Effect>) {
         for (removed, _) in update.paths.iter().filter(|(_, copies)| copies.is_empty()) {
             for (id, record) in
-                self.volumes.last_hosts.clone().iter().filter(|(_, one)| one.contains_key(removed))
+                self.volumes.last_hosts.clone().iter().filter(|(_, hosts)| hosts.contains_key(removed))
             {
                 let mut record = VolumeHosts::clone(record);
                 record.remove(removed);
@@ -279,8 +287,8 @@ impl State {
         {
             let hosts = record.entry(path.clone()).or_default();
             hosts.retain(|host| !known.is_tracked && !excludes(&goal.spec, host));
-            let own = known.map.copies(path).iter().filter(|copy| demand.has_used(copy));
-            hosts.extend(own.map(|copy| copy.host.clone()));
+            let used_copies = known.map.copies(path).iter().filter(|copy| demand.has_used(copy));
+            hosts.extend(used_copies.map(|copy| copy.host.clone()));
         }
         if record != *before {
             out.push(Effect::Store(RecordChange::VolumeHosts(id.clone(), record.clone())));

@@ -54,11 +54,11 @@ pub(super) fn accepted_roles<'a>(settings: &'a Settings, spec: &'a Spec) -> Opti
         return Some(roles.iter().map(String::as_str).collect());
     }
     // The default contains the scheduler's role. For an app with a role of its own this stands for that role.
-    let own = |role: &'a String| match &spec.role {
-        Some(own) if *role == settings.role && role != "*" => own.as_str(),
+    let resolve_role = |role: &'a String| match &spec.role {
+        Some(app_role) if *role == settings.role && role != "*" => app_role.as_str(),
         _ => role.as_str(),
     };
-    Some(settings.accepted_roles.as_ref()?.iter().map(own).collect())
+    Some(settings.accepted_roles.as_ref()?.iter().map(resolve_role).collect())
 }
 
 /// The part of an offer that an app may use.
@@ -113,10 +113,13 @@ fn max_launches(spec: &Spec) -> usize {
     let command = spec.cmd.iter().chain(&spec.args).map(String::len).sum::<usize>();
     // Labels become environment variables, too. The rest of a task is short.
     let shared = command + variables(&spec.env) + 2 * texts(&spec.labels) + 2000;
-    let own = |container: Option<&PodContainer>| {
-        container.map_or(0, |one| one.exec_length() + variables(&one.environment) + 2 * texts(&one.labels))
+    let container_length = |container: Option<&PodContainer>| {
+        container.map_or(0, |container| {
+            container.exec_length() + variables(&container.environment) + 2 * texts(&container.labels)
+        })
     };
-    let length: usize = spec.tasks().map(|container| shared + own(container) + secrets(container)).sum();
+    let length: usize =
+        spec.tasks().map(|container| shared + container_length(container) + secrets(container)).sum();
     (MAX_ACCEPT_SIZE / length.max(1)).clamp(1, MAX_LAUNCHES)
 }
 
@@ -227,7 +230,7 @@ impl Patience {
     fn skips(&self, spec: &Spec, spread: &Spread, agent: &Agent) -> bool {
         self.search
             .as_ref()
-            .map_or(spread.current_on(agent) >= self.share, |one| one.skips(spec, spread, agent))
+            .map_or(spread.current_on(agent) >= self.share, |search| search.skips(spec, spread, agent))
     }
 }
 
@@ -263,7 +266,8 @@ impl State {
     fn match_offers(&mut self, now: Moment, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut pending = std::mem::take(&mut self.pending);
         let free = |last: &Arc<LastOffer>| (last.offer.resources.cpus(), last.offer.resources.mem());
-        let has_other_roles = || candidates.iter().any(|one| one.offer.role != candidates[0].offer.role);
+        let has_other_roles =
+            || candidates.iter().any(|candidate| candidate.offer.role != candidates[0].offer.role);
         let is_partial =
             !pending.is_empty() && (candidates.len() < self.last_offers.len() || has_other_roles());
         let known = if is_partial { self.last_offers.values().map(free).collect() } else { Vec::new() };
@@ -410,7 +414,7 @@ impl State {
         let Goal { config, spec, .. } = &launch.goal;
         let missing = self.apps.get(id).and_then(|app| app.missing);
         let is_new = missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
-        let offered = || round.candidates.iter().map(|one| &one.offer.agent.id);
+        let offered = || round.candidates.iter().map(|candidate| &candidate.offer.agent.id);
         // Don't wait for an agent where launches fail.
         let has_failed = offered().any(|agent| self.failing_agents.failures(agent, id, *config) > 0);
         // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
@@ -425,7 +429,7 @@ impl State {
             vacated.filter(|agent| spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none());
         Patience {
             share: if is_new && waits && spreads { round.share(launch) } else { u32::MAX },
-            search: self.agent_search(now, id, launch).filter(|_| spreads),
+            search: if spreads { self.agent_search(now, id, launch) } else { None },
             awaits_holder: is_new && !has_failed && free.any(|agent| offered().all(|id| *id != agent.id)),
         }
     }

@@ -169,7 +169,7 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     spread(&mut keep, instances);
 
     let surplus = keep.split_off(keep.len().min(count as usize));
-    let is_replaceable = |one: &InstanceView| !one.up_to_date && !one.stopping && !one.awaits_image;
+    let is_replaceable = |view: &InstanceView| !view.up_to_date && !view.stopping && !view.awaits_image;
     let outdated = (0..instances.len()).filter(|i| is_replaceable(&instances[*i]));
     let is_unhealthy = |i: &usize| instances[*i].availability == Availability::Unhealthy;
     let unhealthy = keep.iter().copied().filter(is_unhealthy);

@@ -67,10 +67,13 @@ pub(super) struct PublishedPorts(BTreeMap<PathId, Ranges>);
 
 impl PublishedPorts {
     pub(super) fn update(&mut self, app: &PathId, spec: Option<&Spec>) {
-        let labels =
-            spec.into_iter().flat_map(Spec::port_mappings).filter_map(|one| one.labels.get(PUBLISH_LABEL));
-        let ports =
-            labels.filter_map(|text| Publication::parse(text)).map(|one| (one.port.into(), one.port.into()));
+        let labels = spec
+            .into_iter()
+            .flat_map(Spec::port_mappings)
+            .filter_map(|mapping| mapping.labels.get(PUBLISH_LABEL));
+        let ports = labels
+            .filter_map(|text| Publication::parse(text))
+            .map(|published| (published.port.into(), published.port.into()));
         let ports = Ranges::from_pairs(ports.collect());
         if ports.is_empty() {
             self.0.remove(app);

@@ -268,9 +268,8 @@ impl State {
         let (Some(deployment), Some(progress)) = (self.deployments.get(&id), self.progress.get(&id)) else {
             return;
         };
-        let first =
-            progress.blocked.keys().next().filter(|_| progress.blocked.len() == deployment.unfinished.len());
-        if let Some(app) = first.cloned() {
+        let are_all_blocked = progress.blocked.len() == deployment.unfinished.len();
+        if are_all_blocked && let Some(app) = progress.blocked.keys().next().cloned() {
             self.release(&app, false, out);
         }
     }

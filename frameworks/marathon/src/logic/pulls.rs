@@ -150,8 +150,9 @@ impl State {
         let is_current = |view: &InstanceView| view.up_to_date && !view.stopping && !view.inactive;
         let staying = views.iter().filter(|view| is_current(view) && !view.moving).count();
         let has_work = staying < count as usize || views.iter().any(|view| !view.up_to_date);
-        let Some(goal) = app.record.active.as_ref().filter(|_| has_work) else {
-            return drop(self.pulls.apps.remove(id));
+        let goal = match &app.record.active {
+            Some(goal) if has_work => goal,
+            _ => return drop(self.pulls.apps.remove(id)),
         };
         if self.pulls.apps.get(id).is_none_or(|pulls| pulls.config != goal.config) {
             let images = goal.spec.registry_images().into_iter().map(|image| ImagePull::new(now, image));
@@ -164,8 +165,10 @@ impl State {
         }
         let Some(pulls) = self.pulls.apps.get_mut(id) else { return };
         let instances: Vec<_> = ids.iter().filter_map(|id| self.instances.get(id)).collect();
-        let successors =
-            instances.iter().zip(&*views).filter(|(one, view)| is_current(view) && one.has_started());
+        let successors = instances
+            .iter()
+            .zip(&*views)
+            .filter(|(instance, view)| is_current(view) && instance.has_started());
         let started = successors.count();
         // Once all successors have started, no old instance makes room for one.
         let pulls_first = started < count as usize && goal.spec.options().pull_first != Some(false);

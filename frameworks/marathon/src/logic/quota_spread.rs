@@ -31,13 +31,15 @@ pub(super) struct AgentSearch {
 impl AgentSearch {
     /// Whether the next instance should wait for another agent than this one.
     pub(super) fn skips(&self, spec: &Spec, spread: &Spread, agent: &Agent) -> bool {
-        let (sharing, own) = (spread.sharing(spec, agent), spread.current_on(agent));
+        let sharing = spread.sharing(spec, agent);
+        let on_agent = spread.current_on(agent);
         if self.is_exploring {
-            return sharing > 0 || own > 0;
+            return sharing > 0 || on_agent > 0;
         }
         let is_better = |other: &Arc<Agent>| {
             let others = spread.sharing(spec, other);
-            let has_fewer = others == sharing && own >= self.share && spread.current_on(other) < own;
+            let has_fewer =
+                others == sharing && on_agent >= self.share && spread.current_on(other) < on_agent;
             (others < sharing || has_fewer) && spread.mismatch(spec, other).is_none()
         };
         self.agents.iter().any(is_better)
@@ -57,7 +59,7 @@ impl State {
         let mut roles = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
         roles.find(|role| self.quotas.contains_key(*role))?;
         let (_, since) = self.apps.get(id)?.missing?;
-        let launches = instances_of(&self.instances, id).map(|(_, one)| one.launched_at);
+        let launches = instances_of(&self.instances, id).map(|(_, instance)| instance.launched_at);
         if now >= launches.fold(since.instant, Instant::max) + SEARCH_TIMEOUT {
             return None;
         }

@@ -49,8 +49,9 @@ impl State {
             || spec.has_chosen_addresses()
             || spec.is_resident()
             || spec.has_exclusive_volume();
-        let own = self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
-        let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);
+        let wanted_count =
+            self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
+        let mut plan = plan(PlanGoal { count: wanted_count, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
         let mut failed_start = None;
@@ -72,8 +73,9 @@ impl State {
             Some(goal) => possible = self.plan_reservations(id, goal, count, possible, out),
             None => drop(self.reserved_launches.remove(id)),
         }
-        let launch = goal.filter(|_| possible > 0);
-        self.set_pending(id, launch.map(|goal| PendingLaunch::new(goal, possible, count)));
+        let launch =
+            if possible > 0 { goal.map(|goal| PendingLaunch::new(goal, possible, count)) } else { None };
+        self.set_pending(id, launch);
 
         let since = app.missing.map_or(now, |(_, since)| since);
         let missing = (plan.launch > 0).then_some((plan.launch, since));

@@ -164,7 +164,9 @@ impl StoredState {
             RecordChange::Spec(id, config, spec) => set(&mut self.specs, (id, config), spec),
             RecordChange::App(id, app) => set(&mut self.apps, id, app.map(|app| *app)),
             RecordChange::Instance(id, instance) => set(&mut self.instances, id, instance.map(|i| *i)),
-            RecordChange::Reservation(id, one) => set(&mut self.reservations, id, one.map(|one| *one)),
+            RecordChange::Reservation(id, reservation) => {
+                set(&mut self.reservations, id, reservation.map(|boxed| *boxed));
+            }
             RecordChange::Hold(id, hold) => set(&mut self.holds, id, hold),
             RecordChange::Survivor(task, agent) => set(&mut self.survivors, task, agent),
             RecordChange::VolumeHosts(id, hosts) => drop(self.volume_hosts.insert(id, hosts)),

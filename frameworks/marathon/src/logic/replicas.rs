@@ -35,9 +35,12 @@ pub(super) fn free_replicas(
     id: &PathId,
     goal: &Goal,
 ) -> Option<Vec<u32>> {
-    let count = goal.count.number().filter(|_| goal.spec.has_replica_volumes())?;
+    if !goal.spec.has_replica_volumes() {
+        return None;
+    }
+    let count = goal.count.number()?;
     let mut taken: BTreeSet<u32> =
-        instances_of(instances, id).map(|(_, one)| one.record.replica.unwrap_or(1)).collect();
+        instances_of(instances, id).map(|(_, instance)| instance.record.replica.unwrap_or(1)).collect();
     taken.extend(apps.get(id).iter().flat_map(|app| &app.record.exits.replicas));
     Some((1..=count).filter(|number| !taken.contains(number)).take(MAX_WAITING).collect())
 }
@@ -45,7 +48,10 @@ pub(super) fn free_replicas(
 impl State {
     /// The number of the instance that is launched on an agent.
     pub(super) fn next_replica(&self, id: &PathId, goal: &Goal, agent: &Agent) -> Option<u32> {
-        let count = goal.count.number().filter(|_| goal.spec.is_numbered())?;
+        if !goal.spec.is_numbered() {
+            return None;
+        }
+        let count = goal.count.number()?;
         if goal.spec.has_replica_volumes() {
             return self
                 .volumes
@@ -53,9 +59,9 @@ impl State {
                 .replica_on(agent);
         }
         // A single instance keeps its host name, even if it starts beside its predecessor.
-        let others =
-            instances_of(&self.instances, id).filter(|(_, one)| count > 1 && !one.record.is_stopping());
-        let taken: BTreeSet<u32> = others.map(|(_, one)| one.record.replica.unwrap_or(1)).collect();
+        let others = instances_of(&self.instances, id)
+            .filter(|(_, instance)| count > 1 && !instance.record.is_stopping());
+        let taken: BTreeSet<u32> = others.map(|(_, instance)| instance.record.replica.unwrap_or(1)).collect();
         (1..=u32::MAX).find(|number| !taken.contains(number))
     }
 
@@ -72,9 +78,9 @@ impl State {
         let Some(count) = goal.and_then(|goal| goal.count.number()) else { return };
         // The count of a restored backup may be outdated.
         let is_restored = self.is_as_restored(id);
-        let surplus = instances_of(&self.instances, id).filter(|(_, one)| {
-            let stays = one.record.is_stopping() || one.record.adopted && is_restored;
-            one.record.replica > Some(count) && one.spec.has_replica_volumes() && !stays
+        let surplus = instances_of(&self.instances, id).filter(|(_, instance)| {
+            let stays = instance.record.is_stopping() || instance.record.adopted && is_restored;
+            instance.record.replica > Some(count) && instance.spec.has_replica_volumes() && !stays
         });
         for instance in surplus.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.stop(now, &instance, out);

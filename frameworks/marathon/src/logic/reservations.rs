@@ -91,7 +91,11 @@ impl Reservation {
         Reservation {
             agent,
             role,
-            volumes: goal.spec.persistent_volumes().map(|(name, one)| (name.clone(), one.clone())).collect(),
+            volumes: goal
+                .spec
+                .persistent_volumes()
+                .map(|(name, volume)| (name.clone(), volume.clone()))
+                .collect(),
             ports: Vec::new(),
             created: Version::default().next(now.wall),
             stage: Stage::Requested,
@@ -171,12 +175,13 @@ pub(super) fn reservations_of<'a>(
     app: &PathId,
 ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
     let bound = |uuid| ReservationId { app: app.clone(), uuid };
-    reservations.range(bound(Uuid::MIN)..=bound(Uuid::MAX)).map(|(id, one)| (id, &one.record))
+    reservations.range(bound(Uuid::MIN)..=bound(Uuid::MAX)).map(|(id, reservation)| (id, &reservation.record))
 }
 
 /// Whether an app has volumes that an instance may have written to.
 pub(super) fn has_data(reservations: &Reservations, app: &PathId) -> bool {
-    reservations_of(reservations, app).any(|(_, one)| one.released.is_none() && one.stage > Stage::Requested)
+    reservations_of(reservations, app)
+        .any(|(_, reservation)| reservation.released.is_none() && reservation.stage > Stage::Requested)
 }
 
 /// Launches of an app that wait for the offers of its reservations.
@@ -196,13 +201,16 @@ impl State {
     }
 
     pub(super) fn is_in_use(&self, id: &ReservationId) -> bool {
-        self.reservations.get(id).is_some_and(|one| self.instance_on(id, &one.record).is_some())
+        self.reservations
+            .get(id)
+            .is_some_and(|reservation| self.instance_on(id, &reservation.record).is_some())
     }
 
     /// Whether an instance's volumes are marked for destruction, or were replaced by restored ones.
     pub(super) fn is_wiped(&self, id: &InstanceId, instance: &Instance) -> bool {
-        let is_replaced =
-            |id: &ReservationId| self.reservations.get(id).is_some_and(|one| one.record.replaced);
+        let is_replaced = |id: &ReservationId| {
+            self.reservations.get(id).is_some_and(|reservation| reservation.record.replaced)
+        };
         instance.reservation_id(id).is_some_and(|id| self.released.contains(&id) || is_replaced(&id))
     }
 
@@ -300,7 +308,7 @@ impl State {
         let all = self.reservations.clone();
         for (id, reservation) in reservations_of(&all, app) {
             if (reservation.released.is_some() || reservation.replaced)
-                && self.instance_on(id, reservation).is_some_and(|one| !one.record.is_stopping())
+                && self.instance_on(id, reservation).is_some_and(|instance| !instance.record.is_stopping())
             {
                 self.stop(now, &reservation.instance_id(id), out);
             }
@@ -328,14 +336,18 @@ impl State {
     /// stale data when their host rejoins.
     pub(super) fn mark_replaced(&mut self, app: &PathId, out: &mut Vec<Effect>) {
         let all = self.reservations.clone();
-        let active = reservations_of(&all, app)
-            .filter(|(_, one)| one.released.is_none() && !one.suspended && !one.replaced);
-        let (mut lost, present): (Vec<_>, Vec<_>) = active.partition(|(_, one)| one.lost);
+        let active = reservations_of(&all, app).filter(|(_, reservation)| {
+            reservation.released.is_none() && !reservation.suspended && !reservation.replaced
+        });
+        let (mut lost, present): (Vec<_>, Vec<_>) = active.partition(|(_, reservation)| reservation.lost);
+        if lost.is_empty() {
+            return;
+        }
         let count = self.apps.get(app).and_then(|app| app.record.active.as_ref()?.count.number());
-        let Some(count) = count.filter(|_| !lost.is_empty()) else { return };
-        let launched = present.iter().filter(|(id, one)| one.instance != id.uuid).count();
+        let Some(count) = count else { return };
+        let launched = present.iter().filter(|(id, reservation)| reservation.instance != id.uuid).count();
         let surplus = if launched == 0 { 0 } else { (launched + lost.len()).saturating_sub(count as usize) };
-        lost.sort_by_key(|(_, one)| (one.stage, one.created));
+        lost.sort_by_key(|(_, reservation)| (reservation.stage, reservation.created));
         for (id, _) in lost.into_iter().take(surplus) {
             self.update_reservation(id, out, |record| (record.replaced, record.suspended) = (true, true));
         }
@@ -359,10 +371,12 @@ impl State {
     ) -> u32 {
         self.suspend_surplus(app, &goal.spec, count as usize, out);
         let active = reservations_of(&self.reservations, app);
-        let active: Vec<_> = active.filter(|(_, one)| one.is_usable(&goal.spec) && !one.suspended).collect();
+        let active: Vec<_> = active
+            .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
+            .collect();
         let context = &self.volumes.known.map.context;
-        let idle = active.iter().filter(|(id, one)| self.instance_on(id, one).is_none());
-        let idle = idle.filter(|(id, one)| one.find_hold(id, context).is_none());
+        let idle = active.iter().filter(|(id, reservation)| self.instance_on(id, reservation).is_none());
+        let idle = idle.filter(|(id, reservation)| reservation.find_hold(id, context).is_none());
         // For an app on all agents, a lost agent no longer counts.
         let awaited = goal
             .count
@@ -388,13 +402,22 @@ impl State {
     /// with the data of one that was scaled away. Those with data and older ones are preferred.
     fn suspend_surplus(&mut self, app: &PathId, spec: &Spec, count: usize, out: &mut Vec<Effect>) {
         let all = self.reservations.clone();
-        let mut usable: Vec<_> = reservations_of(&all, app).filter(|(_, one)| one.is_usable(spec)).collect();
-        let is_stopping = |id, one| self.instance_on(id, one).map(|instance| instance.record.is_stopping());
-        usable.sort_by_key(|(id, one)| {
-            let stopping = is_stopping(id, one);
-            (stopping != Some(false), one.suspended, stopping.is_some(), Reverse(one.stage), one.created)
+        let mut usable: Vec<_> =
+            reservations_of(&all, app).filter(|(_, reservation)| reservation.is_usable(spec)).collect();
+        let is_stopping =
+            |id, reservation| self.instance_on(id, reservation).map(|instance| instance.record.is_stopping());
+        usable.sort_by_key(|(id, reservation)| {
+            let stopping = is_stopping(id, reservation);
+            (
+                stopping != Some(false),
+                reservation.suspended,
+                stopping.is_some(),
+                Reverse(reservation.stage),
+                reservation.created,
+            )
         });
-        let staying = usable.iter().filter(|(id, one)| is_stopping(id, one) == Some(false)).count();
+        let staying =
+            usable.iter().filter(|(id, reservation)| is_stopping(id, reservation) == Some(false)).count();
         for (rank, (id, reservation)) in usable.into_iter().enumerate() {
             let suspended = rank >= count.max(staying);
             if suspended != reservation.suspended {
@@ -408,8 +431,8 @@ impl State {
     pub(super) fn on_resident_status(&mut self, status: &Status, out: &mut Vec<Effect>) -> bool {
         let Some(task) = InstanceId::of_task(status.task.as_str()) else { return false };
         let is_question = self.reservations.contains(&task);
-        let of_instance = || self.instances.get(&task)?.record.reservation_id(&task);
-        let Some(id) = is_question.then(|| task.clone()).or_else(of_instance) else { return false };
+        let instance_reservation = || self.instances.get(&task)?.record.reservation_id(&task);
+        let Some(id) = is_question.then(|| task.clone()).or_else(instance_reservation) else { return false };
         self.update_reservation(&id, out, |record| match status.state {
             TaskState::Running | TaskState::Finished if !is_question => record.stage = Stage::Used,
             TaskState::GoneByOperator => record.lost |= status.agent.as_ref() == Some(&record.agent.id),

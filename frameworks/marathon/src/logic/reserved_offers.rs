@@ -59,7 +59,7 @@ pub(super) fn pick_disks_at<'a>(
 fn fitting_size(disk: &Resource, volume: &PersistentVolume) -> Option<Milli> {
     let (Amount::Scalar(size), kind) = (&disk.amount, &disk.kind) else { return None };
     let source = disk_source(disk);
-    let of_type = match source {
+    let disk_type = match source {
         Some(source) if source.is_mount => DiskType::Mount,
         Some(_) => DiskType::Path,
         None if kind.disk.is_none() => DiskType::Root,
@@ -70,11 +70,12 @@ fn fitting_size(disk: &Resource, volume: &PersistentVolume) -> Option<Milli> {
     let is_free = kind.reservations.is_empty() && !kind.revocable;
     let has_profile = source.and_then(|source| source.profile) == volume.profile_name.as_deref();
     let has_size = *size >= whole(volume.size) && volume.max_size.is_none_or(|most| *size <= whole(most));
-    (of_type == volume.r#type && is_free && has_profile && has_size && meets_constraints).then_some(*size)
+    (disk_type == volume.r#type && is_free && has_profile && has_size && meets_constraints).then_some(*size)
 }
 
 fn has_volumes(id: &ReservationId, reservation: &Reservation, offered: &Resources) -> bool {
-    let is_offered = |wanted: String| offered.iter().any(|one| one.volume_id() == Some(wanted.as_str()));
+    let is_offered =
+        |wanted: String| offered.iter().any(|resource| resource.volume_id() == Some(wanted.as_str()));
     let label = reservation.label(id);
     reservation.volumes.keys().map(|name| label.volume_id(name)).all(is_offered)
 }
@@ -93,10 +94,10 @@ impl State {
     /// Takes the resources of Marathons' reservations out of an offer, so that no other instance gets them. Returns
     /// those of this scheduler.
     pub(super) fn take_reserved(&self, offer: &mut Offer) -> Reserved {
-        let mut own = Reserved::new();
+        let mut reserved = Reserved::new();
         let is_labelled = |resource: &Resource| label(resource, RESERVATION_LABEL).is_some();
         if !offer.resources.iter().any(is_labelled) {
-            return own;
+            return reserved;
         }
         let framework = self.framework.as_ref().map(|id| id.as_str());
         for resource in &offer.resources {
@@ -106,11 +107,11 @@ impl State {
             let id = self.reservation_with_label(id);
             // The records also have reservations from before the master removed the framework.
             if self.reservations.contains(&id) || label(resource, FRAMEWORK_LABEL) == framework {
-                own.entry(id).or_default().add_one(resource);
+                reserved.entry(id).or_default().add_one(resource);
             }
         }
         offer.resources = offer.resources.filter(|resource| !is_labelled(resource));
-        own
+        reserved
     }
 
     /// The id of the record for a reservation's label. They differ if it was restored to another app.
@@ -118,8 +119,10 @@ impl State {
         if self.reservations.contains(&label) {
             return label;
         }
-        let found =
-            self.reservations.iter().find(|(id, one)| id.uuid == label.uuid && one.record.label(id) == label);
+        let found = self
+            .reservations
+            .iter()
+            .find(|(id, reservation)| id.uuid == label.uuid && reservation.record.label(id) == label);
         found.map_or(label, |(id, _)| id.clone())
     }
 
@@ -134,15 +137,18 @@ impl State {
         if due.is_empty() {
             return;
         }
-        let by_place: BTreeMap<_, _> =
-            offers.iter().map(|one| ((&one.offer.agent.id, &one.offer.role), &one.reserved)).collect();
+        let by_place: BTreeMap<_, _> = offers
+            .iter()
+            .map(|candidate| ((&candidate.offer.agent.id, &candidate.offer.role), &candidate.reserved))
+            .collect();
         for id in due {
             let Some(known) = self.reservations.get(&id).cloned() else { continue };
             let record = &known.record;
             // Its host may have rejoined as a new agent.
-            let elsewhere = || offers.iter().map(|one| &one.reserved).find(|all| all.contains_key(&id));
-            let own = by_place.get(&(&record.agent.id, &record.role)).copied();
-            let Some(offered) = own.or_else(elsewhere) else { continue };
+            let elsewhere =
+                || offers.iter().map(|candidate| &candidate.reserved).find(|all| all.contains_key(&id));
+            let on_agent = by_place.get(&(&record.agent.id, &record.role)).copied();
+            let Some(offered) = on_agent.or_else(elsewhere) else { continue };
             let offered = offered.get(&id);
             if let Some(state) = self.reservations.get_mut(&id) {
                 state.missed = offered.is_none().then_some(now.instant);
@@ -166,12 +172,12 @@ impl State {
     /// its agent. If its volumes are gone too, the app starts over, as it would have without the restore.
     fn was_superseded(&self, id: &ReservationId, record: &Reservation) -> bool {
         let Some(point) = self.restore_point else { return false };
-        let is_successor = |one: &Reservation| {
-            one.lost && one.stage == Stage::Used && one.created.millis() > point.backup_millis
+        let is_successor = |other: &Reservation| {
+            other.lost && other.stage == Stage::Used && other.created.millis() > point.backup_millis
         };
         record.created.millis() <= point.backup_millis
             && self.precedes_restore(&record.instance_id(id))
-            && reservations_of(&self.reservations, &id.app).any(|(_, one)| is_successor(one))
+            && reservations_of(&self.reservations, &id.app).any(|(_, other)| is_successor(other))
     }
 
     /// Updates a reservation whose resources appear in an offer.
@@ -206,7 +212,8 @@ impl State {
         }
         // The host has rejoined as a new agent, which killed the old agent's tasks.
         let is_elsewhere = |agent: &super::Agent| agent.id != offer.agent.id;
-        let Some(instance) = self.instances.get(&instance_id).filter(|one| is_elsewhere(&one.record.agent))
+        let Some(instance) =
+            self.instances.get(&instance_id).filter(|instance| is_elsewhere(&instance.record.agent))
         else {
             return;
         };
@@ -251,7 +258,9 @@ impl State {
                 Some(record) if has_volumes(&id, record, &offered) => {
                     self.launch_on(now, &id, record, offered, offer, out);
                 }
-                Some(record) if record.lost && offered.iter().all(|one| one.volume_id().is_none()) => {
+                Some(record)
+                    if record.lost && offered.iter().all(|resource| resource.volume_id().is_none()) =>
+                {
                     self.send_release(now, id, offered, offer);
                 }
                 Some(_) => {}
@@ -321,8 +330,12 @@ impl State {
         surplus.subtract_up_to(&resources);
         resources.subtract_up_to(&lacking);
         resources.add(&added);
-        offer.operations.extend((!added.is_empty()).then_some(Operation::Reserve(added)));
-        offer.operations.extend((!surplus.is_empty()).then_some(Operation::Unreserve(surplus)));
+        if !added.is_empty() {
+            offer.operations.push(Operation::Reserve(added));
+        }
+        if !surplus.is_empty() {
+            offer.operations.push(Operation::Unreserve(surplus));
+        }
         self.reservations.get_mut(id)?.growth = None;
         resources.add(&volumes);
         let instance = self.new_instance_id(&id.app, None);

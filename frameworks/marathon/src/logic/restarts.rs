@@ -87,8 +87,8 @@ impl AppState {
 
     /// The last instances that have terminated, newest first.
     pub fn ended_instances(&self) -> impl Iterator<Item = &EndedInstance> {
-        let stored = self.record.last_instance.as_deref().filter(|_| self.ended.is_empty());
-        self.ended.iter().map(|one| &**one).chain(stored)
+        let stored = if self.ended.is_empty() { self.record.last_instance.as_deref() } else { None };
+        self.ended.iter().map(|ended| &**ended).chain(stored)
     }
 
     fn is_suspended(&self) -> bool {
@@ -108,10 +108,10 @@ impl State {
     ) {
         let Some(app) = self.apps.get_mut(&id.app) else { return };
         let record = &instance.record;
-        let names = instance.spec.tasks().map(|container| container.map(|one| one.name.as_str()));
+        let names = instance.spec.tasks().map(|container| container.map(|container| container.name.as_str()));
         let tasks: Vec<String> = names.map(|name| id.task_id_of(name).as_str().to_owned()).collect();
         // An instance that was stopped before it ran has no output.
-        if app.ended.iter().any(|one| one.tasks == tasks) || !is_failure && record.started.is_none() {
+        if app.ended.iter().any(|ended| ended.tasks == tasks) || !is_failure && record.started.is_none() {
             return;
         }
         if is_failure && app.record.is_up_to_date(record.config) {

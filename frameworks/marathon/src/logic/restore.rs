@@ -56,12 +56,14 @@ impl View {
         let Some((_, goal)) = self.run_spec(app) else { return Ok(None) };
         let mut all = self.reservations_of(app);
         if let Some(instance) = instance {
-            let found = all.find(|(id, one)| one.instance_id(id) == *instance);
+            let found = all.find(|(id, reservation)| reservation.instance_id(id) == *instance);
             let missing =
                 || refusal(format!("{app} has no instance {} with volumes", self.shown_id(instance)));
             return found.map(|(id, _)| Some(id.clone())).ok_or_else(missing);
         }
-        let active: Vec<_> = all.filter(|(_, one)| one.is_usable(&goal.spec) && !one.suspended).collect();
+        let active: Vec<_> = all
+            .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
+            .collect();
         match active[..] {
             _ if active.len() < goal.count.number().unwrap_or(0) as usize => Ok(None),
             [] => Ok(None),
@@ -104,9 +106,10 @@ impl State {
             let is_here = self.reservations.get(&id).is_some_and(|known| {
                 known.record.agent.id == offer.offer.agent.id && known.record.role == offer.offer.role
             });
-            let Some(spec) = self.desired(&id.app).filter(|_| is_here).map(|goal| goal.spec.clone()) else {
+            if !is_here {
                 continue;
-            };
+            }
+            let Some(spec) = self.desired(&id.app).map(|goal| goal.spec.clone()) else { continue };
             let disks = pick_disks_at(&offer.offer.resources.unreserved(), &spec, &roots);
             if disks.and_then(|disks| self.send_reserve(&id, Resources::none(), disks, offer)).is_some() {
                 self.creations.remove(&id);
@@ -153,7 +156,8 @@ impl State {
             self.update_reservation(&replaces, out, |old| (old.replaced, old.suspended) = (true, true));
         }
         // When the app is scaled up, its oldest reservation is used first.
-        let oldest = reservations_of(&self.reservations, &id.app).map(|(_, one)| one.created).min();
+        let oldest =
+            reservations_of(&self.reservations, &id.app).map(|(_, reservation)| reservation.created).min();
         record.created = oldest.map_or(record.created, |oldest| Version::from_millis(oldest.millis() - 1));
         record.stage = Stage::Used;
         record.origin = Some(label.app).filter(|origin| *origin != id.app);

@@ -82,13 +82,13 @@ impl State {
         if setting.is_none_or(|group: &Group| !group.enforce_role) {
             return Ok(());
         }
-        let own = group.as_str().trim_start_matches('/');
+        let group_role = group.as_str().trim_start_matches('/');
         match &spec.role {
             role if current.is_some_and(|current| current.role == *role) => {}
-            Some(role) if role != own => {
-                return Err(RequestError::WrongRole { role: role.clone(), group: own.to_owned() });
+            Some(role) if role != group_role => {
+                return Err(RequestError::WrongRole { role: role.clone(), group: group_role.to_owned() });
             }
-            _ => spec.role = Some(own.to_owned()),
+            _ => spec.role = Some(group_role.to_owned()),
         }
         Ok(())
     }

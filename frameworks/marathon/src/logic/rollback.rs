@@ -49,7 +49,10 @@ impl State {
             let Some(rollout) = self.rollout(app) else { continue };
             // A new app is deleted, unless that would destroy data.
             let suspended = || {
-                let desired = self.desired(app).filter(|_| has_data(&self.reservations, app))?;
+                if !has_data(&self.reservations, app) {
+                    return None;
+                }
+                let desired = self.desired(app)?;
                 Some(Goal { count: Count::Number(0), ..desired.clone() })
             };
             // Marathon: a user's rollback returns to the goals before the deployment, reached or not. An automatic one
@@ -140,7 +143,11 @@ impl State {
         let record = &mut app.record;
         let failure = record.versions.get(1).and_then(|failed| failed.failure.clone());
         // An exit with 0 isn't recorded as a failure.
-        let exit = app.ended.first().filter(|_| record.exits.finished() > 0).map(|last| last.message.clone());
+        let exit = if record.exits.finished() > 0 {
+            app.ended.first().map(|last| last.message.clone())
+        } else {
+            None
+        };
         record.rolled_back = Some(failure.or(exit).unwrap_or_else(|| reason.to_owned()));
         if let Some(rollout) = &mut record.rollout {
             rollout.limit = None;

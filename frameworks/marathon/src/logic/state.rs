@@ -177,7 +177,7 @@ pub struct Rollout {
 impl Rollout {
     /// The last goal that the app has reached for certain.
     pub(super) fn proven(&self) -> Option<&Goal> {
-        self.previous.as_ref().filter(|_| !self.cancelled)
+        if self.cancelled { None } else { self.previous.as_ref() }
     }
 
     /// The goal to which a rollback returns: the one before this deployment, reached or not. `None` if there was no

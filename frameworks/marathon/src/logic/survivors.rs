@@ -118,9 +118,12 @@ impl State {
         };
         self.dirty.insert(id.app.clone());
         // A container that the restored definition of a pod lacks exits with the others.
-        let Some(agent) = status.agent.clone().filter(|_| runs && !self.instances.contains(&id)) else {
-            self.survivors.remove(&id.app, task, out);
-            return runs;
+        let agent = match &status.agent {
+            Some(agent) if runs && !self.instances.contains(&id) => agent.clone(),
+            _ => {
+                self.survivors.remove(&id.app, task, out);
+                return runs;
+            }
         };
         let known = self.survivors.tasks.get(&id.app).and_then(|tasks| tasks.get(task)).cloned();
         if known.is_none() {
@@ -195,9 +198,10 @@ impl State {
 
     /// Rejects an update whose instances could not start because of a hold.
     pub(super) fn check_hold(&self, app: &PathId, goal: &Goal) -> Result<(), RequestError> {
-        let Some(hold) = self.hold_on(app, goal).filter(|_| goal.count != Count::Number(0)) else {
+        if goal.count == Count::Number(0) {
             return Ok(());
-        };
+        }
+        let Some(hold) = self.hold_on(app, goal) else { return Ok(()) };
         Err(RequestError::Held(format!("{app} {}; {}", hold.cause(), Hold::remedy(app))))
     }
 
@@ -211,7 +215,8 @@ impl State {
     pub(super) fn settle_survivors(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         if self.survivors.holds.contains(app) {
             // An app that has run all along was not replaced.
-            let runs = instances_of(&self.instances, app).any(|(_, one)| one.phase == Phase::Running);
+            let runs =
+                instances_of(&self.instances, app).any(|(_, instance)| instance.phase == Phase::Running);
             let applies = self.is_as_restored(app)
                 || self.desired(app).is_some_and(|goal| self.hold_on(app, goal).is_some());
             if runs || !applies {
@@ -241,7 +246,8 @@ impl State {
         ids: &[InstanceId],
         views: &[InstanceView],
     ) -> u32 {
-        if !self.is_as_restored(app) || !instances_of(&self.instances, app).any(|(_, one)| one.record.adopted)
+        if !self.is_as_restored(app)
+            || !instances_of(&self.instances, app).any(|(_, instance)| instance.record.adopted)
         {
             return count;
         }
@@ -272,7 +278,8 @@ impl State {
     /// Requests the state of all tasks while instances of the backup are unconfirmed. This must precede the request
     /// for those instances: one that is gone would be replaced before its successor is known.
     pub(super) fn search_survivors(&self, out: &mut Vec<Effect>) {
-        let mut unconfirmed = self.instances.iter().filter(|(_, one)| !one.is_confirmed(self.session));
+        let mut unconfirmed =
+            self.instances.iter().filter(|(_, instance)| !instance.is_confirmed(self.session));
         if self.restore_point.is_some() && unconfirmed.any(|(id, _)| self.precedes_restore(id)) {
             out.push(Effect::Reconcile(Vec::new()));
         }

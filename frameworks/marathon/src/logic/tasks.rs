@@ -63,7 +63,7 @@ impl State {
             stored;
         self.survivors = Survivors::load(survivors, stored.holds);
         self.volumes.last_hosts =
-            stored.volume_hosts.into_iter().map(|(id, one)| (id, Arc::new(one))).collect();
+            stored.volume_hosts.into_iter().map(|(id, hosts)| (id, Arc::new(hosts))).collect();
         (self.epoch, self.framework, self.session) = (epoch, framework, 1);
         self.groups = groups.into_iter().map(|(id, group)| (id, Arc::new(group))).collect();
         for (id, record) in apps {
@@ -142,7 +142,7 @@ impl State {
         let resident = self
             .instances
             .iter()
-            .filter(|(id, one)| one.record.reservation.is_some() || self.precedes_restore(id));
+            .filter(|(id, instance)| instance.record.reservation.is_some() || self.precedes_restore(id));
         let unconfirmed = resident.filter(|(_, instance)| !instance.is_confirmed(self.session));
         let tasks: Vec<_> = unconfirmed.flat_map(tasks_and_agent).collect();
         if !tasks.is_empty() {
@@ -153,8 +153,9 @@ impl State {
 
     /// Asks at once for the instances on a lost agent. A master that has never seen them reports nothing by itself.
     pub(super) fn reconcile_on(&self, agent: &AgentId, out: &mut Vec<Effect>) {
-        let own = self.instances.iter().filter(|(_, one)| one.record.agent.id == *agent);
-        let unconfirmed = own.filter(|(_, one)| !one.is_confirmed(self.session) || one.is_unreachable());
+        let on_agent = self.instances.iter().filter(|(_, instance)| instance.record.agent.id == *agent);
+        let unconfirmed = on_agent
+            .filter(|(_, instance)| !instance.is_confirmed(self.session) || instance.is_unreachable());
         out.extend(Effect::reconcile(&Vec::from_iter(unconfirmed.flat_map(tasks_and_agent))));
     }
 
@@ -227,7 +228,9 @@ impl State {
                 self.kill_if_due(now, &id, out);
             }
         }
-        if let Some(agent) = status.agent.filter(|_| !status.acknowledge.is_empty()) {
+        if !status.acknowledge.is_empty()
+            && let Some(agent) = status.agent
+        {
             out.push(Effect::Acknowledge { task: status.task, agent, uuid: status.acknowledge });
         }
     }

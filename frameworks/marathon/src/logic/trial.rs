@@ -80,16 +80,17 @@ impl State {
     pub(super) fn end_trial_early(&mut self, id: &PathId) {
         let Some(app) = self.apps.get_mut(id) else { return };
         let Some(goal) = &app.record.active else { return };
-        let serves = |one: &InstanceState| {
-            one.record.config == goal.config
-                && one.phase == Phase::Running
-                && !one.record.awaits_readiness
-                && one.record.healthy.unwrap_or(one.spec.health_checks.is_empty())
+        let serves = |instance: &InstanceState| {
+            instance.record.config == goal.config
+                && instance.phase == Phase::Running
+                && !instance.record.awaits_readiness
+                && instance.record.healthy.unwrap_or(instance.spec.health_checks.is_empty())
         };
-        let staying = || instances_of(&self.instances, id).filter(|(_, one)| !one.record.is_stopping());
+        let staying =
+            || instances_of(&self.instances, id).filter(|(_, instance)| !instance.record.is_stopping());
         let count = goal.count.number().unwrap_or(app.agents).max(1);
         if staying().count() >= count as usize
-            && staying().all(|(_, one)| serves(one))
+            && staying().all(|(_, instance)| serves(instance))
             && app.last_failure.as_ref().is_none_or(|failure| failure.config != goal.config)
             && let Some(rollout) = &mut app.record.rollout
         {

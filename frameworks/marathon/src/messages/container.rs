@@ -26,7 +26,7 @@ pub(super) fn container(
 ) -> Option<v1::ContainerInfo> {
     let spec = &launch.spec;
     let container = spec.container.as_ref()?;
-    let docker = container.docker.as_ref().filter(|_| container.r#type == ContainerType::Docker);
+    let docker = if container.r#type == ContainerType::Docker { container.docker.as_ref() } else { None };
     let docker = docker.map(|docker| {
         let network = spec.networks.first().map(|network| network.mode).unwrap_or_default();
         // Here a mapping can't name its network. With several networks each has its own mappings.
@@ -42,12 +42,16 @@ pub(super) fn container(
 
 /// Gives a replica of a Compose service its own volumes, and its own host name unless the file sets one.
 pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch, replica: u32) {
-    for volume in container.volumes.iter_mut().filter_map(|one| one.source.as_mut()?.docker_volume.as_mut()) {
+    for volume in
+        container.volumes.iter_mut().filter_map(|volume| volume.source.as_mut()?.docker_volume.as_mut())
+    {
         volume.name = for_replica(&volume.name, replica);
     }
     let service = launch.id.app.as_str().rsplit('/').next().unwrap_or_default();
     // Among peers, the service's names must not lead to the replica itself.
-    if let Some(docker) = container.docker.as_mut().filter(|_| launch.has_peers) {
+    if launch.has_peers
+        && let Some(docker) = &mut container.docker
+    {
         docker.parameters.retain(|parameter| parameter.key != "network-alias");
     }
     // Servers such as RabbitMQ find their data by the host name, so scaling doesn't rename a replica that has some.
@@ -132,7 +136,10 @@ pub(super) fn networks(
     };
     // A host port is forwarded to only one network, even if the port applies to several.
     let is_first = |names: &[String], network: &Network| {
-        networks.iter().find(|one| is_for(names, one)).is_some_and(|first| first.name == network.name)
+        networks
+            .iter()
+            .find(|candidate| is_for(names, candidate))
+            .is_some_and(|first| first.name == network.name)
     };
     let network = |network: &Network| {
         let mapped = ports.iter().filter(|port| has_mappings && port.on_host);

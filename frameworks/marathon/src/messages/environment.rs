@@ -143,7 +143,7 @@ pub(super) fn container_variables(
     let mut all: BTreeMap<_, _> =
         plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect();
     let resources = &container.resources;
-    let own = [
+    let container_variables = [
         ("MESOS_TASK_ID", id.task_id_of(Some(&container.name)).as_str().to_owned()),
         ("MESOS_EXECUTOR_ID", id.executor_id()),
         ("MARATHON_APP_ID", id.app.to_string()),
@@ -155,7 +155,7 @@ pub(super) fn container_variables(
         ("MARATHON_CONTAINER_RESOURCE_DISK", decimal(resources.disk)),
         ("MARATHON_CONTAINER_RESOURCE_GPUS", resources.gpus.unwrap_or_default().to_string()),
     ];
-    all.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    all.extend(container_variables.map(|(name, value)| (name.to_owned(), value)));
     if has_port_variables(&spec.labels) {
         all.insert("HOST".to_owned(), instance.agent.host.clone());
     }
@@ -171,9 +171,9 @@ pub(super) fn container_variables(
 fn endpoint_variables(ports: &[Port<'_>]) -> impl Iterator<Item = (String, u16)> {
     ports.iter().flat_map(|port| {
         let name = port.name.map(|name| variable_name(name)).unwrap_or_default();
-        let own = [("ENDPOINT", port.container), ("EP_CONTAINER", port.container)];
+        let in_container = [("ENDPOINT", port.container), ("EP_CONTAINER", port.container)];
         let on_host = port.host_port().map(|number| ("EP_HOST", number));
-        let all: Vec<(&str, u16)> = own.into_iter().chain(on_host).collect();
+        let all: Vec<(&str, u16)> = in_container.into_iter().chain(on_host).collect();
         all.into_iter().map(move |(kind, port)| (format!("{kind}_{name}"), port))
     })
 }

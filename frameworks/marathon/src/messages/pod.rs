@@ -68,13 +68,13 @@ fn take(from: &mut Resources, wanted: &PodResources) -> Resources {
     taken
 }
 
-/// Describes the task of a container. `own` are the indexes of its ports among those of the instance.
+/// Describes the task of a container. `port_indexes` are the positions of its ports among those of the instance.
 fn describe(
     launch: &Launch,
     pod: &Pod,
     container: &PodContainer,
     ports: &[Port<'_>],
-    own: Range<usize>,
+    port_indexes: Range<usize>,
 ) -> TaskDescription {
     let (spec, image) = (&launch.spec, container.image.as_ref());
     let image = image.map(|image| spec.launched_image(&image.id, image.force_pull == Some(true)));
@@ -98,8 +98,8 @@ fn describe(
             volumes: container
                 .volume_mounts
                 .iter()
-                .filter(|one| pod.secret_of(&one.name).is_none())
-                .map(|one| mount(pod, one))
+                .filter(|volume_mount| pod.secret_of(&volume_mount.name).is_none())
+                .map(|volume_mount| mount(pod, volume_mount))
                 .collect(),
             // Mesos: otherwise the container may use the resources of the others, and can't have limits of its own.
             linux_info: Some(v1::LinuxInfo {
@@ -113,7 +113,7 @@ fn describe(
             .chain(launch.volume_label.clone())
             .collect(),
         health_check: check.map(|(_, check)| health_check(check, ports)),
-        discovery: Some(discovery(launch, ports.get(own).unwrap_or_default())),
+        discovery: Some(discovery(launch, ports.get(port_indexes).unwrap_or_default())),
         ..TaskDescription::default()
     }
 }
@@ -130,13 +130,14 @@ fn command(container: &PodContainer) -> Command {
 }
 
 fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
-    let defined = pod.volumes.iter().find(|one| one.name == mount.name);
-    if let Some(external) = defined.and_then(|one| one.external.as_ref()) {
+    let defined = pod.volumes.iter().find(|volume| volume.name == mount.name);
+    if let Some(external) = defined.and_then(|volume| volume.external.as_ref()) {
         return external.to_wire(&mount.mount_path, !mount.read_only);
     }
     // A persistent volume is in the executor's sandbox under its name.
-    let path_of =
-        |one: &PodVolume| one.host.clone().or_else(|| one.persistent.as_ref().map(|_| one.name.clone()));
+    let path_of = |volume: &PodVolume| {
+        volume.host.clone().or_else(|| volume.persistent.as_ref().map(|_| volume.name.clone()))
+    };
     let host = defined.and_then(path_of);
     let (on_host, in_sandbox) = (host.clone().filter(|path| path.starts_with('/')), host);
     let is_on_host = on_host.is_some();

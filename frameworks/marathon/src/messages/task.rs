@@ -87,23 +87,28 @@ pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInf
     let port = |port: &Port<'_>, protocol: &str| {
         // Marathon's clients need the network to find the address.
         let network = port.networks.first().or(first);
-        let mut own = port.labels.clone();
+        let mut port_labels = port.labels.clone();
         let scope = if port.on_host { "host" } else { "container" };
-        own.insert("network-scope".to_owned(), scope.to_owned());
-        let name = network.filter(|_| !port.on_host);
-        own.extend(name.map(|name| ("network-name".to_owned(), name.clone())));
+        port_labels.insert("network-scope".to_owned(), scope.to_owned());
+        if !port.on_host
+            && let Some(name) = network
+        {
+            port_labels.insert("network-name".to_owned(), name.clone());
+        }
         if names_container_ports {
-            own.insert("container-port".to_owned(), port.container.to_string());
+            port_labels.insert("container-port".to_owned(), port.container.to_string());
         }
         v1::Port {
             number: port.number.into(),
             name: port.name.cloned(),
             protocol: Some(protocol.to_owned()),
-            labels: labels(own),
+            labels: labels(port_labels),
             ..v1::Port::default()
         }
     };
-    let ports = ports.iter().flat_map(|one| one.protocols.iter().map(|protocol| port(one, protocol)));
+    let ports = ports
+        .iter()
+        .flat_map(|task_port| task_port.protocols.iter().map(|protocol| port(task_port, protocol)));
     v1::DiscoveryInfo {
         visibility: Visibility::Framework.into(),
         name: Some(launch.id.app.task_name()),
@@ -115,8 +120,9 @@ pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInf
 /// A health check that the agent runs. Mesos: it checks the port in the container.
 #[allow(clippy::cast_precision_loss)]
 pub(super) fn health_check(check: &HealthCheck, ports: &[Port<'_>]) -> v1::HealthCheck {
-    let of_index = check.port_index.and_then(|index| ports.get(index as usize)).map(|port| port.container);
-    let port: u32 = check.port.or(of_index).unwrap_or_default().into();
+    let indexed_port =
+        check.port_index.and_then(|index| ports.get(index as usize)).map(|port| port.container);
+    let port: u32 = check.port.or(indexed_port).unwrap_or_default().into();
     let protocol = check.ip_protocol.map(|protocol| match protocol {
         IpProtocol::V4 => v1::network_info::Protocol::IPv4.into(),
         IpProtocol::V6 => v1::network_info::Protocol::IPv6.into(),

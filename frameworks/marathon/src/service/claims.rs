@@ -70,7 +70,9 @@ impl ClaimClient {
         loop {
             sleep(SYNC_INTERVAL).await;
             let problem = self.sync().await.err();
-            if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
+            if problem != last_problem
+                && let Some(why) = &problem
+            {
                 tracing::warn!(why, "failed to store the claims of apps in the master; retrying");
             }
             last_problem = problem;

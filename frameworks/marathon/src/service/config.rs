@@ -112,21 +112,21 @@ fn new_groups_enforce_role(flags: &Flags) -> Result<bool, BadFlag> {
 }
 
 /// The default roles of apps, by either of Marathon's flags.
-fn accepted_roles(flags: &Flags, own: &str) -> Result<Option<Vec<String>>, BadFlag> {
+fn accepted_roles(flags: &Flags, scheduler_role: &str) -> Result<Option<Vec<String>>, BadFlag> {
     let new = &flags.accepted_resource_roles_default_behavior;
     let old = &flags.default_accepted_resource_roles;
     if let Some(text) = new.non_empty() {
         return match text {
             "any" => Ok(None),
             "unreserved" => Ok(Some(vec!["*".to_owned()])),
-            "reserved" => Ok(Some(vec![own.to_owned()])),
+            "reserved" => Ok(Some(vec![scheduler_role.to_owned()])),
             _ => Err(new.invalid("expected any, unreserved or reserved")),
         };
     }
     let Some(text) = old.text().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let roles: Vec<String> = text.split(',').map(|role| role.trim().to_owned()).collect();
-    if roles.iter().any(|role| role != "*" && role != own) {
-        let why = format!("only resources of * and of --mesos_role, which is {own}, are offered");
+    if roles.iter().any(|role| role != "*" && role != scheduler_role) {
+        let why = format!("only resources of * and of --mesos_role, which is {scheduler_role}, are offered");
         return Err(old.invalid(why));
     }
     Ok(Some(roles))

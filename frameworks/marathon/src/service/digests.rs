@@ -20,8 +20,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 pub(crate) async fn resolve(master: &MasterClient, order: &PullOrder, prefer_stored: bool) -> Resolution {
     let request = PullRequest { resolve_only: true, prefer_stored, ..super::pulls::request_of(order) };
     let post = HttpRequest::post(ROUTE, wire::media::JSON, json!(request).to_string().into());
-    let response =
-        Box::pin(master.send(post, REQUEST_TIMEOUT)).await.ok().filter(|it| it.status.is_success());
+    let response = Box::pin(master.send(post, REQUEST_TIMEOUT))
+        .await
+        .ok()
+        .filter(|response| response.status.is_success());
     response.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_default()
 }
 

@@ -82,7 +82,7 @@ mod tests {
         while !matches!(all.last(), Some(Outgoing::EndOfTerm)) {
             all.extend(effects.recv().await.unwrap());
         }
-        assert!(all.iter().any(|one| matches!(one, Outgoing::Answer(..))), "{} others", all.len());
+        assert!(all.iter().any(|outgoing| matches!(outgoing, Outgoing::Answer(..))), "{} others", all.len());
         inputs.closed().await;
     }
 

@@ -20,7 +20,7 @@ fn put(scheduler: &mut Scheduler, user: &str, commit: &str, body: Value) -> usiz
 
 fn history(scheduler: &Scheduler) -> Vec<String> {
     let versions = scheduler.view().version_changes(&PathId::new("/web")).unwrap();
-    versions.iter().map(|one| format!("{} {}", one.author.name(), one.author.commit)).collect()
+    versions.iter().map(|version| format!("{} {}", version.author.name(), version.author.commit)).collect()
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn drain(scheduler: &mut Scheduler, after: u64) -> Vec<Effect> {
 
 fn states(scheduler: &Scheduler) -> Vec<String> {
     let moves = scheduler.view().moves(scheduler.now, &AgentId::new("a0"));
-    moves.instances.into_iter().map(|one| one.state).collect()
+    moves.instances.into_iter().map(|instance| instance.state).collect()
 }
 
 #[test]

@@ -249,6 +249,6 @@ fn a_kill_for_a_held_volume_is_no_failure() {
         scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
         scheduler.report(&launch.id, TaskState::Killed);
         let after = scheduler.view().apps.get(&PathId::new("/shop/db")).unwrap().last_failure.clone();
-        assert_eq!(after.map(|it| it.state) == before.map(|it| it.state), is_held);
+        assert_eq!(after.map(|failure| failure.state) == before.map(|failure| failure.state), is_held);
     }
 }

@@ -214,16 +214,22 @@ fn launch_includes_networks_address_and_ports() {
     let mapping = json!({"containerPort": 80, "hostPort": 0, "networkNames": ["blue"]});
     let container = json!({"type": "DOCKER", "docker": {"image": "nginx"}, "portMappings": [mapping]});
     let container_of = |body| task_info(&launch(body)).container.unwrap();
-    let one = container_of(app(json!({"container": container})));
-    let docker = one.docker.as_ref().unwrap();
+    let with_one_network = container_of(app(json!({"container": container})));
+    let docker = with_one_network.docker.as_ref().unwrap();
     assert_eq!((docker.network(), docker.port_mappings.len()), (DockerNetwork::User, 1));
-    assert_eq!(described(&one.network_infos[0]), ("blue", Some("10.0.0.5"), vec!["interfaceName"], vec![]));
+    assert_eq!(
+        described(&with_one_network.network_infos[0]),
+        ("blue", Some("10.0.0.5"), vec!["interfaceName"], vec![])
+    );
 
     let networks = json!([{"name": "green"}, app(json!({}))["networks"][0]]);
-    let two = container_of(json!({"container": container, "networks": networks}));
-    assert!(two.docker.as_ref().unwrap().port_mappings.is_empty());
-    assert_eq!(described(&two.network_infos[0]), ("green", None, vec![], vec![]));
-    assert_eq!(described(&two.network_infos[1]), ("blue", Some("10.0.0.5"), vec!["interfaceName"], vec![80]));
+    let with_two_networks = container_of(json!({"container": container, "networks": networks}));
+    assert!(with_two_networks.docker.as_ref().unwrap().port_mappings.is_empty());
+    assert_eq!(described(&with_two_networks.network_infos[0]), ("green", None, vec![], vec![]));
+    assert_eq!(
+        described(&with_two_networks.network_infos[1]),
+        ("blue", Some("10.0.0.5"), vec!["interfaceName"], vec![80])
+    );
 
     let mut scheduler = Scheduler::new();
     let mut body = pod();
@@ -251,8 +257,8 @@ fn agents_check_ports_that_marathon_cannot_reach() {
     assert_eq!(check.http.unwrap().port, 80);
     let typed = serde_json::to_value(&launched.spec.health_checks[0]).unwrap();
     assert_eq!((&typed["protocol"], &typed["delaySeconds"]), (&json!("HTTP"), &json!(15)));
-    let own = launch(with(mapped.clone(), json!({"healthChecks": [http]})));
-    assert_eq!(task_info(&own).health_check, None);
+    let checked_by_scheduler = launch(with(mapped.clone(), json!({"healthChecks": [http]})));
+    assert_eq!(task_info(&checked_by_scheduler).health_check, None);
 
     // The agent's result is that of the check.
     let mut scheduler = Scheduler::new();

@@ -188,8 +188,12 @@ fn pods_can_be_scaled_and_rolled_back_through_the_apps_api() {
     let launch = scheduler.run_all().remove(0);
     let shown = scheduler.view().as_app_json(scheduler.now, &web, Embed::SINGLE).unwrap();
     assert_eq!((&shown["tasksRunning"], &shown["tasks"][0]["id"]), (&json!(1), &json!(launch.id.name())));
-    let names: Vec<&Value> =
-        shown["tasks"][0]["containers"].as_array().unwrap().iter().map(|one| &one["name"]).collect();
+    let names: Vec<&Value> = shown["tasks"][0]["containers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|container| &container["name"])
+        .collect();
     assert_eq!(names, ["server", "writer"]);
     assert_eq!(scheduler.view().app_json(scheduler.now, &web, Embed::SINGLE), None);
 }

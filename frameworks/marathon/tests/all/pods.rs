@@ -74,19 +74,19 @@ fn containers_are_tasks_of_one_executor() {
 
     let amounts = |resources: &[v1::Resource]| {
         ["cpus", "mem", "disk"].map(|name| {
-            let named = resources.iter().filter(|one| one.name == name);
-            named.filter_map(|one| one.scalar.as_ref()).map(|scalar| scalar.value).sum::<f64>()
+            let named = resources.iter().filter(|resource| resource.name == name);
+            named.filter_map(|resource| resource.scalar.as_ref()).map(|scalar| scalar.value).sum::<f64>()
         })
     };
     assert_eq!(amounts(&executor.resources), [0.1, 32.0, 10.0]);
     assert_eq!(amounts(&tasks[0].resources), [0.5, 64.0, 0.0]);
     assert_eq!(amounts(&tasks[1].resources), [0.25, 32.0, 5.0]);
-    assert!(executor.resources.iter().any(|one| one.name == "ports"));
+    assert!(executor.resources.iter().any(|resource| resource.name == "ports"));
 
     let port = launch.instance.ports[0];
     for task in &tasks {
         let environment = task.command.as_ref().unwrap().environment.as_ref().unwrap();
-        let endpoint = environment.variables.iter().find(|one| one.name == "ENDPOINT_WEB").unwrap();
+        let endpoint = environment.variables.iter().find(|variable| variable.name == "ENDPOINT_WEB").unwrap();
         assert_eq!(endpoint.value, Some(port.to_string()));
         let volume = &task.container.as_ref().unwrap().volumes[0];
         let source = volume.source.as_ref().unwrap().sandbox_path.as_ref().unwrap();

@@ -59,15 +59,20 @@ impl Fixture {
         for agent in agents {
             let is_free = |resource: &model::Resource| {
                 let id = label(resource, "marathon_task_id").and_then(InstanceId::of_name);
-                id.is_none_or(|id| view.instances.values().all(|one| one.record.reservation != Some(id.uuid)))
+                id.is_none_or(|id| {
+                    view.instances.values().all(|instance| instance.record.reservation != Some(id.uuid))
+                })
             };
             let (role, resources) = ("marathon".to_owned(), self.agents[*agent].filter(is_free));
             offers.push(Offer { role, resources, ..self.scheduler.one_offer(*agent, "") });
         }
         let effects = self.scheduler.step(Event::Offers(offers.clone()));
-        for effect in effects.iter().filter(|_| self.applies) {
+        if !self.applies {
+            return effects;
+        }
+        for effect in &effects {
             let Effect::Accept { offer, operations, .. } = effect else { continue };
-            let agent = agents[offers.iter().position(|one| one.id == *offer).unwrap()];
+            let agent = agents[offers.iter().position(|sent| sent.id == *offer).unwrap()];
             operations.iter().for_each(|operation| apply(&mut self.agents[agent], operation));
         }
         effects
@@ -89,7 +94,7 @@ impl Fixture {
 
     pub fn states(&self) -> Vec<String> {
         let mut states: Vec<_> =
-            self.scheduler.view().volumes(&db()).into_iter().map(|one| one.state.to_string()).collect();
+            self.scheduler.view().volumes(&db()).into_iter().map(|volume| volume.state.to_string()).collect();
         states.sort();
         states
     }
@@ -197,7 +202,7 @@ fn scaling_down_keeps_each_instances_volume() {
     let (mut fixture, launched) = Fixture::running(2, 2);
     let effects = fixture.scheduler.put("/db", json!({"instances": 1}));
     let (gone, stays): (Vec<&Launch>, Vec<&Launch>) =
-        launched.iter().partition(|one| one.id == kills(&effects)[0]);
+        launched.iter().partition(|launch| launch.id == kills(&effects)[0]);
     // The instance that stays ends first.
     fixture.scheduler.report(&stays[0].id, TaskState::Killed);
     fixture.end(&effects);
@@ -340,7 +345,7 @@ fn the_executor_of_a_pod_has_its_volumes() {
     let info = launch_info(&fixture.run()[0]);
     let disks = info.executor.unwrap().resources.into_iter().filter_map(|resource| resource.disk);
     assert_eq!(
-        disks.filter_map(|disk| disk.volume).map(|one| one.container_path).collect::<Vec<_>>(),
+        disks.filter_map(|disk| disk.volume).map(|volume| volume.container_path).collect::<Vec<_>>(),
         ["data"]
     );
     let source = info.tasks[0].container.as_ref().unwrap().volumes[0].source.as_ref().unwrap();

@@ -138,7 +138,7 @@ fn a_failed_service_is_rolled_back_alone_and_reported_until_its_delay_is_reset()
             .view()
             .problems(scheduler.now)
             .iter()
-            .filter(|one| one.kind.as_str() == "app_rolled_back")
+            .filter(|problem| problem.kind.as_str() == "app_rolled_back")
             .count()
     };
     assert_eq!(reported(&scheduler), 2);

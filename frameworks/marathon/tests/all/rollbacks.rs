@@ -103,7 +103,7 @@ fn an_app_can_limit_the_failures_of_its_deployments() {
         assert_eq!(reason(&effects).as_deref(), Some("2 launches of /web failed"));
         assert_eq!(cmd(&scheduler, "/web").as_deref(), Some(expected));
         let versions = scheduler.view().version_changes(&PathId::new("/web")).unwrap();
-        let has_failed: Vec<bool> = versions.iter().rev().map(|one| one.failure.is_some()).collect();
+        let has_failed: Vec<bool> = versions.iter().rev().map(|version| version.failure.is_some()).collect();
         assert_eq!(has_failed[..2], [false, true], "{then}");
     }
 }
@@ -120,7 +120,7 @@ fn version_replaced_during_a_crash_loop_is_marked_failed() {
     assert!(!scheduler.is_deploying());
     scheduler.put("/web", json!({"cmd": "run 2"}));
     let versions = scheduler.view().version_changes(&PathId::new("/web")).unwrap();
-    assert_eq!(versions.iter().map(|one| one.failure.is_some()).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(versions.iter().map(|version| version.failure.is_some()).collect::<Vec<_>>(), [false, true]);
 }
 
 #[test]

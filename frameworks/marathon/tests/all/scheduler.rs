@@ -76,8 +76,10 @@ impl Scheduler {
         let mut out = Vec::new();
         self.now = self.now.after(Duration::from_secs(1));
         self.state.step(self.now, event, &mut out);
-        for order in self.view().pull_orders(self.now).into_iter().filter(|_| !self.answers_pulls) {
-            self.state.step(self.now, pull_response(order, &[], |_| PullState::Unsupported), &mut out);
+        if !self.answers_pulls {
+            for order in self.view().pull_orders(self.now) {
+                self.state.step(self.now, pull_response(order, &[], |_| PullState::Unsupported), &mut out);
+            }
         }
         for effect in &out {
             if let Effect::Store(change) = effect {
@@ -194,7 +196,8 @@ impl Scheduler {
         let Some(known) = view.instances.get(instance) else {
             return self.report_task(instance, None, state);
         };
-        let containers = known.spec.tasks().map(|container| container.map(|one| one.name.as_str()));
+        let containers =
+            known.spec.tasks().map(|container| container.map(|container| container.name.as_str()));
         containers.flat_map(|container| self.report_task(instance, container, state)).collect()
     }
 
@@ -247,14 +250,15 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
         stored.clone();
     let survivors = survivors.into_iter().map(|(task, agent)| RecordChange::Survivor(task, Some(agent)));
     let hosts =
-        stored.volume_hosts.iter().map(|(id, one)| RecordChange::VolumeHosts(id.clone(), one.clone()));
+        stored.volume_hosts.iter().map(|(id, hosts)| RecordChange::VolumeHosts(id.clone(), hosts.clone()));
     let framework = framework.into_iter().map(RecordChange::Framework);
     let groups = groups.into_iter().map(|(id, group)| RecordChange::Group(id, Some(group)));
     let specs = specs.into_iter().map(|((id, config), spec)| RecordChange::Spec(id, config, Some(spec)));
     let apps = apps.into_iter().map(|(id, app)| RecordChange::App(id, Some(Box::new(app))));
     let instances = instances.into_iter().map(|(id, i)| RecordChange::Instance(id, Some(Box::new(i))));
-    let reservations =
-        reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
+    let reservations = reservations
+        .into_iter()
+        .map(|(id, reservation)| RecordChange::Reservation(id, Some(reservation.into())));
     let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
     let holds = stored.holds.iter().map(|(id, hold)| RecordChange::Hold(id.clone(), Some(hold.clone())));
     all.chain(holds)

@@ -75,7 +75,10 @@ fn each_container_of_a_pod_gets_only_its_own_secrets() {
     let targets =
         [SecretTarget::Variable("A".into()), SecretTarget::File("key".into()), SecretTarget::PullConfig];
     let all = targets.map(|target| SecretUse { source: "/a".into(), target });
-    assert_eq!(spec.tasks().map(|one| spec.secret_uses(one)).collect::<Vec<_>>(), [&[][..], &all[..]]);
+    assert_eq!(
+        spec.tasks().map(|container| spec.secret_uses(container)).collect::<Vec<_>>(),
+        [&[][..], &all[..]]
+    );
     pod["containers"][0]["environment"]["A"] = json!({"secret": "x"});
     let refusal = read_pod(&pod, &cluster()).unwrap_err();
     assert_eq!(named(&refusal), [("/containers(0)/environment/A", "references an undefined secret")]);
@@ -97,7 +100,7 @@ fn docker_containers_get_pull_secrets_file_modes_and_checks_without_a_shell() {
     let check = task.health_check.unwrap().command.unwrap();
     assert_eq!((check.shell(), check.value(), check.arguments.len()), (false, "check", 2));
     let variables = task.command.unwrap().environment.unwrap().variables;
-    assert!(!variables.iter().any(|one| one.name == "HOST" || one.name.starts_with("PORT")));
+    assert!(!variables.iter().any(|variable| variable.name == "HOST" || variable.name.starts_with("PORT")));
 
     app["container"]["volumes"][0]["fileMode"] = 444.into();
     app["labels"] = json!({"TEPUI_PORT_VARIABLES": "no", "tepui.aliases": "a b"});

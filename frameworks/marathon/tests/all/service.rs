@@ -149,7 +149,8 @@ async fn stack_dry_run_plans_everything_and_changes_nothing() {
     }
     let bad = json!({"apps": [old, {"id": "/a", "cmd": "run", "mem": "x"}, {"id": "/b"}, old], "pods": [{}]});
     let (status, refusal) = post(path, bad).await;
-    let paths: Vec<&Value> = refusal["details"].as_array().unwrap().iter().map(|one| &one["path"]).collect();
+    let paths: Vec<&Value> =
+        refusal["details"].as_array().unwrap().iter().map(|detail| &detail["path"]).collect();
     assert_eq!(
         (status, json!(paths)),
         (422, json!(["/apps(1)/mem", "/apps(2)", "/apps(3)/id", "/pods(0)/id"]))

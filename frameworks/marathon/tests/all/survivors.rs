@@ -42,7 +42,12 @@ fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
         resources: launch.resources.clone(),
         ports: task_info(launch).discovery.and_then(|info| info.ports).unwrap_or_default().ports,
         volumes: launch.spec.external_volumes().map(|_| "/data".to_owned()).collect(),
-        images: task_info(launch).container.and_then(|it| it.docker).map(|it| it.image).into_iter().collect(),
+        images: task_info(launch)
+            .container
+            .and_then(|container| container.docker)
+            .map(|docker| docker.image)
+            .into_iter()
+            .collect(),
         since: Some(launch.instance.launched.time()),
     };
     let agent = Some(facts.agent.id.clone());
@@ -53,7 +58,7 @@ fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
 
 fn problems(scheduler: &Scheduler) -> Vec<String> {
     let all = scheduler.view().problems(scheduler.now);
-    all.iter().map(|one| format!("{} {}", one.kind, one.subject.name)).collect()
+    all.iter().map(|problem| format!("{} {}", problem.kind, problem.subject.name)).collect()
 }
 
 /// After the backup, `/web` has replaced its instance and was scaled to `instances`.

@@ -75,16 +75,21 @@ fn bridge_ports_and_docker_parameters_are_translated() {
     let info = task_info(&launch);
     let container = info.container.unwrap();
     assert_eq!(container.hostname(), "h");
-    let volumes =
-        container.volumes.iter().map(|one| (one.host_path(), one.container_path.as_str(), one.mode()));
+    let volumes = container
+        .volumes
+        .iter()
+        .map(|volume| (volume.host_path(), volume.container_path.as_str(), volume.mode()));
     let modes = (wire::v1::volume::Mode::Rw, wire::v1::volume::Mode::Ro);
     assert_eq!(volumes.collect::<Vec<_>>(), [("/srv", "data", modes.0), ("/a", "/b", modes.1)]);
     assert_eq!(container.linux_info.unwrap().shm_size(), 64);
     let limit = container.rlimit_info.unwrap().rlimits.remove(0);
     assert_eq!((limit.soft, limit.hard), (Some(10), Some(20)));
     let docker = container.docker.unwrap();
-    let parameters: Vec<(&str, &str)> =
-        docker.parameters.iter().map(|one| (one.key.as_str(), one.value.as_str())).collect();
+    let parameters: Vec<(&str, &str)> = docker
+        .parameters
+        .iter()
+        .map(|parameter| (parameter.key.as_str(), parameter.value.as_str()))
+        .collect();
     assert_eq!(parameters, [("cap-add", "NET_RAW"), ("tmpfs", "/run:mode=1777,size=1048576")]);
     let mapped: Vec<(u32, u32, String)> = docker
         .port_mappings
@@ -104,8 +109,10 @@ fn agent_side_checks_are_included_in_the_task() {
     let mapping = json!({"containerPort": 8080});
     let container = json!({"docker": {"image": "nginx"}, "portMappings": [mapping]});
     let of = |check: Value| {
-        let (own, networks) = (json!({"protocol": "TCP"}), json!([{"mode": "container/bridge"}]));
-        let app = json!({"container": container, "networks": networks, "healthChecks": [own, check]});
+        let scheduler_check = json!({"protocol": "TCP"});
+        let networks = json!([{"mode": "container/bridge"}]);
+        let app =
+            json!({"container": container, "networks": networks, "healthChecks": [scheduler_check, check]});
         task_info(&launch(app)).health_check.unwrap()
     };
     let command = of(json!({"protocol": "COMMAND", "command": {"value": "test -e x"}, "delaySeconds": 1}));

@@ -164,7 +164,7 @@ fn apps_get_the_network_and_role_of_their_team() {
     let mapping = &container.docker.unwrap().port_mappings[0];
     assert_eq!([mapping.host_port, mapping.container_port], [31007; 2]);
     let variables = task.command.unwrap().environment.unwrap().variables;
-    assert!(variables.iter().any(|one| one.name == "PORT0" && one.value() == "31007"));
+    assert!(variables.iter().any(|variable| variable.name == "PORT0" && variable.value() == "31007"));
     assert!(format!("{:?}", task.discovery).contains("VIP_0"));
 
     let first = fixture.spec("/shop/web");

@@ -43,10 +43,13 @@ pub fn addresses(
 pub fn dns_names(id: &PathId, spec: &Spec, framework: &str) -> Vec<String> {
     let rule = LabelRule::default();
     let name = id.task_name();
-    let own = rule.task_names(&name, Some(&name)).into_iter().rev();
+    let task_names = rule.task_names(&name, Some(&name)).into_iter().rev();
     let aliases = spec.labels.get(ALIASES_LABEL).map(|aliases| alias_names(id.as_str(), aliases));
     let framework = rule.labels(framework);
-    own.chain(aliases.into_iter().flatten()).map(|name| format!("{name}.{framework}.{DNS_DOMAIN}")).collect()
+    task_names
+        .chain(aliases.into_iter().flatten())
+        .map(|name| format!("{name}.{framework}.{DNS_DOMAIN}"))
+        .collect()
 }
 
 /// The VIP ports of an app.
@@ -62,8 +65,8 @@ fn vip_json(port: &VirtualPort, known: &VirtualAddresses) -> Value {
         return json!({"address": with_port(&port.name.to_string(), port.port)});
     };
     let address = with_port(&format!("{name}.{DOMAIN}"), port.port);
-    match known.addresses.iter().find(|one| one.name == *name) {
-        Some(one) => json!({"address": address, "ip": with_port(&one.address, port.port)}),
+    match known.addresses.iter().find(|vip| vip.name == *name) {
+        Some(vip) => json!({"address": address, "ip": with_port(&vip.address, port.port)}),
         None => json!({"address": address}),
     }
 }
@@ -81,7 +84,9 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
             let paths: Vec<&str> = paths.split_whitespace().filter(|path| path.starts_with('/')).collect();
             for host in value.split(',').map(str::trim) {
                 all.extend(paths.iter().map(|path| (host, *path)));
-                all.extend(paths.is_empty().then_some((host, "/")));
+                if paths.is_empty() {
+                    all.push((host, "/"));
+                }
             }
         } else if key.starts_with("traefik.") && key.ends_with(".rule") {
             // Host(`a`, `b`) && PathPrefix(`/x`), in earlier versions Host:a,b;PathPrefix:/x
@@ -101,15 +106,15 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
 /// `https` if the gateway redirects plain requests for this address.
 fn scheme(routes: &[Exposure], host: &str, path: &str) -> &'static str {
     let has_host = |route: &&Exposure| HostPattern::parse(host).is_ok_and(|host| route.hosts.contains(&host));
-    let mut own: Vec<&Exposure> = routes.iter().filter(has_host).collect();
+    let mut matching: Vec<&Exposure> = routes.iter().filter(has_host).collect();
     // The paths of Traefik's rules are not a part of the address.
     let has_path = |route: &&Exposure| route.paths.iter().any(|pattern| pattern.matches(path));
-    if own.iter().any(has_path) {
-        own.retain(has_path);
+    if matching.iter().any(has_path) {
+        matching.retain(has_path);
     }
     let is_plain =
         |route: &&Exposure| route.entry_points != EntryPoints::Https && !route.options.redirects_to_https;
-    if own.is_empty() || own.iter().any(is_plain) { "http" } else { "https" }
+    if matching.is_empty() || matching.iter().any(is_plain) { "http" } else { "https" }
 }
 
 /// Of a `gateway` only the HTTP port is known.
@@ -184,7 +189,8 @@ mod tests {
         ] {
             let spec = Spec { labels: labels(&pairs), ..Spec::default() };
             let all = addresses(&spec, "marathon", None, &VirtualAddresses::default());
-            let urls = all["addresses"].as_array().unwrap().iter().filter_map(|one| one["url"].as_str());
+            let urls =
+                all["addresses"].as_array().unwrap().iter().filter_map(|address| address["url"].as_str());
             assert_eq!(Vec::from_iter(urls).join(" "), expected);
         }
     }

@@ -176,7 +176,7 @@ impl View {
     }
 
     fn app_status(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal, embed: Embed) -> AppStatus {
-        let failure = app.last_failure.as_ref().filter(|_| embed.last_task_failure);
+        let failure = if embed.last_task_failure { app.last_failure.as_ref() } else { None };
         let deployments = app.record.rollout.iter().map(|rollout| json!({"id": rollout.deployment}));
         AppStatus {
             version_info: VersionInfo { last_scaling_at: goal.version, last_config_change_at: goal.config },
@@ -206,8 +206,10 @@ impl View {
     pub(super) fn readiness_results(&self, id: &PathId, app: &AppState) -> Vec<Value> {
         let waiting = app.record.rollout.is_some();
         let results = self.instances_of(id).filter_map(|(id, instance)| {
-            let check =
-                instance.spec.readiness_checks.first().filter(|_| waiting && instance.has_started())?;
+            if !waiting || !instance.has_started() {
+                return None;
+            }
+            let check = instance.spec.readiness_checks.first()?;
             let ready = !instance.record.awaits_readiness;
             let mut result = json!({"name": check.name, "taskId": id.to_string(), "ready": ready});
             if let Some(response) = &instance.last_response {

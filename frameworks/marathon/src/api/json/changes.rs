@@ -21,7 +21,7 @@ impl View {
         let (app, _) = self.run_spec(id)?;
         let versions = &app.record.versions;
         let older = versions.iter().skip(1).map(Some).chain([None]);
-        let one = |(new, old): (&PastGoal, Option<&PastGoal>)| {
+        let compare = |(new, old): (&PastGoal, Option<&PastGoal>)| {
             let definition = |past: &PastGoal| Some((&**app.specs.get(&past.config)?, past.count));
             let pair = old.and_then(|old| Some((definition(old)?, definition(new)?)));
             VersionChanges {
@@ -33,7 +33,7 @@ impl View {
                 author: new.author.clone(),
             }
         };
-        Some(versions.iter().zip(older).map(one).collect())
+        Some(versions.iter().zip(older).map(compare).collect())
     }
 }
 

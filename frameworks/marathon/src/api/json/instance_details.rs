@@ -10,17 +10,17 @@ impl View {
     pub(super) fn ended_rows(&self, now: Moment, id: &PathId) -> Vec<EndedInstance> {
         let Some(app) = self.apps.get(id) else { return Vec::new() };
         let rollout = app.record.rollout.as_ref();
-        let row = |one: &logic::EndedInstance| EndedInstance {
-            tasks: one.tasks.clone(),
-            agent_id: one.agent.id.to_string(),
-            host: one.agent.host.clone(),
-            version: one.config.to_string(),
-            state: one.state.clone(),
-            message: one.message.clone(),
-            is_failure: one.is_failure,
-            is_recent: now.wall.since(one.at.time()) < STABLE_AFTER
-                || rollout.is_some_and(|rollout| one.at >= rollout.version),
-            at: one.at.time().as_secs_f64(),
+        let row = |ended: &logic::EndedInstance| EndedInstance {
+            tasks: ended.tasks.clone(),
+            agent_id: ended.agent.id.to_string(),
+            host: ended.agent.host.clone(),
+            version: ended.config.to_string(),
+            state: ended.state.clone(),
+            message: ended.message.clone(),
+            is_failure: ended.is_failure,
+            is_recent: now.wall.since(ended.at.time()) < STABLE_AFTER
+                || rollout.is_some_and(|rollout| ended.at >= rollout.version),
+            at: ended.at.time().as_secs_f64(),
         };
         app.ended_instances().map(row).collect()
     }
@@ -35,7 +35,8 @@ impl View {
         let (id, instance) = current.min_by_key(|(_, instance)| instance.record.launched)?;
         let ports = instance.spec.served_ports(&instance.record.ports);
         // The containers of a pod share their network, but some may have finished.
-        let mut containers = instance.spec.tasks().map(|one| one.map(|container| &container.name));
+        let mut containers =
+            instance.spec.tasks().map(|container| container.map(|container| &container.name));
         let container =
             containers.find(|name| name.is_none_or(|name| !instance.record.finished.contains(name)))?;
         let task = id.task_id_of(container.map(String::as_str)).as_str().to_owned();

@@ -23,7 +23,8 @@ impl View {
     pub(super) fn pod_status_of(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> Value {
         let shown = self.instances_of(id).filter(|(_, instance)| instance.is_shown(now));
         let ended = self.idle_reservations(id).map(|(id, reservation)| ended_instance(id, reservation));
-        let instances: Vec<Value> = shown.map(|(id, one)| self.pod_instance(id, one)).chain(ended).collect();
+        let instances: Vec<Value> =
+            shown.map(|(id, instance)| self.pod_instance(id, instance)).chain(ended).collect();
         let wanted = goal.count.number().unwrap_or(app.agents) as usize;
         let stable = instances.iter().filter(|instance| instance["status"] == STABLE).count();
         let now = time::format(now.wall);
@@ -48,7 +49,7 @@ impl View {
         let pod = spec.pod.as_ref().unwrap_or(&no_parts);
         let containers = pod.containers.iter().enumerate();
         let containers: Vec<Value> =
-            containers.map(|(i, one)| container(id, instance, pod, i, one)).collect();
+            containers.map(|(i, definition)| container(id, instance, pod, i, definition)).collect();
         let (status, message) = instance_status(instance, &containers);
         let since = since(instance);
         let networks = instance.addresses_by_network();
@@ -148,11 +149,11 @@ fn container(
     instance: &InstanceState,
     pod: &Pod,
     index: usize,
-    one: &PodContainer,
+    definition: &PodContainer,
 ) -> Value {
     let state = instance.tasks.get(index).map_or(TaskState::Staging, |task| instance.shown(task.state));
     let has_ended = state.is_terminal();
-    let (since, check) = (since(instance), instance.spec.check_of(&one.name));
+    let (since, check) = (since(instance), instance.spec.check_of(&definition.name));
     // The result that the last leader stored counts until this process has its own.
     let result = |index: usize| {
         let check = instance.checks.get(index).filter(|check| check.has_result());
@@ -160,11 +161,13 @@ fn container(
     };
     let healthy = check.and_then(|(index, _)| result(index));
     let checked_port = check.and_then(|(_, check)| check.port_index).map(|port| port as usize);
-    let ports = pod.endpoints_of(index).zip(&one.endpoints).filter(|_| !has_ended);
-    let endpoints = ports.map(|(port, endpoint)| {
-        let healthy = healthy.filter(|_| checked_port == Some(port));
-        endpoint_status(instance, port, endpoint, healthy)
-    });
+    let mut endpoints = Vec::new();
+    if !has_ended {
+        for (port, endpoint) in pod.endpoints_of(index).zip(&definition.endpoints) {
+            let healthy = if checked_port == Some(port) { healthy } else { None };
+            endpoints.push(endpoint_status(instance, port, endpoint, healthy));
+        }
+    }
     let is_checked =
         check.is_some() && !has_ended && !matches!(state, TaskState::Staging | TaskState::Starting);
     let health = json!({
@@ -175,16 +178,16 @@ fn container(
         "lastUpdated": since,
     });
     let status = json!({
-        "name": one.name,
+        "name": definition.name,
         "status": state.name(),
         "statusSince": since,
-        "containerId": id.task_id_of(Some(&one.name)).as_str(),
-        "endpoints": endpoints.collect::<Vec<_>>(),
+        "containerId": id.task_id_of(Some(&definition.name)).as_str(),
+        "endpoints": endpoints,
         "conditions": is_checked.then_some(health).into_iter().collect::<Vec<_>>(),
         "lastUpdated": since,
         "lastChanged": since,
     });
-    with_given(status, [("resources", json!((!has_ended).then_some(one.resources)))])
+    with_given(status, [("resources", json!((!has_ended).then_some(definition.resources)))])
 }
 
 fn endpoint_status(

@@ -38,7 +38,7 @@ impl View {
 pub(super) fn pod_fields(spec: &Spec, instances: Count) -> Value {
     let no_parts = Pod::default();
     let pod = spec.pod.as_ref().unwrap_or(&no_parts);
-    let containers = pod.containers.iter().map(|one| container(spec, pod, one));
+    let containers = pod.containers.iter().map(|definition| container(spec, pod, definition));
     let fields = json!({
         "containers": containers.collect::<Vec<_>>(),
         "scaling": {"kind": "fixed", "instances": instances},

@@ -61,9 +61,10 @@ impl View {
 }
 
 fn queued_app(view: &View, app: &QueuedApp<'_>) -> Value {
-    let (key, definition) = match app.goal.spec.is_pod() {
-        true => ("pod", view.pod_json(app.id, app.goal)),
-        false => ("app", view.goal_json(app.id, app.goal)),
+    let (key, definition) = if app.goal.spec.is_pod() {
+        ("pod", view.pod_json(app.id, app.goal))
+    } else {
+        ("app", view.goal_json(app.id, app.goal))
     };
     let mut all = json!({
         key: definition,

@@ -25,13 +25,13 @@ struct Place {
 /// the older app.
 pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
     let Some((app, goal)) = view.run_spec(id) else { return };
-    let own = weights(&goal.spec);
-    if own.is_empty() {
+    let app_weights = weights(&goal.spec);
+    if app_weights.is_empty() {
         return;
     }
     let age = Reverse(app.record.versions.last().map(|past| past.version));
     let mut winners: BTreeMap<_, _> =
-        own.into_iter().map(|(place, weight)| (place, (weight, age, Reverse(id)))).collect();
+        app_weights.into_iter().map(|(place, weight)| (place, (weight, age, Reverse(id)))).collect();
     let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
     for (other, app) in view.apps.iter() {
         let Some(goal) = &app.record.desired else { continue };
@@ -54,7 +54,9 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
             })
         });
         let apps: Vec<&PathId> = matching.map(|(_, (_, _, Reverse(app)))| *app).collect();
-        if let Some(other) = apps.first().filter(|_| !apps.contains(&id)) {
+        if !apps.contains(&id)
+            && let Some(other) = apps.first()
+        {
             entry["routed_to"] = json!(other.as_str());
         }
     }

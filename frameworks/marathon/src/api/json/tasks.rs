@@ -40,15 +40,17 @@ impl View {
     }
 
     pub(super) fn volumes_json(&self, id: &InstanceId, instance: &InstanceState) -> Vec<Value> {
-        self.reservation(id, instance).map(|(id, one)| local_volumes(&id, one)).unwrap_or_default()
+        self.reservation(id, instance)
+            .map(|(id, reservation)| local_volumes(&id, reservation))
+            .unwrap_or_default()
     }
 
     /// An app's task, or an instance of a pod in the form of a task, with its containers.
     pub fn task_json(&self, id: &InstanceId, instance: &InstanceState) -> Value {
         let (record, spec) = (&instance.record, &instance.spec);
-        let container = |(one, task): (&PodContainer, &InstanceTask)| {
-            let (id, state) = (id.task_id_of(Some(&one.name)), instance.shown(task.state));
-            json!({"name": one.name, "id": id.as_str(), "state": state.name()})
+        let container = |(definition, task): (&PodContainer, &InstanceTask)| {
+            let (id, state) = (id.task_id_of(Some(&definition.name)), instance.shown(task.state));
+            json!({"name": definition.name, "id": id.as_str(), "state": state.name()})
         };
         let containers =
             |pod: &Pod| pod.containers.iter().zip(&instance.tasks).map(container).collect::<Value>();
@@ -89,12 +91,13 @@ pub(super) fn local_volumes(id: &ReservationId, reservation: &Reservation) -> Ve
 /// Shows the results that the last leader stored until this process has its own: without them load balancers would drop
 /// every instance.
 fn known_health(id: &InstanceId, instance: &InstanceState, results: Vec<Value>) -> Value {
-    match instance.record.healthy.filter(|_| results.is_empty()) {
-        Some(alive) => {
-            let failures = u32::from(!alive);
-            json!([{"alive": alive, "consecutiveFailures": failures, "instanceId": id.name()}])
-        }
-        None => results.into(),
+    if results.is_empty()
+        && let Some(alive) = instance.record.healthy
+    {
+        let failures = u32::from(!alive);
+        json!([{"alive": alive, "consecutiveFailures": failures, "instanceId": id.name()}])
+    } else {
+        results.into()
     }
 }
 

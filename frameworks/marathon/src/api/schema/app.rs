@@ -206,13 +206,12 @@ pub(super) fn kill_selection(field: &Field<'_>) -> KillSelection {
 
 pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrategy {
     let old_stops_first = spec.is_single_instance() || spec.has_chosen_addresses();
-    let default = match old_stops_first && !field.is_given() {
-        true => UpgradeStrategy { minimum_health_capacity: Share::NONE, maximum_over_capacity: Share::NONE },
-        false if spec.is_resident() || spec.has_exclusive_volume() => UpgradeStrategy {
-            minimum_health_capacity: Share::percent(50),
-            maximum_over_capacity: Share::NONE,
-        },
-        false => UpgradeStrategy::default(),
+    let default = if old_stops_first && !field.is_given() {
+        UpgradeStrategy { minimum_health_capacity: Share::NONE, maximum_over_capacity: Share::NONE }
+    } else if spec.is_resident() || spec.has_exclusive_volume() {
+        UpgradeStrategy { minimum_health_capacity: Share::percent(50), maximum_over_capacity: Share::NONE }
+    } else {
+        UpgradeStrategy::default()
     };
     field.expect_object();
     let share = |name, default| {

@@ -71,7 +71,9 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
             );
         }
     }
-    check.ip_protocol = check.ip_protocol.filter(|_| by_agent);
+    if !by_agent {
+        check.ip_protocol = None;
+    }
     check
 }
 

@@ -61,8 +61,8 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
     if credential.is_given() {
         credential.refuse_because("must be empty", "store registry credentials with `tepui image login`");
     }
-    let of_docker = [docker.get("network"), docker.get("portMappings")];
-    for old in of_docker.iter().filter(|old| kind == ContainerType::Mesos && old.is_given()) {
+    let docker_fields = [docker.get("network"), docker.get("portMappings")];
+    for old in docker_fields.iter().filter(|old| kind == ContainerType::Mesos && old.is_given()) {
         old.refuse_because(
             "must be empty",
             "containers of type MESOS use networks and container.portMappings",

@@ -22,7 +22,7 @@ pub(super) fn read(app: &Field<'_>) -> Vec<Fetch> {
         return old;
     }
     // Responses have both, and clients send them back.
-    if !uris.is_empty() && !new.iter().map(|one| &one.uri).eq(old.iter().map(|one| &one.uri)) {
+    if !uris.is_empty() && !new.iter().map(|file| &file.uri).eq(old.iter().map(|file| &file.uri)) {
         app.refuse_at("/uris", "may not be set in conjunction with fetch");
     }
     new

@@ -29,11 +29,11 @@ impl KnownNetworks {
     /// Why an interface can't have this `netmask` or `gateway`; `None` if the network has the same.
     pub(super) fn difference(&self, name: &str, key: &str, given: &str) -> Option<String> {
         let network = self.find(name)?;
-        let own = match key {
+        let actual = match key {
             "gateway" => network.gateway.clone(),
             _ => network.subnet.parse::<Subnet>().ok()?.netmask().to_string(),
         };
-        (own != given).then(|| format!("the network {name} ({}) has the {key} {own}", network.subnet))
+        (actual != given).then(|| format!("the network {name} ({}) has the {key} {actual}", network.subnet))
     }
 
     /// Refuses networks that no agent can give an app, and addresses that others have.

@@ -31,9 +31,10 @@ pub(super) struct NetworkSettings {
 }
 
 pub(super) fn read(app: &Field<'_>, id: &PathId, cluster: &Cluster) -> NetworkSettings {
-    let implied = implied(id, cluster).filter(|_| !names_network(app));
-    let is_implied = implied.is_some();
-    let networks = implied.map_or_else(|| read_networks(app, cluster), |network| vec![network]);
+    let (networks, is_implied) = match implied(id, cluster) {
+        Some(network) if !names_network(app) => (vec![network], true),
+        _ => (read_networks(app, cluster), false),
+    };
     let is_team_network = cluster.team_network(id).is_some()
         && matches!(networks.as_slice(), [only] if only.mode == NetworkMode::Container);
     if is_team_network && !ports::has_mappings(app) && (is_implied || ports::has_definitions(app)) {
@@ -42,9 +43,10 @@ pub(super) fn read(app: &Field<'_>, id: &PathId, cluster: &Cluster) -> NetworkSe
     }
     let on_host = networks.iter().all(|network| network.mode == NetworkMode::Host);
     let require_ports = app.get("requirePorts").boolean().unwrap_or(false) && on_host;
-    let (definitions, mappings) = match on_host {
-        true => (Some(ports::definitions(app)), None),
-        false => (None, Some(ports::mappings(app, &networks))),
+    let (definitions, mappings) = if on_host {
+        (Some(ports::definitions(app)), None)
+    } else {
+        (None, Some(ports::mappings(app, &networks)))
     };
     NetworkSettings { networks, definitions, mappings, require_ports }
 }
@@ -93,7 +95,10 @@ fn is_other_than_user(network: &Field<'_>) -> bool {
 /// instances.
 pub(super) fn check_known(app: &Field<'_>, count: &Field<'_>, definition: &Definition, cluster: &Cluster) {
     let Definition { id, spec, instances } = definition;
-    let Some(networks) = cluster.networks.as_ref().filter(|_| spec.has_overlay_networks()) else { return };
+    if !spec.has_overlay_networks() {
+        return;
+    }
+    let Some(networks) = &cluster.networks else { return };
     let address = app.get("ipAddress");
     let field = interfaces::list(app).or(Some(address).filter(Field::is_given));
     if let Err(why) = networks.check_networks(id, spec, *instances) {
@@ -118,7 +123,7 @@ fn read_network(item: &Field<'_>, cluster: &Cluster) -> Network {
         ("container", NetworkMode::Container),
     ];
     let mode = item.get("mode").word(&modes).unwrap_or(NetworkMode::Container);
-    let default = cluster.default_network.clone().filter(|_| mode == NetworkMode::Container);
+    let default = if mode == NetworkMode::Container { cluster.default_network.clone() } else { None };
     if mode == NetworkMode::Container {
         check_label(&item.get("labels"));
     }

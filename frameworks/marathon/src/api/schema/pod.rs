@@ -58,7 +58,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let (backoff, placement) = (object(&scheduling, "backoff"), object(&scheduling, "placement"));
     let id = id(pod, &PathId::root());
     let mut networks = network::of_pod(pod, &cluster.seen_by(&id));
-    let implied = network::implied(&id, cluster).filter(|_| networks.is_empty());
+    let implied = if networks.is_empty() { network::implied(&id, cluster) } else { None };
     let is_network_implied = implied.is_some();
     networks.extend(implied);
     let (parts, health_checks) = parts(pod, &PodContext { networks: &networks, is_network_implied });
@@ -117,7 +117,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
 fn check_length(field: &Field<'_>, id: &PathId, spec: &Spec) {
     let instance = InstanceId { app: id.clone(), uuid: Uuid::MIN };
     let length = |container: Option<&PodContainer>| {
-        instance.task_id_of(container.map(|one| one.name.as_str())).as_str().len()
+        instance.task_id_of(container.map(|container| container.name.as_str())).as_str().len()
     };
     if spec.tasks().map(length).any(|length| length > MAX_TASK_ID_LENGTH) {
         field.invalid("error.maxLength", "is too long, together with the name of a container");
@@ -215,7 +215,7 @@ fn check_volumes(field: &Field<'_>, pod: &Pod) {
 fn check_unique(field: &Field<'_>, pod: &Pod) {
     let has_duplicates = |all: Vec<String>| {
         let mut known = BTreeSet::new();
-        all.into_iter().any(|one| !known.insert(one))
+        all.into_iter().any(|value| !known.insert(value))
     };
     if has_duplicates(pod.containers.iter().map(|container| container.name.clone()).collect()) {
         field.get("containers").refuse("container names must be unique");

@@ -199,9 +199,10 @@ pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port:
         return Some(check);
     }
     let schemes = [("HTTP", HealthProtocol::MesosHttp), ("HTTPS", HealthProtocol::MesosHttps)];
-    check.protocol = match http.is_given() {
-        true => http.get("scheme").word(&schemes).unwrap_or(HealthProtocol::MesosHttp),
-        false => HealthProtocol::MesosTcp,
+    check.protocol = if http.is_given() {
+        http.get("scheme").word(&schemes).unwrap_or(HealthProtocol::MesosHttp)
+    } else {
+        HealthProtocol::MesosTcp
     };
     check.path = http.get("path").filled_text();
     let endpoint = if http.is_given() { http.get("endpoint") } else { tcp.get("endpoint") };

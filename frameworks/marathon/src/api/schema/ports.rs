@@ -59,9 +59,10 @@ pub(super) fn definitions(app: &Field<'_>) -> Vec<PortDefinition> {
     check_names(&field, definitions.iter().filter_map(|definition| definition.name.as_ref()));
     let mut known = BTreeSet::new();
     if definitions.iter().any(|definition| definition.port > 0 && !known.insert(definition.port)) {
-        match field.is_given() {
-            true => field.refuse("Ports must be unique."),
-            false => app.refuse("ports must be unique"),
+        if field.is_given() {
+            field.refuse("Ports must be unique.");
+        } else {
+            app.refuse("ports must be unique");
         }
     }
     definitions
@@ -130,9 +131,10 @@ pub(super) fn mappings(app: &Field<'_>, networks: &[Network]) -> Vec<PortMapping
 /// each.
 fn add_service_ports(app: &Field<'_>, mappings: &mut Vec<PortMapping>) {
     let definitions = app.get("portDefinitions").objects();
-    let ports: Vec<u16> = match definitions.is_empty() {
-        true => old_ports(app).unwrap_or_default(),
-        false => definitions.iter().map(|item| item.get("port").whole().unwrap_or_default()).collect(),
+    let ports: Vec<u16> = if definitions.is_empty() {
+        old_ports(app).unwrap_or_default()
+    } else {
+        definitions.iter().map(|item| item.get("port").whole().unwrap_or_default()).collect()
     };
     if mappings.len() < ports.len() {
         mappings.resize_with(ports.len(), PortMapping::default);

@@ -136,7 +136,9 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
     let group = id.top();
     let mut known = vec![cluster.role.as_str()];
     known.extend(group.as_ref().map(|group| &group.as_str()[1..]));
-    known.extend(spec.is_resident().then_some(RESIDENT_ROLE));
+    if spec.is_resident() {
+        known.push(RESIDENT_ROLE);
+    }
     if let Some(role) = spec.role.as_ref().filter(|role| !known.contains(&role.as_str())) {
         let rule = format!("got {}, expected one of: [{}]", shortened(role), known.join(", "));
         let why = format!("the role of the scheduler is {} (--mesos_role)", cluster.role);
@@ -144,11 +146,11 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
     }
     let Some(accepted) = &spec.accepted_resource_roles else { return };
     // An app without a role may get that of its group.
-    let own = spec.role.as_ref().map_or(known, |role| vec![role.as_str()]);
+    let app_roles = spec.role.as_ref().map_or(known, |role| vec![role.as_str()]);
     if accepted.is_empty() {
         field.refuse("must not be empty");
-    } else if accepted.iter().any(|role| role != "*" && !own.contains(&role.as_str())) {
-        let known = if own[0] == "*" { "*".to_owned() } else { format!("* and {}", own[0]) };
+    } else if accepted.iter().any(|role| role != "*" && !app_roles.contains(&role.as_str())) {
+        let known = if app_roles[0] == "*" { "*".to_owned() } else { format!("* and {}", app_roles[0]) };
         field.refuse(&format!("acceptedResourceRoles can only contain {known}"));
     }
 }

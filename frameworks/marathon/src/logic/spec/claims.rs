@@ -45,8 +45,12 @@ impl Spec {
     }
 
     fn app_ports(&self) -> impl Iterator<Item = v1::Port> {
-        let definitions = self.port_definitions.iter().flatten().map(|one| port(&one.protocol, &one.labels));
-        definitions.chain(self.port_mappings().iter().map(|one| port(&one.protocol, &one.labels)))
+        let definitions = self
+            .port_definitions
+            .iter()
+            .flatten()
+            .map(|definition| port(&definition.protocol, &definition.labels));
+        definitions.chain(self.port_mappings().iter().map(|mapping| port(&mapping.protocol, &mapping.labels)))
     }
 
     pub(crate) fn named_tasks(&self) -> Vec<NamedTask> {
@@ -57,7 +61,10 @@ impl Spec {
             }];
         };
         let containers = pod.containers.iter().map(|container| {
-            let ports = container.endpoints.iter().map(|one| port(&one.protocol.join(","), &one.labels));
+            let ports = container
+                .endpoints
+                .iter()
+                .map(|endpoint| port(&endpoint.protocol.join(","), &endpoint.labels));
             NamedTask { labels: container.labels.clone(), ports: ports.collect() }
         });
         containers.collect()
@@ -65,10 +72,10 @@ impl Spec {
 
     /// The claims in the labels of all tasks. `framework` is the name of this scheduler.
     pub(crate) fn label_claims(&self, framework: &str) -> TaskClaims {
-        let of_task = |task: NamedTask| {
+        let task_claims = |task: NamedTask| {
             TaskClaims::of(framework, launch::labels(&task.labels).as_ref(), Some(&task.discovery()))
         };
-        self.named_tasks().into_iter().map(of_task).fold(TaskClaims::default(), TaskClaims::merge)
+        self.named_tasks().into_iter().map(task_claims).fold(TaskClaims::default(), TaskClaims::merge)
     }
 
     /// All claims of the app with this id, including its DNS names.

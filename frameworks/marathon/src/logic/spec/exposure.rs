@@ -15,8 +15,12 @@ impl Spec {
     /// Whether the app is a Compose service with a service address or a published port.
     pub(crate) fn is_balanced_service(&self) -> bool {
         let Some(stack) = self.labels.get(STACK_LABEL) else { return false };
-        let mut parameters = self.container.iter().flat_map(|it| &it.docker).flat_map(|it| &it.parameters);
-        parameters.any(|one| searches_stack(stack, &one.key, &one.value))
+        let mut parameters = self
+            .container
+            .iter()
+            .flat_map(|container| &container.docker)
+            .flat_map(|docker| &docker.parameters);
+        parameters.any(|parameter| searches_stack(stack, &parameter.key, &parameter.value))
             || self.port_mappings().iter().any(|mapping| mapping.labels.contains_key(PUBLISH_LABEL))
     }
 
@@ -40,18 +44,20 @@ impl Spec {
         if !fixed.is_empty() {
             return fixed.into_iter().collect();
         }
-        let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, one)| {
-            let is_served = self.require_ports && one.port > 0 || exposes(&self.labels, &one.labels, index);
-            (is_served && one.protocol.contains("tcp")).then_some(0)
+        let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, definition)| {
+            let is_served =
+                self.require_ports && definition.port > 0 || exposes(&self.labels, &definition.labels, index);
+            (is_served && definition.protocol.contains("tcp")).then_some(0)
         });
-        let mappings = self.port_mappings().iter().enumerate().map(|(index, one)| {
-            let is_fixed = one.container_port > 0 || one.host_port.is_some_and(|port| port > 0);
-            let is_served = is_fixed || exposes(&self.labels, &one.labels, index);
-            (is_served && one.protocol.contains("tcp")).then_some(one.container_port)
+        let mappings = self.port_mappings().iter().enumerate().map(|(index, mapping)| {
+            let is_fixed = mapping.container_port > 0 || mapping.host_port.is_some_and(|port| port > 0);
+            let is_served = is_fixed || exposes(&self.labels, &mapping.labels, index);
+            (is_served && mapping.protocol.contains("tcp")).then_some(mapping.container_port)
         });
-        let endpoints = self.pod.iter().flat_map(|pod| pod.endpoints()).map(|one| {
-            let is_tcp = one.protocol.is_empty() || one.protocol.iter().any(|protocol| protocol != "udp");
-            is_tcp.then_some(one.container_port.unwrap_or(0))
+        let endpoints = self.pod.iter().flat_map(|pod| pod.endpoints()).map(|endpoint| {
+            let is_tcp =
+                endpoint.protocol.is_empty() || endpoint.protocol.iter().any(|protocol| protocol != "udp");
+            is_tcp.then_some(endpoint.container_port.unwrap_or(0))
         });
         let all = definitions.chain(mappings).chain(endpoints).enumerate();
         // 0 stands for the host port.

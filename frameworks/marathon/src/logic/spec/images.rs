@@ -71,7 +71,7 @@ impl Spec {
 
     /// Whether a tag should have a digest, but couldn't be resolved so far.
     pub(crate) fn lacks_digest(&self, name: &str) -> bool {
-        self.pins.images.get(name).is_some_and(|it| it.digest.is_empty())
+        self.pins.images.get(name).is_some_and(|image| image.digest.is_empty())
             && is_tag(name)
             && self.pins_images()
     }
@@ -101,11 +101,12 @@ impl Spec {
     /// The images of its containers and volumes as it names them, without duplicates.
     pub(crate) fn wanted_images(&self) -> Vec<WantedImage> {
         let may_fetch_credentials =
-            self.container.as_ref().is_some_and(|it| it.r#type == ContainerType::Docker)
+            self.container.as_ref().is_some_and(|container| container.r#type == ContainerType::Docker)
                 && self.fetch.iter().any(|file| may_hold_credentials(&file.uri, file.dest_path.as_deref()));
         let wanted = |name: &str, force: bool, container: Option<&PodContainer>| {
-            let is_for_pull = |one: &SecretUse| one.target == SecretTarget::PullConfig;
-            let secret = self.secret_uses(container).into_iter().find(is_for_pull).map(|one| one.source);
+            let is_for_pull = |secret_use: &SecretUse| secret_use.target == SecretTarget::PullConfig;
+            let secret =
+                self.secret_uses(container).into_iter().find(is_for_pull).map(|secret_use| secret_use.source);
             WantedImage { name: name.to_owned(), force, secret, may_fetch_credentials }
         };
         let mut images: Vec<WantedImage> = match &self.pod {

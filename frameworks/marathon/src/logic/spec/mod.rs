@@ -216,8 +216,8 @@ impl Spec {
     /// The service ports that are assigned if they are 0. With `require_ports`, port definitions have host ports
     /// instead, where 0 means any port.
     pub(super) fn service_ports_mut(&mut self) -> impl Iterator<Item = &mut u16> {
-        let assigned = !self.require_ports;
-        let definitions = self.port_definitions.iter_mut().flatten().filter(move |_| assigned);
+        let assigned = if self.require_ports { None } else { self.port_definitions.as_mut() };
+        let definitions = assigned.into_iter().flatten();
         let mappings =
             self.container.iter_mut().flat_map(|container| container.port_mappings.iter_mut().flatten());
         definitions.map(|d| &mut d.port).chain(mappings.map(|m| &mut m.service_port))

@@ -19,7 +19,10 @@ impl Network {
 
     /// The interface that an instance wants, with the address of the first instance.
     pub(crate) fn wanted(&self) -> Option<WantedInterface> {
-        let network = self.name.clone().filter(|_| self.mode == NetworkMode::Container)?;
+        if self.mode != NetworkMode::Container {
+            return None;
+        }
+        let network = self.name.clone()?;
         let interface = self.labels.get(INTERFACE_NAME).cloned();
         Some(WantedInterface {
             network,

@@ -186,17 +186,17 @@ impl Pod {
     /// The total resources of an instance: its executor and all containers.
     pub fn total(&self) -> PodResources {
         let containers = self.containers.iter().map(|container| container.resources);
-        containers.fold(self.executor_resources, |sum, one| PodResources {
-            cpus: sum.cpus + one.cpus,
-            mem: sum.mem + one.mem,
-            disk: sum.disk + one.disk,
-            gpus: Some(sum.gpus.unwrap_or_default().saturating_add(one.gpus.unwrap_or_default())),
+        containers.fold(self.executor_resources, |sum, resources| PodResources {
+            cpus: sum.cpus + resources.cpus,
+            mem: sum.mem + resources.mem,
+            disk: sum.disk + resources.disk,
+            gpus: Some(sum.gpus.unwrap_or_default().saturating_add(resources.gpus.unwrap_or_default())),
         })
     }
 
     /// The name of the secret that a volume stands for, if any.
     pub fn secret_of(&self, volume: &str) -> Option<&String> {
-        self.volumes.iter().find(|one| one.name == volume)?.secret.as_ref()
+        self.volumes.iter().find(|defined| defined.name == volume)?.secret.as_ref()
     }
 
     /// The endpoints of all containers, in their order. An instance has a port for each.
@@ -246,8 +246,8 @@ impl Spec {
 
     /// The containers of a pod's tasks; for an app a single `None`, since it has one task.
     pub fn tasks(&self) -> impl Iterator<Item = Option<&PodContainer>> {
-        let of_app = self.pod.is_none().then_some(None);
-        of_app.into_iter().chain(self.pod.iter().flat_map(|pod| pod.containers.iter().map(Some)))
+        let app_task = self.pod.is_none().then_some(None);
+        app_task.into_iter().chain(self.pod.iter().flat_map(|pod| pod.containers.iter().map(Some)))
     }
 
     /// The health check of a pod's container.
@@ -268,9 +268,9 @@ impl Spec {
     /// The references of its images, which an agent may have to pull.
     pub fn images(&self) -> impl Iterator<Item = &str> {
         let containers = self.pod.iter().flat_map(|pod| &pod.containers);
-        let of_pod = containers.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
+        let pod_images = containers.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
         let volumes = self.container.iter().flat_map(|container| &container.volumes);
-        let of_volumes = volumes.filter_map(|volume| volume.image.as_deref());
-        self.docker().map(|docker| docker.image.as_str()).into_iter().chain(of_pod).chain(of_volumes)
+        let volume_images = volumes.filter_map(|volume| volume.image.as_deref());
+        self.docker().map(|docker| docker.image.as_str()).into_iter().chain(pod_images).chain(volume_images)
     }
 }

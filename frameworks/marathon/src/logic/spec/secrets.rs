@@ -43,10 +43,10 @@ impl Spec {
         if self.secrets.is_empty() {
             return Vec::new();
         }
-        let own = container.into_iter().flat_map(|container| &container.environment);
-        let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(own).collect();
+        let container_env = container.into_iter().flat_map(|container| &container.environment);
+        let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(container_env).collect();
         let variables = variables.into_iter().filter_map(|(name, value)| match value {
-            EnvValue::Secret(one) => Some((&one.secret, SecretTarget::Variable(name.clone()))),
+            EnvValue::Secret(reference) => Some((&reference.secret, SecretTarget::Variable(name.clone()))),
             EnvValue::Text(_) => None,
         });
         let volumes = self.container.iter().flat_map(|container| &container.volumes);

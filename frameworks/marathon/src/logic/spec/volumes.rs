@@ -51,10 +51,11 @@ pub type PersistentVolumes = BTreeMap<String, PersistentVolume>;
 
 impl Spec {
     pub fn persistent_volumes(&self) -> impl Iterator<Item = (&String, &PersistentVolume)> {
-        let of_app = self.container.iter().flat_map(|container| &container.volumes);
-        let of_app = of_app.filter_map(|one| Some((&one.container_path, one.persistent.as_ref()?)));
-        let of_pod = self.pod.iter().flat_map(|pod| &pod.volumes);
-        of_app.chain(of_pod.filter_map(|one| Some((&one.name, one.persistent.as_ref()?))))
+        let app_volumes = self.container.iter().flat_map(|container| &container.volumes);
+        let app_volumes =
+            app_volumes.filter_map(|volume| Some((&volume.container_path, volume.persistent.as_ref()?)));
+        let pod_volumes = self.pod.iter().flat_map(|pod| &pod.volumes);
+        app_volumes.chain(pod_volumes.filter_map(|volume| Some((&volume.name, volume.persistent.as_ref()?))))
     }
 
     pub fn is_resident(&self) -> bool {
@@ -62,9 +63,10 @@ impl Spec {
     }
 
     pub fn external_volumes(&self) -> impl Iterator<Item = &ExternalVolume> {
-        let of_app = self.container.iter().flat_map(|container| &container.volumes);
-        let of_pod = self.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|one| one.external.as_ref());
-        of_app.filter_map(|one| one.external.as_ref()).chain(of_pod)
+        let app_volumes = self.container.iter().flat_map(|container| &container.volumes);
+        let pod_volumes =
+            self.pod.iter().flat_map(|pod| &pod.volumes).filter_map(|volume| volume.external.as_ref());
+        app_volumes.filter_map(|volume| volume.external.as_ref()).chain(pod_volumes)
     }
 
     /// Whether it has a named volume that an instance must not share with its replacement.

@@ -37,7 +37,7 @@ pub fn problem_kind(state: &str) -> Option<ProblemKind> {
 /// The problem of an app that isn't restarted. A success is one only if clients expect the app to serve.
 fn exit_problem(id: &PathId, app: &AppState, spec: &Spec) -> Option<Problem> {
     (spec.is_server() || app.record.exits.failed() > 0).then(|| {
-        let last = app.ended_instances().next().and_then(|one| one.message.lines().next());
+        let last = app.ended_instances().next().and_then(|ended| ended.message.lines().next());
         let cause = format!("its restart policy doesn't restart it: {}", last.unwrap_or("it has exited"));
         let remedy = format!("see `tepui app logs {id}`; `tepui app restart {id}` starts it again");
         let subject = Subject::new(if spec.is_pod() { "pod" } else { "app" }, id);
@@ -81,7 +81,11 @@ impl View {
     /// Counts the resident instances on lost agents, which aren't replaced.
     pub fn count_lost_residents(&self, id: &PathId, spec: &Spec) -> usize {
         let is_lost = |instance: &InstanceState| instance.is_unreachable() && !instance.record.is_stopping();
-        if spec.is_resident() { self.instances_of(id).filter(|(_, one)| is_lost(one)).count() } else { 0 }
+        if spec.is_resident() {
+            self.instances_of(id).filter(|(_, instance)| is_lost(instance)).count()
+        } else {
+            0
+        }
     }
 
     pub fn app_state(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> &'static str {
@@ -159,9 +163,10 @@ impl View {
                 }
             };
             let cause = self.cause(now, id, app, problems.len() < MAX_EXPLAINED);
-            let remedy = match app.restarts.is_recent(now) {
-                true => format!("see `tepui app logs {id}` and `tepui app explain {id}`"),
-                false => format!("see `tepui app explain {id}`"),
+            let remedy = if app.restarts.is_recent(now) {
+                format!("see `tepui app logs {id}` and `tepui app explain {id}`")
+            } else {
+                format!("see `tepui app explain {id}`")
             };
             let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
             problems.push(Problem::warning(kind, subject, format!("{prefix}{cause}"), remedy).owned_by(id));
@@ -177,13 +182,13 @@ impl View {
     }
 
     fn cause(&self, now: Moment, id: &PathId, app: &AppState, with_offers: bool) -> String {
-        let goal = app.record.active.as_ref().filter(|_| app.missing.is_some());
-        if let Some(obstacle) = goal.and_then(|goal| {
-            self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).obstacle()
-        }) {
+        if app.missing.is_some()
+            && let Some(goal) = &app.record.active
+            && let Some(obstacle) =
+                self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).obstacle()
+        {
             return obstacle;
         }
-        let failure = app.last_failure.as_ref().filter(|_| app.restarts.is_recent(now));
         let (Explanation { headline, rows, .. }, gist) = self.explain_with_gist(now, id, with_offers);
         let headline = if gist == Gist::NothingWaits { self.unready(id) } else { headline };
         let mut details: Vec<String> = rows
@@ -192,7 +197,9 @@ impl View {
             .take(MAX_DETAILS)
             .map(|row| format!("{}: {}", row.place, row.reason))
             .collect();
-        if let Some(failure) = failure {
+        if app.restarts.is_recent(now)
+            && let Some(failure) = &app.last_failure
+        {
             let what = failure.message.lines().next().unwrap_or(failure.state.name());
             let series =
                 if app.is_crash_looping(now) && gist != Gist::CrashLoop { "crash loop, " } else { "" };

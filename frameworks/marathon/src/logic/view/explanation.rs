@@ -23,8 +23,8 @@ const MAX_AGENTS: usize = 60;
 pub(super) const MAX_INSTANCES: usize = 20;
 
 /// `1 instance waits`, `2 instances wait`.
-pub(super) fn instances(count: u32, one: &str, more: &str) -> String {
-    if count == 1 { format!("1 instance {one}") } else { format!("{count} instances {more}") }
+pub(super) fn instances(count: u32, singular: &str, plural: &str) -> String {
+    if count == 1 { format!("1 instance {singular}") } else { format!("{count} instances {plural}") }
 }
 
 /// What the headline of an explanation says, for callers that extend or replace it.
@@ -59,7 +59,9 @@ impl View {
         };
         let explained = if counts.tasks_unhealthy > 0 {
             self.unhealthy(id, counts.tasks_unhealthy)
-        } else if let Some(explained) = self.is_held(id).then(restored).flatten() {
+        } else if self.is_held(id)
+            && let Some(explained) = restored()
+        {
             explained
         } else if let Some(explained) = self.awaiting_image(id) {
             explained
@@ -204,11 +206,14 @@ impl View {
         let row = |key: (String, Ipv4Addr)| {
             let holder = self.held_addresses.get(&key)?;
             let instance = self.instances.get(&**holder)?;
-            let state = match instance.record.is_stopping() {
-                _ if instance.is_unreachable() => "; its agent is lost",
-                true => "; it is being stopped",
-                false if holder.app == *id && instance.record.config == goal.config => return None,
-                false => "",
+            let state = if instance.is_unreachable() {
+                "; its agent is lost"
+            } else if instance.record.is_stopping() {
+                "; it is being stopped"
+            } else if holder.app == *id && instance.record.config == goal.config {
+                return None;
+            } else {
+                ""
             };
             let agent = &instance.record.agent;
             let reason = format!("an instance of {} on {} has it{state}", holder.app, agent.host);
@@ -348,8 +353,10 @@ fn delayed(id: &PathId, app: &AppState, waiting: u32, seconds: u64) -> Explanati
 
 /// Adds the failures of the last minutes, which the state of the moment may not show.
 fn with_restarts(explained: Explanation, now: Moment, id: &PathId, app: &AppState) -> Explanation {
-    let last = app.ended_instances().find(|one| one.is_failure);
-    let Some(last) = last.filter(|_| app.restarts.is_recent(now)) else { return explained };
+    if !app.restarts.is_recent(now) {
+        return explained;
+    }
+    let Some(last) = app.ended_instances().find(|ended| ended.is_failure) else { return explained };
     let failed = instances(app.restarts.count, "has failed", "have failed");
     let seconds = now.wall.since(last.at.time()).as_secs();
     let separator = if last.message.is_empty() { "" } else { ": " };

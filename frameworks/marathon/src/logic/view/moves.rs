@@ -23,7 +23,7 @@ impl View {
         });
         let mut instances: Vec<_> = instances.collect();
         for (app, tasks) in self.survivors.tasks.iter() {
-            instances.extend(tasks.iter().filter(|(_, one)| one.agent == *agent).map(|(task, _)| InstanceMove {
+            instances.extend(tasks.iter().filter(|(_, survivor)| survivor.agent == *agent).map(|(task, _)| InstanceMove {
                 app: app.to_string(),
                 task: task.to_string(),
                 state: STUCK.to_owned(),
@@ -38,8 +38,9 @@ impl View {
     fn move_of(&self, now: Moment, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {
         let app = &id.app;
         let known = self.apps.get(app).and_then(|known| Some((known, known.record.active.as_ref()?)));
-        let Some((known, goal)) = known.filter(|_| !instance.record.is_stopping()) else {
-            return (MOVING, "it is being stopped".to_owned());
+        let (known, goal) = match known {
+            Some(active) if !instance.record.is_stopping() => active,
+            _ => return (MOVING, "it is being stopped".to_owned()),
         };
         let (spec, stop) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
         let Some(count) = goal.count.number() else {
@@ -81,9 +82,9 @@ impl View {
             self.last_offers
                 .values()
                 .map(|last| &last.offer.agent)
-                .filter(|one| one.id != instance.record.agent.id)
+                .filter(|agent| agent.id != instance.record.agent.id)
         };
-        let mut on_hosts = spec.constraints.iter().filter(|one| is_hostname(&one.field));
+        let mut on_hosts = spec.constraints.iter().filter(|constraint| is_hostname(&constraint.field));
         on_hosts.find(|constraint| match &constraint.rule {
             Rule::Is(wanted) => wanted == host && !others().any(|agent| agent.host == *host),
             rule @ Rule::Like(_) => {

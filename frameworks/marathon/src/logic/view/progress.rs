@@ -39,14 +39,18 @@ impl View {
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
         let failure = app.last_failure.as_ref().filter(|failure| failure.config == goal.config);
         let last_run = failure.map(|failure| failure.run_time);
-        let uptime = match last_run.filter(|run| *run < SHORT_RUN && app.restarts.is_recent(now)) {
+        let mut uptime = match last_run.filter(|run| *run < SHORT_RUN && app.restarts.is_recent(now)) {
             Some(run) => run + RECOVERY_MARGIN,
             None if goal.spec.health_checks.is_empty() => MIN_UPTIME,
             None => Duration::ZERO,
         };
         // Swarm: `update_config.monitor` covers first starts, too.
-        let monitor = goal.spec.options().ready_delay.filter(|_| goal.spec.is_compose_service());
-        let uptime = uptime.max(monitor.filter(|_| goal.spec.health_checks.is_empty()).unwrap_or_default());
+        if goal.spec.is_compose_service()
+            && goal.spec.health_checks.is_empty()
+            && let Some(monitor) = goal.spec.options().ready_delay
+        {
+            uptime = uptime.max(monitor);
+        }
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
         let mut watched_until = now.instant;
         let mut is_unhealthy = false;
@@ -60,8 +64,9 @@ impl View {
             let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
             watched_until = watched_until.max(started + uptime).max(trial_end.unwrap_or(now.instant));
         }
-        let last =
-            app.ended_instances().find(|one| exits.finished() > 0 && one.is_failure == (exits.failed() > 0));
+        let last = app
+            .ended_instances()
+            .find(|ended| exits.finished() > 0 && ended.is_failure == (exits.failed() > 0));
         Some(Progress {
             state: self.app_state(now, id, app, goal),
             is_held,
@@ -71,7 +76,7 @@ impl View {
             has_exited: !is_held && app.restarts.has_exited,
             finished: exits.finished(),
             failed: exits.failed(),
-            exit_message: last.map(|one| one.message.clone()).unwrap_or_default(),
+            exit_message: last.map(|ended| ended.message.clone()).unwrap_or_default(),
             watch_millis: u64::try_from(watched_until.since(now).as_millis()).unwrap_or(u64::MAX),
         })
     }

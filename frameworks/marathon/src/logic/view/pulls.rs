@@ -75,9 +75,10 @@ impl View {
             };
             agent_row(&on.agent, on.agent.host.clone(), state)
         };
-        let headline = match pull.has_failed {
-            true => format!("no agent can pull {}", unpinned(&pull.image.name)),
-            false => pull.summary().to_string(),
+        let headline = if pull.has_failed {
+            format!("no agent can pull {}", unpinned(&pull.image.name))
+        } else {
+            pull.summary().to_string()
         };
         let rows = pull.awaited().take(MAX_INSTANCES).map(row);
         let explained = with_table(Explanation::new(headline), ["Agent", "Pull"], rows)

@@ -132,18 +132,15 @@ impl View {
         let apps = self.apps.iter().filter(move |(id, _)| id.as_str().to_lowercase().contains(id_part));
         apps.filter_map(move |(id, app)| {
             let ((count, since), goal) = (app.missing?, app.record.active.as_ref()?);
-            let (unused, offers) = match Needs::of(goal, avoided.agents(id)).filter(|_| !with_offers) {
-                _ if self.awaited_reservations(id, &goal.spec).count() >= count as usize => {
-                    (self.without_reservation(), Vec::new())
-                }
-                Some(needs) => {
-                    let unused = || UnusedOffers::of(&self.check_offers(now, id));
-                    (known.entry(needs).or_insert_with(unused).clone(), Vec::new())
-                }
-                None => {
-                    let offers = self.check_offers(now, id);
-                    (UnusedOffers::of(&offers), offers)
-                }
+            let awaits_reservations = self.awaited_reservations(id, &goal.spec).count() >= count as usize;
+            let (unused, offers) = if awaits_reservations {
+                (self.without_reservation(), Vec::new())
+            } else if !with_offers && let Some(needs) = Needs::of(goal, avoided.agents(id)) {
+                let unused = || UnusedOffers::of(&self.check_offers(now, id));
+                (known.entry(needs).or_insert_with(unused).clone(), Vec::new())
+            } else {
+                let offers = self.check_offers(now, id);
+                (UnusedOffers::of(&offers), offers)
             };
             Some(QueuedApp {
                 id,

@@ -32,8 +32,9 @@ impl View {
             );
             Problem::warning(ProblemKind::UnknownTasks, subject, cause, remedy)
         } else {
-            let adopted =
-                self.instances_of(id).filter(|(_, one)| one.record.adopted && !one.record.is_stopping());
+            let adopted = self
+                .instances_of(id)
+                .filter(|(_, instance)| instance.record.adopted && !instance.record.is_stopping());
             let what =
                 instances(u32::try_from(adopted.count()).ok().filter(|count| *count > 0)?, "is", "are");
             let cause = format!("{what} newer than the restored backup, and may have another definition");

@@ -80,9 +80,9 @@ impl View {
         &'a self,
         app: &PathId,
     ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
-        let has_failed = |one: &Reservation| one.lost && one.stage < Stage::Used;
+        let has_failed = |reservation: &Reservation| reservation.lost && reservation.stage < Stage::Used;
         reservations_of(&self.reservations, app)
-            .filter(move |(_, one)| one.released.is_none() && !has_failed(one))
+            .filter(move |(_, reservation)| reservation.released.is_none() && !has_failed(reservation))
     }
 
     /// The reservations of an app whose volumes exist and have no instance.
@@ -90,8 +90,9 @@ impl View {
         &'a self,
         app: &PathId,
     ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
-        let created = self.reservations_of(app).filter(|(_, one)| one.stage > Stage::Requested);
-        created.filter(|(id, one)| !self.instances.contains(&one.instance_id(id)))
+        let created =
+            self.reservations_of(app).filter(|(_, reservation)| reservation.stage > Stage::Requested);
+        created.filter(|(id, reservation)| !self.instances.contains(&reservation.instance_id(id)))
     }
 
     /// The reservation of a terminated instance that has no successor yet.
@@ -111,7 +112,8 @@ impl View {
 
     /// The role whose resources an instance has.
     pub fn instance_role<'a>(&'a self, id: &InstanceId, instance: &'a InstanceState) -> &'a String {
-        self.reservation(id, instance).map_or(self.settings.role_of(&instance.spec), |(_, one)| &one.role)
+        self.reservation(id, instance)
+            .map_or(self.settings.role_of(&instance.spec), |(_, reservation)| &reservation.role)
     }
 
     /// The persistent volumes of an app, the oldest first.
@@ -145,11 +147,11 @@ impl View {
     /// The volumes that an app has left for others, even if they are lost or their instance is still stopping.
     pub fn replaced_volumes(&self, app: &PathId) -> Vec<VolumeRef> {
         let mut volumes = Vec::new();
-        for (id, one) in self.reservations_of(app) {
+        for (id, reservation) in self.reservations_of(app) {
             // The volumes that a restore has just created have the mark as well.
-            if one.replaced && (one.stage == Stage::Used || one.instance != id.uuid) {
-                let names = one.volumes.keys().map(|name| one.label(id).volume_id(name));
-                volumes.extend(names.map(|name| VolumeRef { role: one.role.clone(), name }));
+            if reservation.replaced && (reservation.stage == Stage::Used || reservation.instance != id.uuid) {
+                let names = reservation.volumes.keys().map(|name| reservation.label(id).volume_id(name));
+                volumes.extend(names.map(|name| VolumeRef { role: reservation.role.clone(), name }));
             }
         }
         volumes
@@ -166,23 +168,34 @@ impl View {
         app: &PathId,
         spec: &'a Spec,
     ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
-        let active = self.reservations_of(app).filter(|(_, one)| one.is_usable(spec) && !one.suspended);
-        active.filter(|(id, one)| !self.instances.contains(&one.instance_id(id)))
+        let active = self
+            .reservations_of(app)
+            .filter(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended);
+        active.filter(|(id, reservation)| !self.instances.contains(&reservation.instance_id(id)))
     }
 
     /// The first volume that an app lacks an instance for, because it is gone and has backups.
     pub(super) fn awaited_backup(&self, app: &PathId, spec: &Spec) -> Option<String> {
-        let count = self.run_spec(app)?.1.count.number().filter(|_| spec.is_resident())?;
-        let active = self.reservations_of(app).filter(|(_, one)| one.is_usable(spec) && !one.suspended);
+        if !spec.is_resident() {
+            return None;
+        }
+        let count = self.run_spec(app)?.1.count.number()?;
+        let active = self
+            .reservations_of(app)
+            .filter(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended);
+        if active.count() >= count as usize {
+            return None;
+        }
         let awaited = awaited_backups(&self.volumes.known.map.context.backed_up, &self.reservations, app);
-        awaited.into_iter().next().filter(|_| active.count() < count as usize)
+        awaited.into_iter().next()
     }
 
     /// Explains that an instance waits for an operation of the master, or for a restore.
     fn without_data(&self, app: &PathId, spec: &Spec) -> Option<Explanation> {
         let context = &self.volumes.known.map.context;
-        if let Some(hold) =
-            self.awaited_reservations(app, spec).find_map(|(id, one)| one.find_hold(id, context))
+        if let Some(hold) = self
+            .awaited_reservations(app, spec)
+            .find_map(|(id, reservation)| reservation.find_hold(id, context))
         {
             return Some(Explanation::new(format!("Its volumes wait for {}.", hold.operation)));
         }
@@ -199,15 +212,19 @@ impl View {
         if let Some(explained) = self.without_data(app, spec) {
             return Some(explained);
         }
-        let awaited = self.awaited_reservations(app, spec).filter(|(_, one)| one.stage > Stage::Requested);
-        let awaited = awaited.map(|(id, one)| (one.instance_id(id), &one.agent, self.absence(now, id, one)));
+        let awaited = self
+            .awaited_reservations(app, spec)
+            .filter(|(_, reservation)| reservation.stage > Stage::Requested);
+        let awaited = awaited.map(|(id, reservation)| {
+            (reservation.instance_id(id), &reservation.agent, self.absence(now, id, reservation))
+        });
         let lost = self.instances_of(app).filter(|(id, instance)| {
             instance.is_unreachable()
                 && self
                     .reservation(id, instance)
-                    .is_some_and(|(_, one)| one.is_usable(spec) && !one.suspended)
+                    .is_some_and(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended)
         });
-        let lost = lost.map(|(id, one)| (id.clone(), &one.record.agent, Absence::Unreachable));
+        let lost = lost.map(|(id, instance)| (id.clone(), &instance.record.agent, Absence::Unreachable));
         let all: Vec<_> = awaited.chain(lost).collect();
         let (instance, _, gravest) = all.iter().max_by_key(|(_, _, why)| *why)?;
         let remedy = gravest.remedy(app, &self.shown_id(instance));
@@ -243,18 +260,23 @@ impl View {
             _ if known.missed.is_some_and(|at| at > since + timeout && now.since(at) < timeout) => {
                 Absence::NoVolumes
             }
-            Some(last) if now.since(last.at) < timeout => match last.offer.role == reservation.role {
-                true if last.at > since + timeout => Absence::NoVolumes,
-                true => Absence::OfferDue,
-                false => Absence::NoOfferToRole,
-            },
+            Some(last) if now.since(last.at) < timeout => {
+                if last.offer.role != reservation.role {
+                    Absence::NoOfferToRole
+                } else if last.at > since + timeout {
+                    Absence::NoVolumes
+                } else {
+                    Absence::OfferDue
+                }
+            }
             _ => Absence::NoOffer,
         }
     }
 
     /// The first limit of an app's role, or of a role above it, that leaves too little for another instance.
     pub(super) fn quota_obstacle(&self, spec: &Spec) -> Option<String> {
-        let volumes = spec.persistent_volumes().fold(Milli::ZERO, |sum, (_, one)| sum + whole(one.size));
+        let volumes =
+            spec.persistent_volumes().fold(Milli::ZERO, |sum, (_, volume)| sum + whole(volume.size));
         let needs = [
             ("cpus", spec.cpus),
             ("mem", spec.mem),

@@ -29,7 +29,8 @@ impl View {
         let (_, goal) = self.run_spec(id)?;
         let (spec, empty) = (&*goal.spec, Spread::empty(goal));
         let count = goal.count.number().unwrap_or(1);
-        let reserved = self.reservations_of(id).filter(|(_, one)| one.is_usable(spec)).count();
+        let reserved =
+            self.reservations_of(id).filter(|(_, reservation)| reservation.is_usable(spec)).count();
         // Offers don't exceed the limits of a role, so they may be much smaller than their agents.
         let has_limits = self.quotas.contains_key(self.settings.role_of(spec));
         if self.last_offers.is_empty() || count as usize <= reserved || has_limits {

@@ -147,7 +147,7 @@ impl Check {
             Ok(Err(why)) => (Err(why), None),
             Ok(Ok(response)) => {
                 let result = self.check_status(response.as_ref().map(|response| response.status));
-                (result, response.filter(|_| probe.keeps_body))
+                (result, if probe.keeps_body { response } else { None })
             }
         }
     }
@@ -165,11 +165,11 @@ impl Check {
 
 fn needed_checks(instance: &InstanceState) -> impl Iterator<Item = CheckId> + '_ {
     let runs = instance.phase == Phase::Running && !instance.record.is_stopping();
-    let all = 0..instance.spec.health_checks.len();
-    let own = all.filter(move |number| !instance.is_checked_by_agent(*number));
-    let waits = instance.record.awaits_readiness && !instance.spec.readiness_checks.is_empty();
-    let health = own.map(CheckId::Health);
-    health.chain(waits.then_some(CheckId::Readiness)).filter(move |_| runs)
+    let count = if runs { instance.spec.health_checks.len() } else { 0 };
+    let scheduler_checks = (0..count).filter(move |number| !instance.is_checked_by_agent(*number));
+    let waits = runs && instance.record.awaits_readiness && !instance.spec.readiness_checks.is_empty();
+    let health = scheduler_checks.map(CheckId::Health);
+    health.chain(waits.then_some(CheckId::Readiness))
 }
 
 fn health_check(instance: &InstanceState, check: &HealthCheck) -> Check {

@@ -63,10 +63,10 @@ fn health_checks_use_the_reachable_address_of_a_port() {
         let probe = health_check(instance, &instance.spec.health_checks[0]).probe.unwrap();
         Some(format!("{}:{}", probe.host, probe.port))
     };
-    let (first, own) =
-        (json!({"protocol": "HTTP", "portIndex": 0}), json!({"protocol": "TCP", "port": 8080}));
+    let first = json!({"protocol": "HTTP", "portIndex": 0});
+    let fixed_port = json!({"protocol": "TCP", "port": 8080});
     let check = |app: &Value, expected: [Option<&str>; 2]| {
-        let found = [&first, &own].map(|check| checked_at(app.clone(), check));
+        let found = [&first, &fixed_port].map(|check| checked_at(app.clone(), check));
         assert_eq!(found.each_ref().map(Option::as_deref), expected, "{app}");
     };
     let on_host = [Some("127.0.0.1:31000"), Some("127.0.0.1:8080")];
