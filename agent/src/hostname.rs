@@ -52,7 +52,7 @@ fn is_loopback(name: &str) -> bool {
 /// The agent's host name. `registered` is the one in its checkpoint.
 pub(crate) async fn choose(config: &Config, registered: Option<&str>) -> String {
     let ip = config.endpoint().ip();
-    let own = match (&config.hostname, config.host_ip) {
+    let default_name = match (&config.hostname, config.host_ip) {
         (Some(name), _) => return name.clone(),
         (None, Some(ip)) => return ip.to_string(),
         (None, None) if config.hostname_lookup => {
@@ -62,21 +62,21 @@ pub(crate) async fn choose(config: &Config, registered: Option<&str>) -> String 
     };
     let naming = config.mesos_naming;
     let registered = registered.map(str::to_owned);
-    let fallback = own.clone();
-    let chosen = move || decide(own, registered, ip, naming.is_preferred, || naming.look_up());
+    let fallback = default_name.clone();
+    let chosen = move || decide(default_name, registered, ip, naming.is_preferred, || naming.look_up());
     background::spawn_blocking(chosen).await.unwrap_or(fallback)
 }
 
-/// Decides between tepui's `own` choice, the registered name and that of Mesos, which is only looked up if it matters.
+/// Decides between tepui's default name, the registered name and that of Mesos, which is only looked up if it matters.
 fn decide(
-    own: String,
+    default_name: String,
     registered: Option<String>,
     ip: IpAddr,
     prefers_mesos: bool,
-    of_mesos: impl FnOnce() -> Option<String>,
+    look_up_mesos_name: impl FnOnce() -> Option<String>,
 ) -> String {
     let Some(registered) = registered else {
-        return if prefers_mesos { of_mesos().unwrap_or(own) } else { own };
+        return if prefers_mesos { look_up_mesos_name().unwrap_or(default_name) } else { default_name };
     };
     // A name that only stood for a former address follows the new one.
     let is_outdated = match registered.parse::<IpAddr>() {
@@ -84,10 +84,13 @@ fn decide(
         Err(_) => is_loopback(&registered) && !ip.is_loopback(),
     };
     // On a Mesos configuration the name also survives a DNS outage.
-    if registered == own || prefers_mesos && !is_outdated || of_mesos().as_ref() == Some(&registered) {
+    if registered == default_name
+        || prefers_mesos && !is_outdated
+        || look_up_mesos_name().as_ref() == Some(&registered)
+    {
         return registered;
     }
-    own
+    default_name
 }
 
 #[cfg(test)]
@@ -97,7 +100,7 @@ mod tests {
     #[test]
     fn new_agents_on_a_mesos_configuration_take_its_name_and_registered_ones_keep_theirs() {
         const FULL: Option<&str> = Some("a1.example.com");
-        for (registered, prefers_mesos, of_mesos, expected) in [
+        for (registered, prefers_mesos, mesos_name, expected) in [
             (None, true, FULL, "a1.example.com"),
             (None, true, None, "a1"),
             (None, false, FULL, "a1"),
@@ -113,9 +116,9 @@ mod tests {
             (Some("localhost"), true, FULL, "a1"),
         ] {
             let ip = IpAddr::from([10, 0, 0, 11]);
-            let look_up = || of_mesos.map(str::to_owned);
+            let look_up = || mesos_name.map(str::to_owned);
             let name = decide("a1".to_owned(), registered.map(str::to_owned), ip, prefers_mesos, look_up);
-            assert_eq!(name, expected, "{registered:?} {prefers_mesos} {of_mesos:?}");
+            assert_eq!(name, expected, "{registered:?} {prefers_mesos} {mesos_name:?}");
         }
     }
 

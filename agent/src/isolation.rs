@@ -81,11 +81,11 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         return Err("expected a list such as cgroups,namespaces".to_owned());
     }
     all.nnp = seen.contains("linux/nnp");
-    let own = &all.runtime;
-    if all.gpus && !own.controllers.contains(&Controller::Devices) {
+    let enabled = &all.runtime;
+    if all.gpus && !enabled.controllers.contains(&Controller::Devices) {
         return Err("GPUs need cgroups or cgroups/devices as well".to_owned());
     }
-    if all.users && !(own.pid && own.ipc && own.uts && own.cgroup) {
+    if all.users && !(enabled.pid && enabled.ipc && enabled.uts && enabled.cgroup) {
         return Err(
             "'namespaces/user' needs the other namespaces as well: namespaces,namespaces/user".to_owned()
         );

@@ -99,7 +99,8 @@ fn check_parent(
         return Err(bad_request(format!("Parent container {id} is not running")));
     };
     let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/user")).ok();
-    let has_own_users = namespace(&pid.to_string()).is_some_and(|own| Some(own) != namespace("self"));
+    let has_own_users = namespace(&pid.to_string())
+        .is_some_and(|parent_namespace| Some(parent_namespace) != namespace("self"));
     let mut checked = view.check_running(id, restrictions);
     if !has_own_users {
         checked = checked

@@ -22,14 +22,14 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     }
     let paths = &api.context.paths;
     let path = |length: usize| format!("/{}", segments[..length].join("/"));
-    let of_clients = paths.client_sandboxes().to_string_lossy().into_owned();
-    let of_clients = files::segments(&of_clients);
-    if let Some([name, ..]) = segments.strip_prefix(of_clients.as_slice())
+    let client_sandboxes = paths.client_sandboxes().to_string_lossy().into_owned();
+    let client_segments = files::segments(&client_sandboxes);
+    if let Some([name, ..]) = segments.strip_prefix(client_segments.as_slice())
         && let Some(container) = decode(name).map(ContainerId::new)
     {
         check_sandbox(api, caller, &container).await?;
         let sandbox = locate(paths, &SandboxName::of_run(RunId::of_client(container).into()));
-        return Ok(AttachedPaths::from([(path(of_clients.len() + 1), sandbox)]));
+        return Ok(AttachedPaths::from([(path(client_segments.len() + 1), sandbox)]));
     }
     let (length, names) = run_names(&segments, paths).unwrap_or_default();
     for name in names {
@@ -65,7 +65,8 @@ async fn check_sandbox(api: &Api, caller: &Caller, container: &ContainerId) -> R
 /// name, while a path may have the id itself.
 fn container_of_task(view: &View, run: &RunId, id: &str) -> Option<ContainerId> {
     let is_default = |executor: &&Executor| matches!(executor.kind, ExecutorKind::Default(_));
-    let executor = all_executors(view).filter(is_default).find(|one| one.run.container == run.container)?;
+    let executor =
+        all_executors(view).filter(is_default).find(|executor| executor.run.container == run.container)?;
     let mut tasks = view.tasks_of(executor).chain(executor.completed.iter().rev());
     tasks.find(|task| task.run.task.as_str() == id)?.container.clone()
 }

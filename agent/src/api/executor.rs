@@ -135,10 +135,12 @@ pub(super) fn parse(
         Type::Update => {
             let status = call.update.ok_or_else(|| required("update"))?.status;
             check_uuid(status.uuid.as_ref())?;
-            if let Some(own) = status.executor_id.as_ref().filter(|own| own.value != executor.as_str()) {
+            if let Some(status_executor) =
+                status.executor_id.as_ref().filter(|id| id.value != executor.as_str())
+            {
                 return Err(format!(
                     "ExecutorID in Call: {executor} does not match ExecutorID in TaskStatus: {}",
-                    own.value
+                    status_executor.value
                 ));
             }
             if status.source() != Source::Executor {

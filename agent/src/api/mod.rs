@@ -289,8 +289,11 @@ impl Api {
                 self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
             // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
             let is_open = self.context.policy.now().grants.is_open();
-            let optional = || self.guard.optional_principal(request.headers()).filter(|_| !is_open);
-            let caller = Caller::of(principal.or_else(optional), connection.peer().ip());
+            let principal = match principal {
+                None if !is_open => self.guard.optional_principal(request.headers()),
+                principal => principal,
+            };
+            let caller = Caller::of(principal, connection.peer().ip());
             audit::set_caller(&caller);
             if !matches!(found, Some(Route::Executor | Route::Health | Route::Images)) {
                 self.limits.admit(caller.principal.as_deref(), connection.peer().ip())?;

@@ -41,11 +41,13 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
             let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
             o.text_if("external_log_file", log.as_deref());
         }
-        o.text_if("master_hostname", master.filter(|_| view.registered));
+        if view.registered {
+            o.text_if("master_hostname", master);
+        }
         o.text_if("problem", view.problem.as_deref());
-        o.objects("frameworks", view.frameworks.values(), |o, one| framework(o, one, view, paths));
-        o.objects("completed_frameworks", &view.completed_frameworks, |o, one| {
-            framework(o, one, view, paths);
+        o.objects("frameworks", view.frameworks.values(), |o, row| framework(o, row, view, paths));
+        o.objects("completed_frameworks", &view.completed_frameworks, |o, row| {
+            framework(o, row, view, paths);
         });
     })
 }
@@ -60,7 +62,7 @@ fn framework(o: &mut Object<'_>, framework: &Framework, view: &View, paths: &Pat
     o.text("hostname", info.hostname());
     o.text_if("principal", info.principal.as_deref());
     o.framework_roles(info);
-    let write = |o: &mut Object<'_>, one: &Arc<Executor>| executor(o, one, view, paths);
+    let write = |o: &mut Object<'_>, row: &Arc<Executor>| executor(o, row, view, paths);
     o.objects("executors", framework.executors.values(), write);
     o.objects("completed_executors", &framework.completed, write);
 }

@@ -44,8 +44,8 @@ pub(super) fn respond<M: V1Message + 'static>(
     let mut response = Response::new(Body::records(ReceiverStream::new(body)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
-    if let Some(of_records) = format.message_content_type() {
-        headers.insert(MESSAGE_CONTENT_TYPE, HeaderValue::from_static(of_records));
+    if let Some(record_type) = format.message_content_type() {
+        headers.insert(MESSAGE_CONTENT_TYPE, HeaderValue::from_static(record_type));
     }
     response
 }

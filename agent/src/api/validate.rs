@@ -155,9 +155,9 @@ fn check_resources(launch: &LaunchContainer) -> Result<(), String> {
         resource.kind.disk.as_ref().is_some_and(|disk| disk.persistence.is_some())
     };
     let rules = [
-        (all.iter().any(|one| !one.kind.reservations.is_empty()), "must be unreserved"),
+        (all.iter().any(|resource| !resource.kind.reservations.is_empty()), "must be unreserved"),
         (all.iter().any(is_persistent), "may not use persistent volumes"),
-        (all.iter().any(|one| one.kind.revocable), "must be non-revocable"),
+        (all.iter().any(|resource| resource.kind.revocable), "must be non-revocable"),
     ];
     match rules.into_iter().find(|(is_broken, _)| *is_broken) {
         Some((_, rule)) => Err(format!("'launch_container.resources' {rule}")),

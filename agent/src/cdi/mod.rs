@@ -57,7 +57,9 @@ impl CdiDevice<'_> {
 impl Gpu<'_> {
     /// Whether this is one of its names, with or without the kind.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.names.iter().any(|own| own == name || own.split_once('=').is_some_and(|(_, own)| own == name))
+        self.names.iter().any(|qualified| {
+            qualified == name || qualified.split_once('=').is_some_and(|(_, unqualified)| unqualified == name)
+        })
     }
 }
 
@@ -118,7 +120,8 @@ impl Registry {
     /// The GPUs that have one of the `chosen` names, or all.
     pub(crate) fn gpus(&self, chosen: Option<&[String]>) -> Vec<Gpu<'_>> {
         let mut gpus: Vec<Gpu<'_>> = Vec::new();
-        for device in self.devices().filter(|one| one.spec.kind.ends_with("/gpu") && one.device.name != "all")
+        for device in
+            self.devices().filter(|entry| entry.spec.kind.ends_with("/gpu") && entry.device.name != "all")
         {
             let nodes = device.device.container_edits.device_nodes.iter();
             let nodes: BTreeSet<PathBuf> = nodes.map(|node| node.host_path().to_owned()).collect();
@@ -136,7 +139,8 @@ impl Registry {
 
     /// The names of the hooks and other edits that are not applied.
     pub(crate) fn skipped(&self) -> BTreeSet<&str> {
-        let edits = self.devices().flat_map(|one| [&one.spec.container_edits, &one.device.container_edits]);
+        let edits =
+            self.devices().flat_map(|entry| [&entry.spec.container_edits, &entry.device.container_edits]);
         edits.flat_map(|edits| edits.skipped()).collect()
     }
 }

@@ -141,9 +141,8 @@ impl Hook {
     /// The values of a repeatable option.
     fn values(&self, option: &str) -> Vec<&str> {
         let pairs = self.args.iter().zip(self.args.iter().skip(1));
-        let values = pairs.filter_map(|(before, word)| match before == option {
-            true => Some(word.as_str()),
-            false => word.strip_prefix(option)?.strip_prefix('='),
+        let values = pairs.filter_map(|(before, word)| {
+            if before == option { Some(word.as_str()) } else { word.strip_prefix(option)?.strip_prefix('=') }
         });
         values.collect()
     }

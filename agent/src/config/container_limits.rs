@@ -110,7 +110,7 @@ pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, Bad
     };
     for FlagLimits { flag, value, limits: part, .. } in limits_by_flag(flags, &limits) {
         part.check().map_err(|why| invalid_flag(flag, &value, &why.to_string()))?;
-        let is_missing = |one: &&Controller| !isolators.runtime.controllers.contains(one);
+        let is_missing = |controller: &&Controller| !isolators.runtime.controllers.contains(controller);
         if let Some(controller) = part.needed_controllers().iter().find(is_missing) {
             let why = format!("it needs cgroups/{} in --isolation", controller.as_str());
             return Err(invalid_flag(flag, &value, &why));
@@ -122,10 +122,10 @@ pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, Bad
 fn read<T>(
     flag: &Setting<Option<String>>,
     between: char,
-    one: impl Fn(&str) -> Result<T, String>,
+    parse_part: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, BadFlag> {
     let all =
-        flag.parse(|text| text.split(between).map(|part| one(part.trim())).collect::<Result<_, _>>())?;
+        flag.parse(|text| text.split(between).map(|part| parse_part(part.trim())).collect::<Result<_, _>>())?;
     Ok(all.unwrap_or_default())
 }
 

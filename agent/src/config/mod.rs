@@ -254,7 +254,9 @@ impl Config {
             user_namespace: isolators.users.then_some(user_ids),
             user_ids,
             limits,
-            limits_by_flag: by_flag.filter(|one| !one.limits.needed_controllers().is_empty()).collect(),
+            limits_by_flag: by_flag
+                .filter(|setting| !setting.limits.needed_controllers().is_empty())
+                .collect(),
             overhead: container_limits::overhead(flags)?,
             disk_quota: disk_space::disk_quota(flags, isolators.disk)?,
             enforces_team_disk_quota: flags.enforce_team_disk_quota.get()?,
@@ -369,8 +371,8 @@ fn seen_by_tasks<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     let path = absolute(flag)?;
     // Symbolic links may lead there, and the last directories may not exist yet.
     let real = path.ancestors().find_map(|above| above.canonicalize().ok()).unwrap_or_default();
-    let own = ["/dev", "/proc", "/sys"];
-    if own.iter().any(|own| path.starts_with(own) || real.starts_with(own)) {
+    let private_mounts = ["/dev", "/proc", "/sys"];
+    if private_mounts.iter().any(|mount| path.starts_with(mount) || real.starts_with(mount)) {
         let why = "every container has its own /dev, /proc and /sys, so tasks wouldn't find their files there; choose a \
                    directory elsewhere";
         return Err(flag.invalid(why));

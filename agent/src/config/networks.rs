@@ -140,8 +140,8 @@ impl DefaultDns<'_> {
     fn of_named(&self) -> Result<Vec<NetworkDns>, BadFlag> {
         let kinds = [("mesos", "CNI"), ("docker", "USER")].into_iter();
         let entries = kinds.flat_map(|(containers, mode)| {
-            let own = self.entries(containers).filter(move |entry| entry["network_mode"] == mode);
-            own.map(move |entry| (containers == "docker", entry))
+            let mode_entries = self.entries(containers).filter(move |entry| entry["network_mode"] == mode);
+            mode_entries.map(move |entry| (containers == "docker", entry))
         });
         let read = |(is_docker, entry): (bool, &Value)| {
             let network = entry["network_name"].as_str().map(str::to_owned);

@@ -297,7 +297,7 @@ fn container_defaults_are_parsed_from_flags() {
     assert_eq!((limits.cpuset_cpus.as_deref(), limits.cpuset_mems.as_deref()), (Some("0-1"), None));
     assert_eq!((limits.io_max.len(), limits.hugetlb.len(), limits.pids_max), (2, 2, Some(16_384)));
     let limits = config.limits_by_flag;
-    let flags: Vec<&str> = limits.iter().map(|one| one.flag).collect();
+    let flags: Vec<&str> = limits.iter().map(|setting| setting.flag).collect();
     assert_eq!(flags, ["container_cpuset_cpus", "container_io_max", "container_hugetlb"]);
     assert_eq!(limits[1].value, "8:0 rbps=1MB; 8:16 wiops=5");
     assert!(limits[0].limits.io_max.is_empty() && limits[1].limits.io_max.len() == 2);

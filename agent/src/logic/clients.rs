@@ -216,8 +216,9 @@ impl State {
         sandboxes: &mut Vec<(Instant, Arc<RunId>)>,
         found: &mut BTreeMap<ContainerId, ContainerState>,
     ) {
-        let of_clients = sandboxes.iter().filter(|(_, run)| run.is_of_client());
-        let standalone = of_clients.map(|(_, run)| run.container.clone()).filter(|id| outer_id(id).is_none());
+        let client_sandboxes = sandboxes.iter().filter(|(_, run)| run.is_of_client());
+        let standalone =
+            client_sandboxes.map(|(_, run)| run.container.clone()).filter(|id| outer_id(id).is_none());
         for id in standalone.collect::<Vec<_>>() {
             let Some(state) = found.remove(&id) else { continue };
             self.recover_client_container(&id, state);
@@ -279,8 +280,8 @@ fn framework_of(around: Option<(&Executor, &Framework)>, caller: Caller) -> v1::
             ..Default::default()
         };
     };
-    let own = executor.kind.command().and_then(|command| command.user.as_deref());
-    let user = model::user::of_task(own, &framework.info.user).to_owned();
+    let executor_user = executor.kind.command().and_then(|command| command.user.as_deref());
+    let user = model::user::of_task(executor_user, &framework.info.user).to_owned();
     v1::FrameworkInfo { user, ..(*framework.info).clone() }
 }
 

@@ -312,7 +312,8 @@ impl State {
         let running = children.filter(|child| !child.has_ended() && !child.is_session());
         let running: Vec<ContainerId> = running.map(|child| child.id.clone()).collect();
         if let Owner::Executor(run) = &container.owner
-            && let Some(executor) = self.executor_mut(run).filter(|_| !running.is_empty())
+            && !running.is_empty()
+            && let Some(executor) = self.executor_mut(run)
         {
             // The executor accepts no more tasks.
             (executor.stage, executor.deadline) = (ExecutorStage::Ending, None);

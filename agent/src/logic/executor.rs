@@ -88,9 +88,9 @@ impl Executor {
 
     /// Resources of the executor itself, without those of its tasks. Mesos: the executor of a command task has none.
     pub fn own_resources(&self) -> Resources {
-        let own = self.kind.info().map(|info| Resources::from_wire(&info.resources));
+        let resources = self.kind.info().map(|info| Resources::from_wire(&info.resources));
         // Validated when it was launched.
-        own.and_then(Result::ok).unwrap_or_default()
+        resources.and_then(Result::ok).unwrap_or_default()
     }
 
     /// The executor's name in the legacy endpoints.
@@ -146,8 +146,10 @@ impl Executor {
 
     /// Time to exit after SHUTDOWN. Mesos: the executor's own grace period, else the agent's.
     pub(super) fn shutdown_grace(&self, default: Duration) -> Duration {
-        let own = self.kind.info().and_then(|info| info.shutdown_grace_period);
-        own.and_then(|own| u64::try_from(own.nanoseconds).ok()).map_or(default, Duration::from_nanos)
+        let grace_period = self.kind.info().and_then(|info| info.shutdown_grace_period);
+        grace_period
+            .and_then(|period| u64::try_from(period.nanoseconds).ok())
+            .map_or(default, Duration::from_nanos)
     }
 }
 
@@ -168,15 +170,15 @@ pub(super) fn sum_of_resources<'a>(executor: &Executor, tasks: impl Iterator<Ite
 /// The size of an executor's container for these tasks. Mesos: if any task limits a resource, the container's limit is
 /// the sum of the limits, counting the request of each task that has none.
 pub(super) fn size_of(executor: &Executor, tasks: &[&Task]) -> ContainerSize {
-    let own = executor.own_resources();
+    let executor_resources = executor.own_resources();
     let mut limits = BTreeMap::new();
     for name in LIMITED {
         if tasks.iter().any(|task| task.info.limits.contains_key(name)) {
             let limit = |task: &&Task| {
-                let own = task.info.limits.get(name).map(|limit| limit.value);
-                own.unwrap_or_else(|| task.resources.scalar(name).as_f64())
+                let task_limit = task.info.limits.get(name).map(|limit| limit.value);
+                task_limit.unwrap_or_else(|| task.resources.scalar(name).as_f64())
             };
-            let value = own.scalar(name).as_f64() + tasks.iter().map(limit).sum::<f64>();
+            let value = executor_resources.scalar(name).as_f64() + tasks.iter().map(limit).sum::<f64>();
             limits.insert(name.to_owned(), v1::value::Scalar { value });
         }
     }

@@ -191,7 +191,9 @@ impl State {
     pub(super) fn confirm_update(&mut self, key: &TaskKey, status: &v1::TaskStatus) {
         let is_custom = |run: &Arc<RunId>| self.executor(run).is_some_and(|e| e.kind.is_custom());
         let run = self.task(key).map(|task| task.run.clone()).filter(is_custom);
-        if let Some(run) = run.filter(|_| status.source() == Source::Executor) {
+        if status.source() == Source::Executor
+            && let Some(run) = run
+        {
             self.acknowledge_to_executor(&run, &key.1.0, status.uuid.clone().unwrap_or_default());
         }
     }

@@ -139,7 +139,7 @@ impl State {
         executor.queue.clear();
         let connection = executor.connection.take();
         let size = executor.size.take().unwrap_or_default();
-        let container = container.filter(|_| was_launched);
+        let container = if was_launched { container } else { None };
         let state = container.as_ref().map(|container| &container.state);
         executor.exit_status = state.map(|state| exit_status(&executor.kind, state));
         executor.ran |= matches!(state, Some(ContainerState::Exited(_)));
@@ -147,7 +147,7 @@ impl State {
         let end_reason = executor.end_reason.clone();
         self.effects.extend(connection.map(|connection| Effect::CloseExecutor { connection }));
         let live = self.live_tasks(run);
-        if let Some(container) = container.as_ref().filter(|_| is_command) {
+        if is_command && let Some(container) = &container {
             live.iter().for_each(|key| self.task_exited(key, container));
         } else if let Some(container) = container {
             self.counts.executors_terminated += 1;

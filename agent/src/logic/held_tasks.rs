@@ -133,12 +133,14 @@ impl State {
         })
     }
 
-    /// Whether a started executor, or another task than `own`, uses one of these volumes that isn't shared.
-    fn is_in_use(&self, needed: &Resources, own: &TaskKey) -> bool {
+    /// Whether a started executor, or a task other than `claimant`, uses one of these volumes that isn't shared.
+    fn is_in_use(&self, needed: &Resources, claimant: &TaskKey) -> bool {
         let uses = |volume: &Resource, executor: &Executor| {
             let framework = self.frameworks.get(&executor.run.framework);
-            let others =
-                executor.tasks.iter().filter(|key| (&executor.run.framework, *key) != (&own.0, &own.1));
+            let others = executor
+                .tasks
+                .iter()
+                .filter(|key| (&executor.run.framework, *key) != (&claimant.0, &claimant.1));
             let mut tasks = others.filter_map(|key| framework?.tasks.get(key));
             // A custom executor has the volumes of its first tasks before it gets the tasks.
             let has_it = |task: &Task| {

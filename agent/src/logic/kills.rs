@@ -69,8 +69,8 @@ impl State {
         if task.stage == Stage::Running {
             self.report_killing(key);
         }
-        let own = task.kill.as_ref().and_then(|kill| kill.grace);
-        let grace = own.or_else(|| kill_policy(&task.info)).unwrap_or(DEFAULT_GRACE);
+        let requested_grace = task.kill.as_ref().and_then(|kill| kill.grace);
+        let grace = requested_grace.or_else(|| kill_policy(&task.info)).unwrap_or(DEFAULT_GRACE);
         self.effects.push(Effect::Kill { container, grace });
     }
 
@@ -83,7 +83,7 @@ impl State {
             let is_queued = matches!(task.stage, Stage::Saving | Stage::Queued);
             // A task that has exited keeps its own status, and one whose executor has exited gets that reason.
             let own_container_runs =
-                task.container.as_ref().is_some_and(|own| !self.has_container_ended(own));
+                task.container.as_ref().is_some_and(|container| !self.has_container_ended(container));
             let runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();
             if is_queued || runs && !self.has_container_ended(&task.run.container) {
                 self.kill(&key, None, format!("the exit of task '{}' of its group", ended.1.0));

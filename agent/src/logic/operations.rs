@@ -97,7 +97,10 @@ impl State {
     }
 
     pub(super) fn apply_operation(&mut self, message: link::ApplyOperation) {
-        let Some(operation) = message.operation.filter(|_| self.is_registered()) else { return };
+        if !self.is_registered() {
+            return;
+        }
+        let Some(operation) = message.operation else { return };
         let mut known = self.operations.queue.iter().chain(self.operations.ended.iter());
         if !known.any(|other| other.uuid == operation.uuid) {
             self.operations.queue.push_back(operation);

@@ -33,8 +33,11 @@ impl Framework {
     fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {
         let task =
             container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
-        let own = executor.kind.command().and_then(|command| command.user.as_deref());
-        let user = model::user::of_task(task.and_then(|task| task.user.as_deref()).or(own), &self.info.user);
+        let executor_user = executor.kind.command().and_then(|command| command.user.as_deref());
+        let user = model::user::of_task(
+            task.and_then(|task| task.user.as_deref()).or(executor_user),
+            &self.info.user,
+        );
         self.paths_of(executor).into_iter().map(|path| Object::user(user, path)).collect()
     }
 
@@ -47,8 +50,9 @@ impl Framework {
 
     /// The framework with the executors that a client may see; none if it has no such executor.
     fn visible_to(&self, rights: &Rights, action: Action) -> Option<Framework> {
-        let is_shown =
-            |executor: &Executor| self.objects_of(executor, None).iter().all(|one| rights.may(action, one));
+        let is_shown = |executor: &Executor| {
+            self.objects_of(executor, None).iter().all(|object| rights.may(action, object))
+        };
         let mut row = self.clone();
         row.executors.retain(|_, executor| is_shown(executor));
         row.completed.retain(|executor| is_shown(executor));
@@ -124,9 +128,12 @@ impl View {
 
     /// The number of running containers that API calls have launched within the root container of this one.
     pub fn nested_count(&self, id: &ContainerId) -> usize {
-        let Some(root) = self.containers.get(id).map(|one| root_of(&self.containers, one)) else { return 0 };
-        let running = self.containers.values().filter(|one| one.client().is_some() && !one.is_closed);
-        running.filter(|one| root_of(&self.containers, one).id == root.id).count()
+        let Some(root) = self.containers.get(id).map(|container| root_of(&self.containers, container)) else {
+            return 0;
+        };
+        let running =
+            self.containers.values().filter(|container| container.client().is_some() && !container.is_closed);
+        running.filter(|container| root_of(&self.containers, container).id == root.id).count()
     }
 
     /// Checks a running container and its ancestors against a policy, which may be newer than they are.
@@ -197,10 +204,14 @@ impl View {
             rights.acls_allow(Action::ViewFramework, user.as_deref()).then_some(row)
         });
         let is_shown = |role: &str| role == "*" || rights.may(Action::ViewRole, &Object::role(role));
-        let shows = |one: &Resource| one.kind.reservations.iter().all(|by| is_shown(by.role.as_str()));
-        let shows_message = |one: &v1::Resource| {
-            let reserved = one.reservations.iter().map(|by| by.role());
-            reserved.chain(one.allocation_info.as_ref().map(|to| to.role())).chain([one.role()]).all(is_shown)
+        let shows =
+            |resource: &Resource| resource.kind.reservations.iter().all(|by| is_shown(by.role.as_str()));
+        let shows_message = |resource: &v1::Resource| {
+            let reserved = resource.reservations.iter().map(|by| by.role());
+            reserved
+                .chain(resource.allocation_info.as_ref().map(|to| to.role()))
+                .chain([resource.role()])
+                .all(is_shown)
         };
         view.total = view.total.filter(shows).into();
         let settings = Arc::make_mut(&mut view.settings);
@@ -208,7 +219,8 @@ impl View {
         settings.info.resources.retain(shows_message);
         let shows_operation = |operation: &v1::Operation| {
             let mut info = operation.info.clone();
-            resources_of_operation(&mut info).is_some_and(|all| all.into_iter().all(|one| shows_message(one)))
+            resources_of_operation(&mut info)
+                .is_some_and(|all| all.into_iter().all(|resource| shows_message(resource)))
         };
         Arc::make_mut(&mut view.ended_operations).retain(shows_operation);
         view.pending_operations.retain(shows_operation);

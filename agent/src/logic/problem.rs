@@ -20,9 +20,10 @@ impl State {
 
     /// Reports the problem unless the last registration or report contained it.
     pub(super) fn report_problem(&mut self) {
-        let Some(link) = self.registered_link().filter(|_| self.reported_problem != self.problem) else {
+        if self.reported_problem == self.problem {
             return;
-        };
+        }
+        let Some(link) = self.registered_link() else { return };
         let pong = self.pong(0);
         self.send_to_master(link, pong);
     }

@@ -68,7 +68,8 @@ fn reparse(was: &v1::Attribute) -> v1::Attribute {
 
 /// Whether each attribute of one list is in the other; the order of a set's items doesn't matter.
 fn all_of(some: &[v1::Attribute], others: &[v1::Attribute]) -> bool {
-    some.iter().all(|one| others.iter().any(|other| extends(one, other) && extends(other, one)))
+    some.iter()
+        .all(|attribute| others.iter().any(|other| extends(attribute, other) && extends(other, attribute)))
 }
 
 fn same(it_is: bool, otherwise: String) -> Result<(), String> {

@@ -125,10 +125,10 @@ impl State {
         rebooted: bool,
     ) {
         let run = &found.run;
-        let own = containers.remove(&found.run.container);
-        let is_gone = own.is_none();
-        let runs = own == Some(ContainerState::Running);
-        let tasks = self.restore_run(found, own);
+        let container_state = containers.remove(&found.run.container);
+        let is_gone = container_state.is_none();
+        let runs = container_state == Some(ContainerState::Running);
+        let tasks = self.restore_run(found, container_state);
         // All containers are restored before the first exit is handled, and reattached before any is killed.
         tasks.iter().for_each(|key| self.recover_container(key, containers));
         let live = self.live_tasks(run);
@@ -139,9 +139,9 @@ impl State {
         if runs {
             self.effects.push(Effect::Reattach { run: run.clone() });
         }
-        let mut of_clients = self.recover_clients_in(&run.container, containers);
+        let mut client_containers = self.recover_clients_in(&run.container, containers);
         for (_, (_, launch)) in live.iter().filter(|(_, (_, launch))| *launch != run.container) {
-            of_clients.extend(self.recover_clients_in(launch, containers));
+            client_containers.extend(self.recover_clients_in(launch, containers));
         }
         for key in &live {
             let Some(task) = self.task(key) else { continue };
@@ -169,7 +169,7 @@ impl State {
         if !runs {
             self.settle_container(&run.container);
         }
-        self.settle_recovered(&of_clients);
+        self.settle_recovered(&client_containers);
         self.finish_executor(run);
     }
 
@@ -182,7 +182,7 @@ impl State {
     }
 
     /// Adds an unfinished run and its container. Returns the tasks whose last updates are not acknowledged.
-    fn restore_run(&mut self, found: &RecoveredRun, own: Option<ContainerState>) -> Vec<TaskKey> {
+    fn restore_run(&mut self, found: &RecoveredRun, container_state: Option<ContainerState>) -> Vec<TaskKey> {
         let Some(framework) = self.frameworks.get(&found.run.framework).map(|f| f.info.clone()) else {
             return Vec::new();
         };
@@ -205,11 +205,12 @@ impl State {
         let updates = found.tasks.last().map(|task| &*task.updates).unwrap_or_default();
         if let Some(container) = self.container_mut(&found.run.container) {
             // A running container reports its networks itself, and the host's address may have changed.
-            if own != Some(ContainerState::Running) {
+            if container_state != Some(ContainerState::Running) {
                 container.networks = last_networks(updates);
             }
-            container.pid = updates.last().and_then(|update| pid_in(&update.status)).filter(|_| !is_default);
-            container.state = own.unwrap_or_else(|| ContainerState::Lost(GONE.to_owned()));
+            container.pid =
+                if is_default { None } else { updates.last().and_then(|update| pid_in(&update.status)) };
+            container.state = container_state.unwrap_or_else(|| ContainerState::Lost(GONE.to_owned()));
         }
         if is_custom {
             // Without an update of it, it may still be starting.
@@ -241,7 +242,10 @@ impl State {
             return self.effects.push(Effect::Destroy { container });
         }
         // A command task shares its executor's container.
-        let Some(state) = found.filter(|_| container != task.run.container) else { return };
+        if container == task.run.container {
+            return;
+        }
+        let Some(state) = found else { return };
         self.add_container(&container, Some(&task.run.container), Owner::Task(key.clone()));
         if state == ContainerState::Running {
             self.effects.push(Effect::Reattach { run: task.container_run() });
@@ -313,8 +317,9 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
     if executor.kind.is_custom() {
         // Unknown: it is set with the next change.
         executor.size = Some(Default::default());
-        let of_tasks = found.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
-        for resources in of_tasks.chain([executor.own_resources()]) {
+        let task_resources =
+            found.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
+        for resources in task_resources.chain([executor.own_resources()]) {
             executor.mounted.add(&resources.volumes().cloned().collect());
         }
         // It may have more, but tasks that have terminated may have used the same ones in turn.
@@ -325,8 +330,8 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
         executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live.map(|task| &*task.info));
         let earlier = found.tasks.iter().flat_map(|task| &task.earlier);
         earlier.for_each(|uuid| executor.received.insert(uuid));
-        let own = updates().filter(|update| update.status.source() == Source::Executor);
-        own.for_each(|update| executor.received.insert(update.status.uuid()));
+        let executor_updates = updates().filter(|update| update.status.source() == Source::Executor);
+        executor_updates.for_each(|update| executor.received.insert(update.status.uuid()));
     }
     executor
 }

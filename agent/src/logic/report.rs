@@ -17,7 +17,10 @@ use super::status::StatusDraft;
 impl Task {
     /// The reason why the task terminated, for the master's log.
     pub(super) fn end_reason(&self) -> Option<String> {
-        let last = self.statuses.last().filter(|_| self.state.is_terminal())?;
+        if !self.state.is_terminal() {
+            return None;
+        }
+        let last = self.statuses.last()?;
         Some(end_reason(self, self.state, last.message.as_deref()))
     }
 }
@@ -74,8 +77,8 @@ impl State {
     fn queue_status(&mut self, key: &TaskKey, draft: StatusDraft, is_checkpointed: bool) {
         let uuid = Bytes::copy_from_slice(&self.random.uuid());
         let now = self.now.wall;
-        let own = self.task(key).and_then(|task| task.container.as_ref());
-        let container_status = own.and_then(|container| self.status_of_container(container));
+        let task_container = self.task(key).and_then(|task| task.container.as_ref());
+        let container_status = task_container.and_then(|container| self.status_of_container(container));
         let Some(task) = self.task_mut(key) else { return };
         if draft.state.is_terminal() {
             log_end(key, task, draft.state, draft.message.as_deref());
@@ -134,9 +137,11 @@ pub(super) fn record_status(task: &mut Task, status: Arc<v1::TaskStatus>) {
 
 /// The reason of a task's termination and the client that requested it, for logs.
 fn end_reason(task: &Task, state: TaskState, message: Option<&str>) -> String {
-    let killed_by = task.kill.as_ref().filter(|_| state == TaskState::Killed);
-    let killed_by = killed_by.map(|kill| format!("; killed by {}", kill.by)).unwrap_or_default();
-    format!("{}{killed_by}", message.unwrap_or("unknown reason"))
+    let message = message.unwrap_or("unknown reason");
+    match &task.kill {
+        Some(kill) if state == TaskState::Killed => format!("{message}; killed by {}", kill.by),
+        _ => message.to_owned(),
+    }
 }
 
 /// Logs the termination of a task with its reason. An agent starts few enough tasks a second to log each.
@@ -226,8 +231,8 @@ fn with_request(network: &v1::NetworkInfo, requested: &[v1::NetworkInfo]) -> v1:
     let mut network = network.clone();
     let same = requested.iter().find(|requested| requested.name == network.name);
     // The bridge network may be requested by its name or without one.
-    let first = || requested.first().filter(|_| network.name.is_none());
-    if let Some(requested) = same.or_else(first) {
+    let fallback = if network.name.is_none() { requested.first() } else { None };
+    if let Some(requested) = same.or(fallback) {
         network.name.clone_from(&requested.name);
         network.labels.clone_from(&requested.labels);
         network.groups.clone_from(&requested.groups);

@@ -151,8 +151,8 @@ pub(super) fn of_executor_end(
 /// `limit` is the container's limit in bytes, which is above the task's if the agent adds an overhead.
 fn out_of_memory(end: &str, limit: Option<u64>, task: &v1::TaskInfo, resources: &Resources) -> StatusDraft {
     // Mesos: the task's limit, else its request.
-    let own = task.limits.get("mem").map_or_else(|| resources.mem().as_f64(), |limit| limit.value);
-    let limit = limit.and_then(|bytes| u32::try_from(bytes >> 20).ok()).map_or(own, f64::from);
+    let task_limit = task.limits.get("mem").map_or_else(|| resources.mem().as_f64(), |limit| limit.value);
+    let limit = limit.and_then(|bytes| u32::try_from(bytes >> 20).ok()).map_or(task_limit, f64::from);
     let message = format!(
         "{end}: the container ran out of memory; its limit is {limit} MiB (ask for more 'mem', or set a higher limit)"
     );

@@ -189,7 +189,11 @@ impl State {
     /// Forwards a message of a custom executor to its scheduler. Mesos: it is lost while the agent isn't registered.
     pub(super) fn executor_message(&mut self, framework: &FrameworkId, executor: &ExecutorId, data: Bytes) {
         let is_known = self.current_run(framework, executor).is_some_and(|executor| executor.subscribed);
-        let Some(link) = self.registered_link().filter(|_| is_known) else {
+        if !is_known {
+            self.counts.invalid_messages += 1;
+            return;
+        }
+        let Some(link) = self.registered_link() else {
             self.counts.invalid_messages += 1;
             return;
         };

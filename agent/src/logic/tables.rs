@@ -46,13 +46,17 @@ impl State {
         self.recently_completed.add(self.now.instant, task.clone());
         let run = task.run.clone();
         // The container of a command task goes with its executor.
-        if let Some(own) = task.container.as_ref().filter(|own| **own != run.container) {
-            self.forget_container(own);
+        if let Some(container) = &task.container
+            && *container != run.container
+        {
+            self.forget_container(container);
         }
         let Some(executor) = self.executor_mut(&run) else { return };
         executor.tasks.remove(&key.1);
         executor.completed.push_back(task);
-        if let Some(oldest) = executor.forget_oldest_task().filter(|_| is_checkpointed) {
+        if let Some(oldest) = executor.forget_oldest_task()
+            && is_checkpointed
+        {
             // The records of an executor that lives long would fill the disk.
             self.checkpoint(AfterCheckpoint::Nothing, Write::Forget { run: oldest });
         }

@@ -141,8 +141,9 @@ impl State {
             self.end_checkpointed(key);
         }
         self.send_head(key);
-        let run = self.task(key).filter(|_| is_end).map(|task| task.run.clone());
-        run.into_iter().for_each(|run| self.finish_executor(&run));
+        if is_end && let Some(run) = self.task(key).map(|task| task.run.clone()) {
+            self.finish_executor(&run);
+        }
     }
 
     /// Sends the head of a queue, unless it is in flight, acknowledged or not on disk yet, or the agent isn't
@@ -206,9 +207,9 @@ impl State {
         if !message.launch_id.is_empty() {
             return Some(named);
         }
-        let of_task = self.streams.range(named.clone()..);
-        let mut of_task = of_task.take_while(|(key, _)| key.0 == named.0 && key.1.0 == named.1.0);
-        of_task.find(|(_, stream)| stream.is_head(&message.uuid)).map(|(key, _)| key.clone())
+        let later_streams = self.streams.range(named.clone()..);
+        let mut task_streams = later_streams.take_while(|(key, _)| key.0 == named.0 && key.1.0 == named.1.0);
+        task_streams.find(|(_, stream)| stream.is_head(&message.uuid)).map(|(key, _)| key.clone())
     }
 
     /// Handles a scheduler's acknowledgement of an update.

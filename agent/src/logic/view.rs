@@ -90,14 +90,14 @@ impl View {
     /// Runs whose sandboxes are in use, with the resources of their containers. The quota of a sandbox is for all tasks
     /// in it.
     pub fn running_sandboxes(&self) -> impl Iterator<Item = (&Arc<RunId>, Resources)> {
-        let of_executors =
+        let executor_sandboxes =
             self.running_executors().map(move |executor| (&executor.run, self.resources_of(executor)));
         let standalone = self.client_containers().filter(|(container, _)| container.parent.is_none());
         let standalone = standalone.filter_map(|(container, _)| {
             let (resources, _) = container.client_size().unwrap_or_default();
             Some((&container.client()?.run, resources))
         });
-        of_executors.chain(standalone)
+        executor_sandboxes.chain(standalone)
     }
 
     /// Whether the first process of a container runs.
@@ -114,8 +114,8 @@ impl View {
     pub fn containers_of(&self, executor: &Executor) -> impl Iterator<Item = &Arc<Container>> {
         let inner = executor.tasks.iter().filter_map(move |(_, launch)| self.containers.get(launch));
         let inner = inner.filter(|container| container.parent.is_some());
-        let own = self.containers.get(&executor.run.container);
-        own.into_iter().chain(inner).filter(|container| container.is_running())
+        let executor_container = self.containers.get(&executor.run.container);
+        executor_container.into_iter().chain(inner).filter(|container| container.is_running())
     }
 
     /// Resources of an executor and its non-terminal tasks. Mesos: a command executor has its task's resources, even
@@ -152,8 +152,8 @@ impl View {
     /// (`parent.task`), but has only its own here.
     pub fn resolve(&self, id: &ContainerId) -> ContainerId {
         let Some((parent, rest)) = id.as_str().split_once('.') else { return id.clone() };
-        let own = rest.split('.').next().unwrap_or(rest);
-        let outer = self.containers.get(own).and_then(|found| found.parent.as_ref());
+        let child = rest.split('.').next().unwrap_or(rest);
+        let outer = self.containers.get(child).and_then(|found| found.parent.as_ref());
         if outer.is_some_and(|outer| outer.as_str() == parent) { ContainerId::new(rest) } else { id.clone() }
     }
 

@@ -65,8 +65,12 @@ impl AgentPolicy {
             return Err("This agent can't read the master's workload policies; upgrade the agent".to_owned());
         }
         let AccessPolicy { acls, grants } = self.now();
-        let acls = [acls, self.master_acls.borrow().clone()].into_iter().flatten();
-        Ok(Confinement::new(grants, acls.filter(|_| self.switch_user), paths, principal))
+        let mut enforced_acls = Vec::new();
+        if self.switch_user {
+            enforced_acls.extend(acls);
+            enforced_acls.extend(self.master_acls.borrow().clone());
+        }
+        Ok(Confinement::new(grants, enforced_acls, paths, principal))
     }
 
     /// Applies and stores the `run_tasks` rules that the master has sent. They change only with a master's flags.

@@ -174,8 +174,8 @@ mod tests {
     #[test]
     fn runtime_dir_is_exclusive_to_one_agent_and_owner() {
         let dir = tempfile::tempdir().unwrap();
-        let (run, one, other) = (dir.path().join("run"), dir.path().join("one"), dir.path().join("other"));
-        fs::create_dir(&one).unwrap();
+        let (run, first, other) = (dir.path().join("run"), dir.path().join("one"), dir.path().join("other"));
+        fs::create_dir(&first).unwrap();
         fs::create_dir(&other).unwrap();
         let taken = lock_runtime_dir(&run).unwrap();
         let message = lock_runtime_dir(&run).unwrap_err().to_string();
@@ -186,11 +186,11 @@ mod tests {
         drop(taken);
         lock_runtime_dir(&run).unwrap();
         // Containers of an earlier version, which recorded no owner.
-        own_runtime_dir(&run, &one, true).unwrap();
-        own_runtime_dir(&run, &one, true).unwrap();
+        own_runtime_dir(&run, &first, true).unwrap();
+        own_runtime_dir(&run, &first, true).unwrap();
         let message = own_runtime_dir(&run, &other, true).unwrap_err().to_string();
-        assert!(message.contains(one.to_str().unwrap()), "{message}");
+        assert!(message.contains(first.to_str().unwrap()), "{message}");
         own_runtime_dir(&run, &other, false).unwrap();
-        own_runtime_dir(&run, &one, true).unwrap_err();
+        own_runtime_dir(&run, &first, true).unwrap_err();
     }
 }

@@ -55,8 +55,12 @@ impl HostCheck {
         if !config.checks_host && runtime.host().missing.is_empty() {
             return None;
         }
-        let network = network.filter(|_| config.checks_host);
-        let network = network.map(|network| NetworkCheck::new(network.clone(), task_ports(config)));
+        let network = match network {
+            Some(network) if config.checks_host => {
+                Some(NetworkCheck::new(network.clone(), task_ports(config)))
+            }
+            _ => None,
+        };
         Some(HostCheck {
             config: config.clone(),
             runtime,
@@ -69,16 +73,16 @@ impl HostCheck {
     /// Starts the checks. Returns the reason to refuse tasks, which is that of `disk` or of a check.
     pub(super) fn start(self, mut disk: watch::Receiver<Refusal>) -> (watch::Receiver<Refusal>, Background) {
         let (combined, receiver) = watch::channel(disk.borrow().clone());
-        let (sender, mut own) = watch::channel(None);
+        let (sender, mut check_refusal) = watch::channel(None);
         let checks = self.repeat(sender, disk.clone());
         let combine = async move {
             loop {
                 tokio::select! {
                     Ok(()) = disk.changed() => {}
-                    Ok(()) = own.changed() => {}
+                    Ok(()) = check_refusal.changed() => {}
                     else => return,
                 }
-                let found = disk.borrow().clone().or_else(|| own.borrow().clone());
+                let found = disk.borrow().clone().or_else(|| check_refusal.borrow().clone());
                 combined.send_if_modified(|known| std::mem::replace(known, found) != *known);
             }
         };

@@ -42,7 +42,9 @@ pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
 /// Refuses settings with which every task would fail, whether `--isolation_strict` is given or not.
 fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
     // Mesos: an agent with cgroups/blkio doesn't start on a host with cgroup v2 alone.
-    if let Some(name) = config.isolation_of_v1.first().filter(|_| !host.layout.is_hybrid()) {
+    if let Some(name) = config.isolation_of_v1.first()
+        && !host.layout.is_hybrid()
+    {
         let why = format!(
             "{name} is a cgroup v1 isolator, but this host has only cgroup v2; use cgroups/io instead"
         );
@@ -53,10 +55,12 @@ fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
     {
         return Err(AgentError::Isolation(format!("{missing} (needed for GPUs)")));
     }
-    match host.missing_user_namespace().filter(|_| config.user_namespace.is_some()) {
-        Some(missing) => Err(AgentError::Isolation(missing.to_string())),
-        None => Ok(()),
+    if config.user_namespace.is_some()
+        && let Some(missing) = host.missing_user_namespace()
+    {
+        return Err(AgentError::Isolation(missing.to_string()));
     }
+    Ok(())
 }
 
 /// Tries a container with a user namespace. Only this shows whether kernel and filesystems
@@ -114,13 +118,13 @@ pub(super) fn try_image(config: &Config, runtime: &Runtime, paths: &Paths) -> Re
 }
 
 fn try_limits(config: &Config, runtime: &Runtime) -> Result<(), AgentError> {
-    for one in &config.limits_by_flag {
-        let tried = runtime.try_limits(&one.limits, &config.isolation);
+    for setting in &config.limits_by_flag {
+        let tried = runtime.try_limits(&setting.limits, &config.isolation);
         tried.map_err(|error| AgentError::Limit {
-            flag: one.flag,
-            value: one.value.to_owned(),
+            flag: setting.flag,
+            value: setting.value.to_owned(),
             why: model::error_chain(&error),
-            remedy: one.remedy,
+            remedy: setting.remedy,
         })?;
     }
     Ok(())

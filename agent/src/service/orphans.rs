@@ -146,8 +146,9 @@ mod tests {
             wire::json::from_slice(json.to_string().as_bytes()).unwrap()
         });
         let found = list(&Paths::new(work.path()), &Resources::from_wire(&resources).unwrap());
-        let mut found =
-            Vec::from_iter(found.iter().map(|one| (&*one.role, &*one.volume, one.disk.as_deref())));
+        let mut found = Vec::from_iter(
+            found.iter().map(|orphan| (&*orphan.role, &*orphan.volume, orphan.disk.as_deref())),
+        );
         found.sort_unstable();
         assert_eq!(
             found,

@@ -55,8 +55,8 @@ pub struct Paths {
 impl Paths {
     pub fn new(work_dir: impl Into<PathBuf>) -> Paths {
         let work_dir = work_dir.into();
-        let own = work_dir.join(OWN_STATE_DIR);
-        Paths { state_dir: if own.is_dir() { own } else { work_dir.clone() }, work_dir }
+        let state_dir = work_dir.join(OWN_STATE_DIR);
+        Paths { state_dir: if state_dir.is_dir() { state_dir } else { work_dir.clone() }, work_dir }
     }
 
     /// Whether the work directory also has the files of a Mesos agent.

@@ -50,12 +50,12 @@ mod tests {
     #[test]
     fn the_token_changes_only_if_the_seal_was_removed() {
         let work = tempfile::tempdir().unwrap();
-        let [own, foreign] =
+        let [seal, foreign] =
             ["shop/eu", "blog"].map(|role| PersistentSeal::of(&Paths::new(work.path()), role, "a"));
-        let token = own.set().unwrap();
+        let token = seal.set().unwrap();
         foreign.remove().unwrap();
-        assert_eq!((own.set().unwrap(), foreign.is_set()), (token.clone(), false));
-        own.remove().unwrap();
-        assert_ne!(own.set().unwrap(), token);
+        assert_eq!((seal.set().unwrap(), foreign.is_set()), (token.clone(), false));
+        seal.remove().unwrap();
+        assert_ne!(seal.set().unwrap(), token);
     }
 }

@@ -181,7 +181,7 @@ async fn begin(
     let (container_events, containers_out) = mpsc::unbounded_channel();
     let reports = EventSink(container_events);
     let executors = ExecutorStreams::new(reports.clone());
-    let tokens = tokens.filter(|_| config.executors.needs_token);
+    let tokens = if config.executors.needs_token { tokens } else { None };
     let network = parts.containers.network().cloned();
     let context = AgentContext {
         transfers: prepuller.as_ref().map(|it| Transfers::start(&config, &reader, &policy, it.team_disks())),
@@ -379,7 +379,7 @@ fn docker_config(given: Option<&str>) -> Result<Option<DockerConfig>, AgentError
 async fn settings(config: &Config, recovered: &Recovered) -> Settings {
     let hostname = hostname::choose(config, recovered.agent.as_ref().map(|info| &*info.hostname)).await;
     // After a reboot of the host no earlier task runs.
-    let before = recovered.agent.as_ref().filter(|_| !recovered.rebooted);
+    let before = if recovered.rebooted { None } else { recovered.agent.as_ref() };
     let endpoint = config.endpoint();
     let total = crate::resources::complete_as(before, &config.resources, &config.work_dir);
     let info = v1::AgentInfo {

@@ -53,7 +53,7 @@ pub(crate) struct TunnelConnection(Weak<OnceCell<Channel>>);
 impl TunnelConnection {
     /// The connection for a tunnel: the shared one, or a new one if the master doesn't support that.
     fn for_tunnel(&mut self, may_share: bool) -> Arc<OnceCell<Channel>> {
-        if let Some(shared) = self.0.upgrade().filter(|_| may_share) {
+        if may_share && let Some(shared) = self.0.upgrade() {
             return shared;
         }
         let connection = Arc::default();

@@ -110,10 +110,12 @@ pub(crate) fn delete_destroyed<'a>(paths: &Paths, resources: impl Iterator<Item 
 
 /// The root of a PATH or MOUNT disk, as the resource names it.
 pub(super) fn source_root(disk: &Resource) -> Option<&str> {
-    disk.disk_source().and_then(|source| match disk.is_on_mount_disk() {
-        true => source.mount.as_ref()?.root.as_deref(),
-        false => source.path.as_ref()?.root.as_deref(),
-    })
+    let source = disk.disk_source()?;
+    if disk.is_on_mount_disk() {
+        source.mount.as_ref()?.root.as_deref()
+    } else {
+        source.path.as_ref()?.root.as_deref()
+    }
 }
 
 /// Mesos: a relative root is in the work directory.
@@ -131,9 +133,10 @@ fn is_mount_point(path: &Path) -> bool {
 
 /// Renames a directory durably, if it exists.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), CheckpointError> {
-    let (Some(old), Some(new)) = (from.parent().filter(|_| from.exists()), to.parent()) else {
+    if !from.exists() {
         return Ok(());
-    };
+    }
+    let (Some(old), Some(new)) = (from.parent(), to.parent()) else { return Ok(()) };
     let mut directories = Directories::default();
     directories.make(new)?;
     fs::rename(from, to).map_err(|error| failed("move", from, error))?;

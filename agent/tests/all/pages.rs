@@ -304,8 +304,8 @@ async fn pressure_is_reported_alongside_mesos_statistics() {
     for page in ["/containers", "/monitor/statistics"] {
         let list = get(at, page).await.json();
         assert_eq!(list[0]["tepui_pressure"], wanted, "{page}: {list}");
-        let own = list[0]["statistics"].as_object().unwrap();
-        assert!(own.keys().all(|key| !key.contains("pressure")), "{own:?}");
+        let statistics = list[0]["statistics"].as_object().unwrap();
+        assert!(statistics.keys().all(|key| !key.contains("pressure")), "{statistics:?}");
     }
     let text = get(at, "/metrics").await.text();
     let labels = |kind: &str, of: &str| {

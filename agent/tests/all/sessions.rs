@@ -84,7 +84,7 @@ async fn session_supports_output_input_and_wait() {
     crate::common::eventually("the nested container is shown", async || {
         let shown = call(at, all.clone()).await.json();
         let shown = shown["get_containers"]["containers"].as_array().unwrap();
-        shown.iter().any(|one| one["container_status"]["container_id"] == nested(&container))
+        shown.iter().any(|entry| entry["container_status"]["container_id"] == nested(&container))
     })
     .await;
     assert_eq!(call(at, launch(&container)).await.status, 202);

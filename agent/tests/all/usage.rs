@@ -32,7 +32,8 @@ async fn container_usage_is_queried_in_parallel() {
             continue;
         }
         let reported = answer.json();
-        let reported: Vec<_> = reported.as_array().unwrap().iter().map(|one| &one["executor_id"]).collect();
+        let reported: Vec<_> =
+            reported.as_array().unwrap().iter().map(|entry| &entry["executor_id"]).collect();
         assert_eq!(reported, names, "{page}: in the order of the tasks");
     }
 }

@@ -255,9 +255,9 @@ pub async fn get_with(address: SocketAddr, path: &str, header: &str) -> Answer {
 
 /// Sends a call with a content type and additional header lines; empty ones are left out.
 pub async fn call_with(address: SocketAddr, content_type: &str, more: &str, body: &[u8]) -> Answer {
-    let of_type =
+    let type_header =
         if content_type.is_empty() { String::new() } else { format!("Content-Type: {content_type}\r\n") };
-    let head = format!("POST /api/v1 HTTP/1.1\r\n{of_type}{more}Content-Length: {}\r\n", body.len());
+    let head = format!("POST /api/v1 HTTP/1.1\r\n{type_header}{more}Content-Length: {}\r\n", body.len());
     request(address, &head, body).await
 }
 

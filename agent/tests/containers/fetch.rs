@@ -251,13 +251,13 @@ async fn cached(world: &mut World) {
         Uri { output_file: Some("sub/plain".into()), ..cached(uri(&server.put("plain", "plain"))) },
         uri(&server.put("fresh", "fresh")),
     ];
-    let of_user = |id: &str, user: &str| {
+    let task_as = |id: &str, user: &str| {
         let mut info = fetching(id, "cat inner sub/plain fresh && [ ! -e app.tar ]", uris.clone());
         info.command.as_mut().unwrap().user = Some(user.to_owned());
         info
     };
     for (id, user, requests) in [("one", "root", 1), ("two", "root", 1), ("other", "nobody", 2)] {
-        let last = end(world, of_user(id, user)).await;
+        let last = end(world, task_as(id, user)).await;
         assert_eq!(last, "TASK_FINISHED: Command exited with status 0", "{}", world.output(id, "stderr"));
         assert_eq!(world.output(id, "stdout"), "innerplainfresh");
         assert_eq!([server.requests("app.tar"), server.requests("plain")], [requests; 2], "{id}");

@@ -119,7 +119,7 @@ async fn no_network(world: &mut World) {
         assert_eq!(updates.last().unwrap(), "TASK_FINISHED: Command exited with status 0", "{updates:?}");
         let mut hosts: Vec<String> = fs::read_dir("/sys/class/net")
             .unwrap()
-            .map(|one| one.unwrap().file_name().into_string().unwrap())
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
         hosts.sort();
         let hosts: String = hosts.into_iter().map(|name| name + "\n").collect();

@@ -351,9 +351,9 @@ async fn run_tasks(world: &mut World) {
         let refused = finish(world, &as_user(&format!("t{id}"), user, "true")).await;
         assert!(refused.contains("run_tasks") && !refused.contains("TASK_FINISHED"), "{user}: {refused}");
     }
-    let mut of_image = task("of-image", "true");
-    of_image.container = Some(from_json(&json!({"type": "DOCKER", "docker": {"image": hostile}})));
-    world.master.run(&v1::FrameworkInfo { user: "web".to_owned(), ..framework("F", true) }, of_image).await;
+    let mut image_task = task("of-image", "true");
+    image_task.container = Some(from_json(&json!({"type": "DOCKER", "docker": {"image": hostile}})));
+    world.master.run(&v1::FrameworkInfo { user: "web".to_owned(), ..framework("F", true) }, image_task).await;
     assert_has(&lines(&world.master.until_end().await).pop().unwrap(), &["as user '0'", "run_tasks[0]"]);
     finish(world, &as_user("bare", "1234", "id -G")).await;
     assert_eq!(world.output("bare", "stdout"), "1234\n");

@@ -168,8 +168,8 @@ async fn privileged(world: &mut World) {
         format!("{SETS}; ls /dev; echo other >/proc/sys/kernel/hostname; cat /proc/sys/kernel/hostname");
     let printed = output(world, privileged("t", &command)).await;
     let status = fs::read_to_string("/proc/self/status").unwrap();
-    let own = status.lines().find_map(|line| line.strip_prefix("CapEff:\t")).unwrap();
-    assert!(printed.starts_with(&format!("CapEff: {own}\n")), "{printed}");
+    let host_capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:\t")).unwrap();
+    assert!(printed.starts_with(&format!("CapEff: {host_capabilities}\n")), "{printed}");
     assert!(printed.ends_with("\nother\n"), "{printed}");
     let inside: BTreeSet<&str> = printed.lines().collect();
     for entry in fs::read_dir("/dev").unwrap().flatten() {
@@ -189,9 +189,9 @@ async fn image_user(world: &mut World) {
     let image = format!("oci:{}", layout.display());
     let docker = || DockerInfo { image: image.clone(), ..Default::default() };
     assert_eq!(output(world, with_docker(task("image", "id -u"), docker())).await, "33\n");
-    let mut own = with_docker(task("own", "id -u"), docker());
-    own.command.as_mut().unwrap().user = Some("root".to_owned());
-    assert_eq!(output(world, own).await, "0\n");
+    let mut root_task = with_docker(task("own", "id -u"), docker());
+    root_task.command.as_mut().unwrap().user = Some("root".to_owned());
+    assert_eq!(output(world, root_task).await, "0\n");
     // Mesos: ignored in containers of type MESOS.
     assert_eq!(output(world, with_image(task("mesos", "id -u"), &image)).await, "0\n");
 }

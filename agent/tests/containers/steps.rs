@@ -28,17 +28,17 @@ fn kill(task: &str) -> link::KillTask {
 async fn failures(world: &mut World) {
     world.start().await;
     let image = world.image();
-    let of_container = |id: &str, change: fn(&mut v1::ContainerInfo)| {
+    let task_with = |id: &str, change: fn(&mut v1::ContainerInfo)| {
         let mut task = with_image(task(id, "true"), &image);
         change(task.container.as_mut().unwrap());
         task
     };
-    let volumes = of_container("volumes", |container| container.volumes = vec![v1::Volume::default()]);
-    let host = of_container("host", |container| {
+    let volumes = task_with("volumes", |container| container.volumes = vec![v1::Volume::default()]);
+    let host = task_with("host", |container| {
         let volume = v1::Volume { host_path: Some("/etc".to_owned()), ..Default::default() };
         container.volumes = vec![v1::Volume { container_path: "/data".to_owned(), ..volume }];
     });
-    let network = of_container("network", |container| {
+    let network = task_with("network", |container| {
         let web = v1::NetworkInfo { name: Some("web".to_owned()), ..Default::default() };
         container.network_infos = vec![web.clone(), web];
     });

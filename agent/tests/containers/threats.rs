@@ -166,7 +166,7 @@ async fn ids(world: &mut World) {
     ];
     let outside = |world: &World| {
         let mut all = tree(world.dir.path());
-        all.retain(|path| !["work", "run"].iter().any(|own| path.starts_with(world.path(own))));
+        all.retain(|path| !["work", "run"].iter().any(|agent_dir| path.starts_with(world.path(agent_dir))));
         all
     };
     let before = outside(world);

@@ -214,8 +214,8 @@ async fn of_images(world: &mut World) {
         assert_eq!(last, "TASK_FINISHED: Command exited with status 0");
         assert_eq!(world.output(id, "stdout"), "made\n");
     }
-    let own = vec![of_host("/var/lib/data", &dir, Mode::Rw)];
-    let last = end(world, mounting("own", command, &image, own)).await;
+    let host_volumes = vec![of_host("/var/lib/data", &dir, Mode::Rw)];
+    let last = end(world, mounting("own", command, &image, host_volumes)).await;
     assert_eq!(last, "TASK_FINISHED: Command exited with status 0");
     assert!(dir.join("made").exists());
 }

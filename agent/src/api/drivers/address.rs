@@ -33,10 +33,12 @@ pub(super) struct DriverAddress {
 impl DriverAddress {
     pub(super) fn new(peer: Peer, port: Option<NetworkPort>, about: &ServerInfo) -> DriverAddress {
         let bound = &about.config;
-        let gateway = || source_for(peer.source).filter(|_| bound.ip.is_loopback() && !is_own(peer.source));
         let address = match &port {
             Some(NetworkPort(_, port)) => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, *port))),
-            None => gateway().map(|gateway| SocketAddr::new(gateway, bound.port)),
+            None if bound.ip.is_loopback() && !is_own(peer.source) => {
+                source_for(peer.source).map(|gateway| SocketAddr::new(gateway, bound.port))
+            }
+            None => None,
         };
         let agent = address.map_or_else(|| about.pid.clone(), |address| format!("{PROCESS}@{address}"));
         DriverAddress { peer, network: port.map(|port| port.0), agent }

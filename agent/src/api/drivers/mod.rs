@@ -46,9 +46,10 @@ pub(crate) struct Drivers {
 impl Drivers {
     pub(crate) fn load(config: &Config) -> Result<Drivers, TlsError> {
         let is_enabled = config.executors.accepts_libmesos;
+        let tls = if is_enabled { config.tls.as_ref() } else { None };
         Ok(Drivers {
             is_enabled,
-            connector: Connector::load(config.tls.as_ref().filter(|_| is_enabled))?,
+            connector: Connector::load(tls)?,
             registered: Mutex::default(),
             warnings: Warnings::default(),
         })

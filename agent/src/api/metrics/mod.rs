@@ -74,11 +74,11 @@ fn tasks(all: &mut Snapshot, view: &View) {
     all.gauge_count("slave/executors_registering", registering);
     all.gauge_count("slave/executors_running", running);
     all.gauge_count("slave/executors_terminating", terminating);
-    let of_tasks = view.tasks().filter(|task| task.stage == Stage::Running && task.container.is_some());
-    let of_tasks = of_tasks.filter(|task| task.info.container.is_some());
+    let running_tasks = view.tasks().filter(|task| task.stage == Stage::Running && task.container.is_some());
+    let tasks_with_rootfs = running_tasks.filter(|task| task.info.container.is_some());
     let infos = view.running_executors().filter_map(|executor| executor.kind.info());
-    let of_executors = infos.filter(|info| info.container.is_some());
-    let with_rootfs = of_tasks.count() + of_executors.count();
+    let executors_with_rootfs = infos.filter(|info| info.container.is_some());
+    let with_rootfs = tasks_with_rootfs.count() + executors_with_rootfs.count();
     all.gauge_count("containerizer/mesos/filesystem/containers_new_rootfs", with_rootfs);
 }
 

@@ -86,8 +86,8 @@ pub(in crate::api) async fn attach_output(
     let offsets = files.offsets();
     let reader = api.context.reader.clone();
     let ended = async move { reader.ending(id).await.map_or((), drop) };
-    let own = connection.clone();
-    background::spawn(follow(files, ended, client, move || own.force_close()));
+    let connection_handle = connection.clone();
+    background::spawn(follow(files, ended, client, move || connection_handle.force_close()));
     let mut response = respond(api, format, output, connection);
     response.headers_mut().extend(HeaderValue::try_from(offsets).map(|begin| (OUTPUT_OFFSETS, begin)));
     Ok(response)

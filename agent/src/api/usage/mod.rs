@@ -92,8 +92,9 @@ pub(super) async fn get_containers(
     let is_wanted = |(container, is_standalone): &(&Arc<Container>, bool)| {
         (wanted.show_nested() || container.parent.is_none()) && (wanted.show_standalone() || !is_standalone)
     };
-    let of_clients = view.client_containers().filter(is_wanted).map(|(container, _)| container.clone());
-    let measured = measure_all(api, of_clients.collect()).await;
+    let client_containers =
+        view.client_containers().filter(is_wanted).map(|(container, _)| container.clone());
+    let measured = measure_all(api, client_containers.collect()).await;
     all.containers.extend(measured.into_iter().map(|(container, statistics)| {
         let disk = api.context.disk.of(&container.id);
         let usage = Usage::new(api, statistics, disk, container.client_size().as_ref());

@@ -40,10 +40,10 @@ fn small(count: Option<u64>) -> Option<u32> {
 }
 
 /// Mesos: numbers of processes and threads are reported only with `--cgroups_cpu_enable_pids_and_tids_count`.
-pub(super) fn of_cgroups(measured: &Statistics, processes: bool) -> v1::ResourceStatistics {
+pub(super) fn of_cgroups(measured: &Statistics, counts_processes: bool) -> v1::ResourceStatistics {
     v1::ResourceStatistics {
-        processes: small(measured.processes.filter(|_| processes)),
-        threads: small(measured.threads.filter(|_| processes)),
+        processes: if counts_processes { small(measured.processes) } else { None },
+        threads: if counts_processes { small(measured.threads) } else { None },
         cpus_user_time_secs: seconds(measured.cpu_user_us),
         cpus_system_time_secs: seconds(measured.cpu_system_us),
         cpus_nr_periods: small(measured.cpu_periods),

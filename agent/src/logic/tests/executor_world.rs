@@ -184,13 +184,13 @@ impl World {
         if rebooted {
             self.containers.clear();
         }
-        let of_clients = self.launched.iter().filter(|run| run.is_of_client());
+        let client_runs = self.launched.iter().filter(|run| run.is_of_client());
         let found = Recovered {
             agent: Some(agent),
             rebooted,
             frameworks: self.written.clone(),
             containers: self.containers.clone(),
-            strays: of_clients.map(|run| (self.now.wall, run.clone())).collect(),
+            strays: client_runs.map(|run| (self.now.wall, run.clone())).collect(),
             ..Default::default()
         };
         self.writes.clear();

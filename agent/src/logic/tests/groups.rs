@@ -115,9 +115,9 @@ fn unhealthy_task_kills_its_group() {
     world.end("b", signal(15, true));
     world.acknowledge_all();
     let states = |task: &str| {
-        let own =
+        let statuses =
             world.sent.iter().filter_map(|sent| sent.status.as_ref()).filter(|s| s.task_id.value == task);
-        own.map(|status| (TaskState::from(status.state()), status.healthy)).collect::<Vec<_>>()
+        statuses.map(|status| (TaskState::from(status.state()), status.healthy)).collect::<Vec<_>>()
     };
     use TaskState::{Killed, Killing, Running, Starting};
     let begin = [(Starting, None), (Running, None)];

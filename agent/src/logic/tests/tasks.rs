@@ -84,8 +84,11 @@ fn interfaces_are_reported_with_the_labels_of_the_request() {
     let [first, second] = status.network_infos.as_slice() else { panic!("{status:?}") };
     assert_eq!((first.port_mappings.len(), &first.labels), (1, &labels("eth1")));
     assert_eq!((second.name(), &second.labels), ("b", &labels("eth0")));
-    let addresses: Vec<_> =
-        first.ip_addresses.iter().map(|one| (one.ip_address(), one.protocol().as_str_name())).collect();
+    let addresses: Vec<_> = first
+        .ip_addresses
+        .iter()
+        .map(|address| (address.ip_address(), address.protocol().as_str_name()))
+        .collect();
     assert_eq!(addresses, [("10.0.0.5", "IPv4"), ("fd00::2", "IPv6")]);
 }
 
@@ -257,7 +260,7 @@ fn grace_period_follows_the_kill_policies() {
     let policy = |seconds: i64| v1::KillPolicy {
         grace_period: Some(v1::DurationInfo { nanoseconds: seconds * 1_000_000_000 }),
     };
-    for (own, call, expected) in [
+    for (task_grace, call, expected) in [
         (None, None, 3),
         (Some(9), None, 9),
         (Some(9), Some(2.0), 2),
@@ -267,13 +270,13 @@ fn grace_period_follows_the_kill_policies() {
     ] {
         let mut world = World::registered();
         let mut task = task("t");
-        task.kill_policy = own.map(policy);
+        task.kill_policy = task_grace.map(policy);
         world.run(&framework("F", true), task);
         world.started();
         world.take_log();
         world.kill("t", call);
         let expected = format!("kill t grace {:?}\n", Duration::from_secs(expected));
-        assert_eq!(world.take_log(), expected, "{own:?} {call:?}");
+        assert_eq!(world.take_log(), expected, "{task_grace:?} {call:?}");
     }
 }
 

@@ -85,11 +85,15 @@ pub(crate) fn remove_run(directory: &Path) -> Result<(), CheckpointError> {
         let _ = fs::remove_file(&latest);
     }
     // Below `executors/<ex>` only `executor.info` is left of an executor without runs.
-    if let Some(executor) = runs.parent().filter(|_| fs::remove_dir(runs).is_ok()) {
+    if let Some(executor) = runs.parent()
+        && fs::remove_dir(runs).is_ok()
+    {
         let _ = fs::remove_file(executor.join(EXECUTOR_INFO));
-        let executors = executor.parent().filter(|_| fs::remove_dir(executor).is_ok());
-        let framework = executors.and_then(Path::parent);
-        if let Some(framework) = framework.filter(|f| fs::remove_dir(f.join("executors")).is_ok()) {
+        if let Some(executors) = executor.parent()
+            && fs::remove_dir(executor).is_ok()
+            && let Some(framework) = executors.parent()
+            && fs::remove_dir(framework.join("executors")).is_ok()
+        {
             let _ = fs::remove_file(framework.join(FRAMEWORK_INFO));
             let _ = fs::remove_dir(framework);
         }

@@ -39,7 +39,10 @@ impl RetryQueue {
         let run = run_of(write);
         let earlier = run.map_or(Ok(()), |run| self.catch_up(store, run));
         let written = earlier.and_then(|()| store.write(write));
-        if let (Err(_), Some(run)) = (&written, run.filter(|_| !matches!(write, Write::Task { .. }))) {
+        if written.is_err()
+            && !matches!(write, Write::Task { .. })
+            && let Some(run) = run
+        {
             self.keep(run, write);
         }
         written

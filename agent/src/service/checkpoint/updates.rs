@@ -109,7 +109,7 @@ fn shorten(file: &Path) -> Result<(), CheckpointError> {
     stored.remove_obsolete();
     let launch = stored.launch.map(|launch| UpdateRecord { launch: Some(launch), ..UpdateRecord::default() });
     let record = |update: RecoveredUpdate| {
-        let acknowledged = update.status.uuid.clone().filter(|_| update.acknowledged);
+        let acknowledged = if update.acknowledged { update.status.uuid.clone() } else { None };
         UpdateRecord { update: Some((*update.status).clone()), acknowledged, launch: None }
     };
     let records = launch.into_iter().chain(stored.updates.into_iter().map(record));

@@ -102,7 +102,7 @@ mod tests {
 
     fn flags(config: &Config, needs: &Needs) -> Vec<String> {
         let confinement = Confinement::new(Arc::default(), [], &[], None);
-        refusals(config, &confinement, needs).into_iter().map(|one| one.flag).collect()
+        refusals(config, &confinement, needs).into_iter().map(|refusal| refusal.flag).collect()
     }
 
     #[test]

@@ -39,20 +39,22 @@ pub(crate) fn merge(
         let argv = ["/bin/sh", "-c", with_init.as_deref().unwrap_or(value)].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }
-    if let Some(value) = value.filter(|_| !is_docker || has_argv0(command) || image.is_none()) {
+    if let Some(value) = value
+        && (!is_docker || has_argv0(command) || image.is_none())
+    {
         return Ok(of_value(value, &command.arguments));
     }
     let image = image.ok_or("The command is empty: without an image it needs a 'value'")?;
-    let own: &Vec<String> = &value.map(str::to_owned).into_iter().chain(command.arguments.clone()).collect();
-    let argv: Vec<String> = match (image.entrypoint.is_empty(), own.is_empty()) {
+    let task_words: &Vec<String> =
+        &value.map(str::to_owned).into_iter().chain(command.arguments.clone()).collect();
+    let argv: Vec<String> = match (image.entrypoint.is_empty(), task_words.is_empty()) {
         (false, true) => image.entrypoint.iter().chain(&image.cmd).cloned().collect(),
-        (false, false) => image.entrypoint.iter().chain(own).cloned().collect(),
+        (false, false) => image.entrypoint.iter().chain(task_words).cloned().collect(),
         (true, true) => image.cmd.clone(),
-        (true, false) if is_docker => own.clone(),
+        (true, false) if is_docker => task_words.clone(),
+        (true, false) if image.cmd.is_empty() => Vec::new(),
         // Mesos: of CMD only the program is used.
-        (true, false) => {
-            image.cmd.iter().take(1).chain(own.iter().filter(|_| !image.cmd.is_empty())).cloned().collect()
-        }
+        (true, false) => image.cmd.iter().take(1).chain(task_words).cloned().collect(),
     };
     if argv.is_empty() {
         return Err("There is nothing to run: neither the task nor its image names a command".to_owned());
@@ -88,7 +90,9 @@ pub(super) fn set_entrypoint(
         if command.shell() {
             // Mesos: the entrypoint takes the place of /bin/sh.
             command.arguments = value.into_iter().flat_map(|line| ["-c".to_owned(), line]).collect();
-        } else if let Some(value) = value.filter(|_| !has_argv0(command)) {
+        } else if let Some(value) = value
+            && !has_argv0(command)
+        {
             command.arguments.insert(0, value);
         }
         command.value = None;
@@ -210,7 +214,7 @@ mod tests {
     #[test]
     fn docker_passes_the_value_to_the_entrypoint() {
         let image = ImageConfig { entrypoint: texts(&["/e"]), cmd: texts(&["/c"]), ..Default::default() };
-        for (shell, value, arguments, entrypoint, expected, of_image) in [
+        for (shell, value, arguments, entrypoint, expected, runs_image) in [
             (false, "sleep", &["1"][..], None, "/e sleep 1", true),
             (false, "/bin/sleep", &["sleep", "1"], None, "sleep 1", false),
             (false, "", &[], Some("/own"), "/own", true),
@@ -226,10 +230,11 @@ mod tests {
                 arguments: texts(arguments),
                 ..Default::default()
             };
-            let own = entrypoint.map(|own: &str| set_entrypoint(&mut command, Some(&image), own.to_owned()));
-            let image = own.as_ref().unwrap_or(&image);
+            let overridden = entrypoint
+                .map(|program: &str| set_entrypoint(&mut command, Some(&image), program.to_owned()));
+            let image = overridden.as_ref().unwrap_or(&image);
             assert_eq!(merge(&command, Some(image), true).unwrap().argv.join(" "), expected);
-            assert_eq!(is_of_image(&command, image, true), of_image, "{expected}");
+            assert_eq!(is_of_image(&command, image, true), runs_image, "{expected}");
         }
     }
 

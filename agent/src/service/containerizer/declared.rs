@@ -31,10 +31,13 @@ pub(super) fn first_user(
         return Ok(None);
     }
     let task = parameters::apply(&launch.task())?;
-    let own = task.command.as_ref().and_then(|command| command.user.as_deref());
+    let task_user = task.command.as_ref().and_then(|command| command.user.as_deref());
     let as_docker = config.images.use_user || is_docker(task.container.as_ref());
-    let image = image.filter(|_| as_docker && !config.images.ignore_runtime);
-    let user = of_task(own, of_task(image.and_then(|image| image.user.as_deref()), &launch.framework.user));
+    let image_user = match image {
+        Some(image) if as_docker && !config.images.ignore_runtime => image.user.as_deref(),
+        _ => None,
+    };
+    let user = of_task(task_user, of_task(image_user, &launch.framework.user));
     if user.is_empty() {
         return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
     }
@@ -66,7 +69,7 @@ pub(super) fn apply(
     }
     let options = parameters::options(task)?;
     let declared = volumes(config, task, image);
-    let image = image.filter(|_| is_honoured(config, task));
+    let image = if is_honoured(config, task) { image } else { None };
     let line = task.command.as_ref().filter(|command| command.shell()).map(v1::CommandInfo::value);
     let ends_in_init =
         options.entrypoint.as_deref().is_none_or(str::is_empty) && line.and_then(init::exec_last).is_some();
@@ -94,8 +97,10 @@ pub(super) fn apply(
     if !matches!(spec.isolation.network, Network::Container(_))
         && !spec.env.iter().any(|(name, _)| name == "HOSTNAME")
     {
-        let of_host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let name = spec.hostname.clone().filter(|_| spec.isolation.uts).unwrap_or_else(of_host);
+        let name = match &spec.hostname {
+            Some(name) if spec.isolation.uts => name.clone(),
+            _ => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        };
         spec.env.push(("HOSTNAME".to_owned(), name));
     }
     Ok(())
@@ -107,8 +112,11 @@ fn is_honoured(config: &Config, task: &v1::TaskInfo) -> bool {
 
 /// The mount points of the image's VOLUMEs.
 pub(super) fn volumes(config: &Config, task: &v1::TaskInfo, image: Option<&ImageConfig>) -> Vec<PathBuf> {
-    let all = image.filter(|_| is_honoured(config, task)).into_iter().flat_map(|image| &image.volumes);
-    all.filter_map(|path| mount_point(path)).map(PathBuf::from).collect()
+    if !is_honoured(config, task) {
+        return Vec::new();
+    }
+    let Some(image) = image else { return Vec::new() };
+    image.volumes.iter().filter_map(|path| mount_point(path)).map(PathBuf::from).collect()
 }
 
 fn writable(target: PathBuf) -> Volume {

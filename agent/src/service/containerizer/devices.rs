@@ -138,13 +138,14 @@ impl DeviceManager {
         let all = registry.gpus(self.config.chosen_gpus.as_deref());
         let records = self.records.lock();
         let holders = records.read()?;
-        let own = pick(&registry, &all, &holders, request.gpus)?;
-        let of_parent = request.shares_with.as_ref().and_then(|parent| holders.get(parent));
-        let shared =
-            all.iter().filter(|gpu| of_parent.is_some_and(|held| held.iter().any(|one| one.is(gpu))));
-        own.iter().copied().chain(shared).try_for_each(|gpu| edits.add_device(gpu.device))?;
-        if !own.is_empty() {
-            records.write(&request.container, &own.into_iter().map(HeldGpu::of).collect::<Vec<_>>())?;
+        let picked = pick(&registry, &all, &holders, request.gpus)?;
+        let parent_gpus = request.shares_with.as_ref().and_then(|parent| holders.get(parent));
+        let shared = all
+            .iter()
+            .filter(|gpu| parent_gpus.is_some_and(|held| held.iter().any(|held_gpu| held_gpu.is(gpu))));
+        picked.iter().copied().chain(shared).try_for_each(|gpu| edits.add_device(gpu.device))?;
+        if !picked.is_empty() {
+            records.write(&request.container, &picked.into_iter().map(HeldGpu::of).collect::<Vec<_>>())?;
         }
         Ok(edits)
     }

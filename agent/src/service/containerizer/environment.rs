@@ -22,36 +22,36 @@ pub(super) fn variables(
     prepared: &Prepared<'_>,
     inside: &Path,
 ) -> Vec<(String, String)> {
-    let own = match &launch.program {
+    let variables = match &launch.program {
         Program::Task(task) => {
-            let mut own = run(launch, prepared.sandbox, inside, config.endpoint().to_string());
-            own.extend([
+            let mut variables = run(launch, prepared.sandbox, inside, config.endpoint().to_string());
+            variables.extend([
                 ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format_duration(config.shutdown_grace)),
                 ("MESOS_TASK_ID", launch.run.task.to_string()),
                 ("MESOS_CONTAINER_ID", launch.run.container.to_string()),
                 ("MESOS_AGENT_ID", launch.run.agent.to_string()),
             ]);
-            own.extend(role(task));
-            own
+            variables.extend(role(task));
+            variables
         }
         Program::Executor(executor) | Program::Shared(executor) => {
-            let mut own = run(launch, prepared.sandbox, inside, agent_endpoint(config, prepared));
-            own.extend(of_executor(config, executor, prepared));
-            own
+            let mut variables = run(launch, prepared.sandbox, inside, agent_endpoint(config, prepared));
+            variables.extend(of_executor(config, executor, prepared));
+            variables
         }
         // Mesos: no variable of the executor.
         Program::GroupTask { task, .. } => {
             let address = prepared.address.unwrap_or(config.endpoint().ip());
-            let mut own = vec![
+            let mut variables = vec![
                 ("MESOS_CONTAINER_IP", address.to_string()),
                 ("MESOS_SANDBOX", inside.to_string_lossy().into_owned()),
             ];
-            own.extend(role(task));
-            own
+            variables.extend(role(task));
+            variables
         }
         Program::Client { .. } => vec![("MESOS_SANDBOX", inside.to_string_lossy().into_owned())],
     };
-    own.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// The variables of all executors, including command executors.
@@ -59,7 +59,7 @@ fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Vari
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let run = &launch.run;
     let checkpoints = launch.framework.checkpoint();
-    let mut own = vec![
+    let mut variables = vec![
         ("MESOS_FRAMEWORK_ID", run.framework.to_string()),
         ("MESOS_EXECUTOR_ID", run.executor.to_string()),
         ("MESOS_DIRECTORY", text(sandbox)),
@@ -72,10 +72,10 @@ fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Vari
         ("LIBPROCESS_PORT", "0".to_owned()),
     ];
     if checkpoints {
-        own.push(("MESOS_RECOVERY_TIMEOUT", "15mins".to_owned()));
-        own.push(("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs".to_owned()));
+        variables.push(("MESOS_RECOVERY_TIMEOUT", "15mins".to_owned()));
+        variables.push(("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs".to_owned()));
     }
-    own
+    variables
 }
 
 /// The additional variables of custom and default executors.
@@ -87,12 +87,12 @@ fn of_executor(config: &Config, executor: &v1::ExecutorInfo, prepared: &Prepared
         Network::Host => config.ip,
         _ => Ipv4Addr::UNSPECIFIED.into(),
     };
-    let mut own = vec![
+    let mut variables = vec![
         ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format_duration(grace)),
         ("LIBPROCESS_IP", listening.to_string()),
     ];
-    own.extend(prepared.token.clone().map(|token| ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token)));
-    own
+    variables.extend(prepared.token.clone().map(|token| ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token)));
+    variables
 }
 
 fn role(task: &v1::TaskInfo) -> Option<(&'static str, String)> {

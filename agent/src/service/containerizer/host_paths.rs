@@ -23,9 +23,8 @@ pub(super) enum HostPathError {
 pub(super) fn find(path: &Path, dirs: &[PathBuf]) -> Result<OwnedFd, HostPathError> {
     let climbs = path.components().any(|part| part == Component::ParentDir);
     let is_named_below = !climbs && dirs.iter().any(|dir| path.starts_with(dir));
-    let found = open_path(path).map_err(|error| match is_named_below {
-        true => HostPathError::Failed(error),
-        false => HostPathError::Forbidden,
+    let found = open_path(path).map_err(|error| {
+        if is_named_below { HostPathError::Failed(error) } else { HostPathError::Forbidden }
     })?;
     match is_below(&found, Some(dirs)) {
         Ok(true) => Ok(found),

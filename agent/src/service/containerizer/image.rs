@@ -63,7 +63,10 @@ impl WantedImages {
 
 /// The image of a volume that has no other source.
 pub(super) fn volume_image(volume: &v1::Volume) -> Option<&v1::Image> {
-    volume.image.as_ref().filter(|_| volume.host_path.is_none() && volume.source.is_none())
+    if volume.host_path.is_some() || volume.source.is_some() {
+        return None;
+    }
+    volume.image.as_ref()
 }
 
 /// The image of a task's root filesystem, if it has one.
@@ -98,7 +101,8 @@ fn of_message(image: &v1::Image) -> Result<WantedImage, String> {
 
 /// The `config.json` of an image's secret. The master has resolved references.
 fn config_of(secret: &v1::Secret) -> Result<String, String> {
-    let value = secret.value.as_ref().filter(|_| secret.r#type() != v1::secret::Type::Reference);
+    let is_reference = secret.r#type() == v1::secret::Type::Reference;
+    let value = if is_reference { None } else { secret.value.as_ref() };
     let value = value
         .ok_or("The image's config refers to a secret, which only the master resolves, when it launches a task; give it by value")?;
     String::from_utf8(value.data.to_vec()).map_err(|_| "The image's config is not valid UTF-8".to_owned())

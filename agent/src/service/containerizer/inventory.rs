@@ -75,10 +75,11 @@ impl Inventory {
     pub(super) fn lease_for_team(&self, image: Image, room: Option<u64>, team: Path) -> bool {
         let mut leases = lock(&self.team_leases);
         leases.retain(|lease| lease.team != team || lease.name != image.name);
-        let own: Vec<u64> =
+        let lease_sizes: Vec<u64> =
             leases.iter().filter(|lease| lease.team == team).map(|lease| lease.bytes).collect();
         let bytes = image.unpacked_bytes();
-        let fits = own.len() < MAX_LEASES && room.is_none_or(|room| own.iter().sum::<u64>() + bytes <= room);
+        let fits = lease_sizes.len() < MAX_LEASES
+            && room.is_none_or(|room| lease_sizes.iter().sum::<u64>() + bytes <= room);
         if fits {
             leases.push(TeamLease { since: Instant::now(), team, name: image.name, bytes });
         }

@@ -15,15 +15,15 @@ pub(super) const MIN_MEMORY: u64 = 32 << 20;
 /// Mesos: smallest CPU time of a container in 100 ms.
 pub(super) const MIN_CPU_MILLI: u64 = 10;
 
-/// The limits of a container with these resources, which are limits, too, where `own` has none. It gets `overhead` in
-/// addition.
+/// The limits of a container. A resource without an entry in `explicit_limits` is limited to its requested amount. The
+/// container gets `overhead` in addition.
 pub(super) fn limits(
     config: &Config,
     resources: &Resources,
-    own: &BTreeMap<String, v1::value::Scalar>,
+    explicit_limits: &BTreeMap<String, v1::value::Scalar>,
     overhead: Overhead,
 ) -> Result<Limits, String> {
-    let limit = |name: &str| own.get(name).map(|limit| limit.value);
+    let limit = |name: &str| explicit_limits.get(name).map(|limit| limit.value);
     let with = |amount: Milli, more: Milli| if amount > Milli::ZERO { amount + more } else { amount };
     let cpus = with(resources.cpus(), overhead.cpus);
     let cpu_limit = match limit("cpus") {

@@ -203,30 +203,30 @@ impl RuntimeContainerizer {
         reports: EventSink,
         task: impl Future<Output = Event> + Send + 'static,
     ) {
-        let own = self.clone();
+        let containerizer = self.clone();
         let task = background::spawn(task);
         background::spawn(async move {
             let last = match task.await {
                 Ok(last) => last,
                 Err(error) if error.is_cancelled() => return,
                 Err(_) => {
-                    own.steps.undo(Step::Launch, &id).await;
+                    containerizer.steps.undo(Step::Launch, &id).await;
                     let why = "The agent had an internal error while it supervised the container".to_owned();
                     Event::ContainerLost { container: id.clone(), why }
                 }
             };
-            lock(&own.containers).remove(&id);
+            lock(&containerizer.containers).remove(&id);
             reports.send(last);
         });
     }
 
     /// Undoes `last` and the steps before it in the background.
     fn undo(&self, last: Step, container: &ContainerId) {
-        let own = self.clone();
+        let containerizer = self.clone();
         let id = container.clone();
         self.removals.spawn(container, async move {
-            own.steps.undo(last, &id).await;
-            own.changes.notify_one();
+            containerizer.steps.undo(last, &id).await;
+            containerizer.changes.notify_one();
         });
     }
 }
@@ -250,24 +250,25 @@ impl Containerizer for RuntimeContainerizer {
     }
 
     fn launch(&self, launch: Launch, reports: EventSink) {
-        let own = self.clone();
+        let containerizer = self.clone();
         let container = self.register(&launch.run.container);
         let removals_before = self.removals.next_number();
         self.supervise(container.id().clone(), reports.clone(), async move {
-            own.removals.wait_for_earlier(removals_before, container.id()).await;
-            own.run(&container, launch, &reports).await
+            containerizer.removals.wait_for_earlier(removals_before, container.id()).await;
+            containerizer.run(&container, launch, &reports).await
         });
     }
 
     fn reattach(&self, run: Arc<RunId>, reports: EventSink) {
-        let own = self.clone();
+        let containerizer = self.clone();
         let container = self.register(&run.container);
         self.supervise(run.container.clone(), reports.clone(), async move {
             let id = container.id();
-            network::report_addresses(id, own.steps.network.network_infos(id).await, &reports);
-            let _held = own.steps.network.reattach(id).await;
-            let last = follow(&container, container.connect().await, &reports, &own.steps.metrics).await;
-            NamedVolumes::new(&own.steps.paths).report_changes(id.clone()).await;
+            network::report_addresses(id, containerizer.steps.network.network_infos(id).await, &reports);
+            let _held = containerizer.steps.network.reattach(id).await;
+            let last =
+                follow(&container, container.connect().await, &reports, &containerizer.steps.metrics).await;
+            NamedVolumes::new(&containerizer.steps.paths).report_changes(id.clone()).await;
             last
         });
     }

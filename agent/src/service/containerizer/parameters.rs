@@ -58,11 +58,11 @@ pub(super) fn add_to_spec(
         names.options.clear();
     }
     let gateway = prepared.gateway.map_or(config.endpoint().ip(), IpAddr::V4);
-    let own = prepared.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+    let container_address = prepared.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
     let hosts = names.hosts.into_iter();
     let hosts =
         hosts.map(|ExtraHost { name, address }| HostEntry { name, address: address.unwrap_or(gateway) });
-    let aliases = names.aliases.into_iter().map(|name| HostEntry { name, address: own });
+    let aliases = names.aliases.into_iter().map(|name| HostEntry { name, address: container_address });
     spec.names = NameResolution {
         servers: names.servers,
         search: names.search,
@@ -142,14 +142,14 @@ mod tests {
         let applied = apply(&task).unwrap();
         let command = applied.command.unwrap();
         assert_eq!((command.user(), applied.container.unwrap().hostname()), ("web", "h"));
-        let own = v1::environment::Variable {
+        let variable = v1::environment::Variable {
             name: "B".to_owned(),
             value: Some("2".to_owned()),
             ..Default::default()
         };
         task.command = Some(v1::CommandInfo {
             user: Some("me".to_owned()),
-            environment: Some(v1::Environment { variables: vec![own] }),
+            environment: Some(v1::Environment { variables: vec![variable] }),
             ..Default::default()
         });
         let command = apply(&task).unwrap().command.unwrap();

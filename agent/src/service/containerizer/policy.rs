@@ -117,9 +117,15 @@ fn keep_from_root(spec: &mut ContainerSpec) -> Result<(), String> {
     spec.isolation.no_new_privileges |= spec.rootfs.is_image();
     // Any task may request the usual capabilities for its user. Others are allowed by the operator.
     let usual = Capability::defaults();
-    let is_harmless =
-        |one: &Capability| matches!(one.to_string().as_str(), "CAP_NET_BIND_SERVICE" | "CAP_AUDIT_WRITE");
-    let what = match spec.effective.iter().flatten().find(|one| usual.contains(one) && !is_harmless(one)) {
+    let is_harmless = |capability: &Capability| {
+        matches!(capability.to_string().as_str(), "CAP_NET_BIND_SERVICE" | "CAP_AUDIT_WRITE")
+    };
+    let what = match spec
+        .effective
+        .iter()
+        .flatten()
+        .find(|capability| usual.contains(capability) && !is_harmless(capability))
+    {
         Some(capability) => format!("{capability} in linux_info.effective_capabilities"),
         None if spec.exposes_host => "docker.privileged".to_owned(),
         None => return Ok(()),

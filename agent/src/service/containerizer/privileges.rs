@@ -56,7 +56,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
         join(bounding.or_else(|| effective.clone()).unwrap_or_else(|| allowed.default.clone()));
     spec.effective = effective.map(join);
     let outside = |set: &BTreeSet<Capability>, of: &BTreeSet<Capability>| {
-        let names: Vec<String> = set.difference(of).map(|one| short_name(*one)).collect();
+        let names: Vec<String> = set.difference(of).map(|capability| short_name(*capability)).collect();
         (!names.is_empty()).then(|| names.join(", "))
     };
     if let Some(names) = outside(&spec.capabilities, &allowed.bounding) {
@@ -128,8 +128,9 @@ mod tests {
     }
 
     fn task(effective: Option<&[Wire]>, bounding: Option<&[Wire]>, added: &[&str]) -> v1::TaskInfo {
-        let info =
-            |all: &[Wire]| v1::CapabilityInfo { capabilities: all.iter().map(|one| (*one).into()).collect() };
+        let info = |all: &[Wire]| v1::CapabilityInfo {
+            capabilities: all.iter().map(|capability| (*capability).into()).collect(),
+        };
         let linux = v1::LinuxInfo {
             effective_capabilities: effective.map(info),
             bounding_capabilities: bounding.map(info),

@@ -83,7 +83,9 @@ pub(crate) fn join_request(
     }
     let parameters =
         container.and_then(|container| container.docker.as_ref()).map(|docker| &docker.parameters);
-    let value = |key: &str| parameters?.iter().find(|one| one.key == key).map(|one| one.value.as_str());
+    let value = |key: &str| {
+        parameters?.iter().find(|parameter| parameter.key == key).map(|parameter| parameter.value.as_str())
+    };
     let request = process(command, container, None, value(WORKDIR).map(PathBuf::from))?;
     Ok(match value(DETACH) {
         Some("true") => JoinRequest { detach: true, terminal: None, ..request },
@@ -93,7 +95,7 @@ pub(crate) fn join_request(
 
 /// The request as this agent may fulfil it. Mesos: `--no-switch_user` holds for all processes.
 pub(super) fn permitted(config: &Config, request: JoinRequest) -> JoinRequest {
-    JoinRequest { user: request.user.filter(|_| config.switch_user), ..request }
+    if config.switch_user { request } else { JoinRequest { user: None, ..request } }
 }
 
 /// Whether a container has the type DOCKER.

@@ -102,10 +102,12 @@ impl Provisioner {
         let mut pulls = JoinSet::new();
         let all = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
         for (number, image) in all.cloned().enumerate() {
-            let own = self.clone();
+            let provisioner = self.clone();
             let start = start.clone();
             let fence = fence.clone();
-            pulls.spawn(async move { own.pull(&start, image, fence).await.map(|image| (number, image)) });
+            pulls.spawn(
+                async move { provisioner.pull(&start, image, fence).await.map(|image| (number, image)) },
+            );
         }
         let mut pulled = BTreeMap::new();
         while let Some(joined) = pulls.join_next().await {
@@ -116,26 +118,28 @@ impl Provisioner {
         if let Some(workload) = self.workload(&start.launch.framework, &start.task) {
             self.users.note_workload(workload);
         }
-        let own = self.clone();
+        let provisioner = self.clone();
         let container = start.container().clone();
         blocking(move || {
             let mut images = pulled.into_values();
             let mut provisioned = Provisioned::default();
             for (number, (volume, image)) in wanted.volumes.into_iter().zip(&mut images).enumerate() {
                 let ImageVolume { image: WantedImage { name, .. }, target, read_only } = volume;
-                let directory = own.paths.image_volumes(&container).join(number.to_string());
-                let files = own.snapshot(&name, &image, &directory)?;
+                let directory = provisioner.paths.image_volumes(&container).join(number.to_string());
+                let files = provisioner.snapshot(&name, &image, &directory)?;
                 let has_file =
                     |layer: &PathBuf| layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|it| it.is_file());
-                let source = match super::volumes::layers_of(&files).iter().any(has_file) {
-                    true => VolumeSource::ImageFile(files, SINGLE_FILE.into()),
-                    false => VolumeSource::Image(files),
+                let source = if super::volumes::layers_of(&files).iter().any(has_file) {
+                    VolumeSource::ImageFile(files, SINGLE_FILE.into())
+                } else {
+                    VolumeSource::Image(files)
                 };
                 provisioned.volumes.push(Volume { target, source, read_only });
             }
             if let Some((wanted, image)) = wanted.root.zip(images.next()) {
                 check_cpu(&wanted.name, &image)?;
-                let rootfs = own.snapshot(&wanted.name, &image, &own.paths.rootfs(&container))?;
+                let rootfs =
+                    provisioner.snapshot(&wanted.name, &image, &provisioner.paths.rootfs(&container))?;
                 provisioned.root = Some((image.config, rootfs));
             }
             Ok(provisioned)
@@ -205,10 +209,10 @@ impl Provisioner {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
         let mut owner = 0;
         // The agent's certificate opens all images of the servers, and so does its store.
-        if let ImageName::Registry(own) = &name
-            && own.registry == images::CLUSTER_REGISTRY
+        if let ImageName::Registry(reference) = &name
+            && reference.registry == images::CLUSTER_REGISTRY
         {
-            let repository = own.repository.parse::<Repository>().map_err(invalid)?;
+            let repository = reference.repository.parse::<Repository>().map_err(invalid)?;
             repository.check_use(confinement.path.as_str()).map_err(invalid)?;
             // The stored image may be that of an earlier team with this name.
             owner = confinement.team_deleted_at(&repository.top_level());

@@ -96,15 +96,15 @@ mod tests {
     #[test]
     fn bytes_of_all_layers_are_counted() {
         let digest = |letter: &str| format!("sha256:{}", letter.repeat(64)).parse::<Digest>().unwrap();
-        let (one, other, cached) = (digest("a"), digest("b"), digest("c"));
+        let (layer, other, cached) = (digest("a"), digest("b"), digest("c"));
         let progress = PullProgress::default();
         for (layer, event, bytes) in [
-            (&one, LayerEvent::Planned { total: 10 }, (0, 10)),
+            (&layer, LayerEvent::Planned { total: 10 }, (0, 10)),
             (&other, LayerEvent::Planned { total: 20 }, (0, 30)),
             (&cached, LayerEvent::Planned { total: 40 }, (0, 70)),
             (&cached, LayerEvent::Cached, (0, 30)),
-            (&one, LayerEvent::Fetching { done: 4, total: 10 }, (4, 30)),
-            (&one, LayerEvent::Unpacking, (10, 30)),
+            (&layer, LayerEvent::Fetching { done: 4, total: 10 }, (4, 30)),
+            (&layer, LayerEvent::Unpacking, (10, 30)),
             (&other, LayerEvent::Done, (30, 30)),
         ] {
             progress.layer(layer, event);

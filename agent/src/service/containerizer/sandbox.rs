@@ -322,15 +322,15 @@ mod tests {
             executor: Arc::default(),
             task: Arc::default(),
         };
-        let own = RunId { task: "t".into(), container: "c1".into(), ..top };
+        let task_run = RunId { task: "t".into(), container: "c1".into(), ..top };
         let mut launch =
-            Launch { run: Arc::new(own.clone()), ..launch_of(program, model::Resources::none()) };
+            Launch { run: Arc::new(task_run.clone()), ..launch_of(program, model::Resources::none()) };
         let inner = make_for(&paths, &launch).unwrap().path;
         assert_eq!(inner, outer.join("containers/c1"));
         assert_eq!((mode(&inner), mode(inner.parent().unwrap())), (0o750, 0o711));
         assert_eq!(fs::canonicalize(outer.join("tasks/t")).unwrap(), fs::canonicalize(&inner).unwrap());
         // The task id is used again.
-        launch.run = Arc::new(RunId { container: "c2".into(), ..own });
+        launch.run = Arc::new(RunId { container: "c2".into(), ..task_run });
         make_for(&paths, &launch).unwrap();
         assert_eq!(fs::read_link(outer.join("tasks/t")).unwrap(), Path::new("../containers/c2"));
         assert!(inner.is_dir());

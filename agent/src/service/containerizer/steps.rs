@@ -194,7 +194,8 @@ impl Steps {
         begin(Step::Launch)?;
         // As late as possible, since GPUs are scarce.
         let edits = self.devices.assign(start).await?;
-        let tokens = self.tokens.as_ref().filter(|_| matches!(start.launch.program, Program::Executor(_)));
+        let is_custom_executor = matches!(start.launch.program, Program::Executor(_));
+        let tokens = if is_custom_executor { self.tokens.as_ref() } else { None };
         let prepared = Prepared {
             sandbox: &sandbox.path,
             nested: sandbox.nested.as_deref(),

@@ -18,7 +18,9 @@ pub(super) fn admit(disks: &TeamDisks, paths: &Paths, start: &Start) -> Result<(
     let named = WantedNamedVolumes::of(start).unwrap_or_default().writable_directories(paths);
     let persistent = start.launch.resources.volumes().filter(|volume| !volume.is_on_mount_disk());
     let volumes = persistent.filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).chain(named);
-    if let Some(excess) = disks.excess(&team, volumes).filter(|_| can_grow_files(start)) {
+    if let Some(excess) = disks.excess(&team, volumes)
+        && can_grow_files(start)
+    {
         return Err(failed(format!("{excess}; {DISK_REMEDY}")));
     }
     if matches!(start.launch.program, Program::Task(_) | Program::Executor(_) | Program::Shared(_)) {

@@ -30,7 +30,7 @@ pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
         // A volume that is being created or destroyed lacks its directory for a moment.
         serving::problems::set(
             "persistent volumes",
-            found.iter().filter(|one| before.contains(*one)).cloned(),
+            found.iter().filter(|problem| before.contains(*problem)).cloned(),
         );
         before = found;
     }

@@ -167,8 +167,8 @@ mod tests {
 
     #[tokio::test]
     async fn without_tokens_only_local_callers_are_accepted() {
-        for own in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
-            assert_eq!(admit(own).await, Ok(ExecutorIdentity::Unknown), "{own}");
+        for local_address in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
+            assert_eq!(admit(local_address).await, Ok(ExecutorIdentity::Unknown), "{local_address}");
         }
         for inside in ["203.0.113.7", "::ffff:203.0.113.7"] {
             assert_eq!(admit(inside).await, Ok(ExecutorIdentity::Container("c".into())), "{inside}");

@@ -85,8 +85,8 @@ impl ImageSharing {
     /// returns.
     pub(super) async fn run(self: Arc<Self>, mut disk_problem: watch::Receiver<Option<String>>) {
         loop {
-            let own = self.clone();
-            if let Ok(Err(error)) = spawn_blocking(move || own.trim_and_report()).await {
+            let sharing = self.clone();
+            if let Ok(Err(error)) = spawn_blocking(move || sharing.trim_and_report()).await {
                 tracing::warn!("can't update the cache of image blobs: {}", model::error_chain(&error));
             }
             tokio::time::sleep(MIN_REPORT_INTERVAL).await;

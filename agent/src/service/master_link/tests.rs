@@ -169,22 +169,22 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
 
 #[tokio::test]
 async fn connect_delay_does_not_restart_when_the_leader_changes() {
-    let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
-    let (leaders, mut leader) = watch::channel(one);
+    let (first, second) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
+    let (leaders, mut leader) = watch::channel(first);
     let (spread, began) = (Duration::from_millis(100), tokio::time::Instant::now());
     let changes = async {
         tokio::task::yield_now().await;
-        leaders.send_replace(two.clone());
+        leaders.send_replace(second.clone());
     };
     let (found, ()) = tokio::join!(find_leader(&mut leader, spread), changes);
-    assert_eq!(found, two.map(|leader| leader.address));
+    assert_eq!(found, second.map(|leader| leader.address));
     assert!(began.elapsed() >= spread, "{:?}", began.elapsed());
 }
 
 #[test]
 fn only_an_immediate_retry_of_the_same_leader_skips_jitter() {
-    let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
-    let leaders = watch::Sender::new(one.clone());
+    let (first, second) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
+    let leaders = watch::Sender::new(first.clone());
     let options = ConnectOptions {
         tls: None,
         auth_header: None,
@@ -196,10 +196,10 @@ fn only_an_immediate_retry_of_the_same_leader_skips_jitter() {
     };
     let (detector, commands) = (Arc::new(FakeDetector(leaders.clone())), mpsc::unbounded_channel().1);
     let mut link = MasterLink::new(detector, options, commands, mpsc::channel(1).0, watch::Sender::new(None));
-    link.tried = one.map(|leader| leader.address);
+    link.tried = first.map(|leader| leader.address);
     assert!(link.random_wait(true).is_zero());
     assert!(!link.random_wait(false).is_zero());
-    for other in [two, None] {
+    for other in [second, None] {
         leaders.send_replace(other);
         assert!(!link.random_wait(true).is_zero());
     }
@@ -207,15 +207,15 @@ fn only_an_immediate_retry_of_the_same_leader_skips_jitter() {
 
 #[tokio::test]
 async fn leader_watch_fires_only_for_a_different_leader() {
-    let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
-    let tried = one.as_ref().map(|leader| leader.address.clone());
-    let (leaders, leader) = watch::channel(one.clone());
+    let (first, second) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
+    let tried = first.as_ref().map(|leader| leader.address.clone());
+    let (leaders, leader) = watch::channel(first.clone());
     let news = new_leader(leader, tried.into_iter().collect());
     tokio::pin!(news);
-    for same in [None, one] {
+    for same in [None, first] {
         leaders.send_replace(same);
         assert!(tokio::time::timeout(Duration::from_millis(20), &mut news).await.is_err());
     }
-    leaders.send_replace(two);
+    leaders.send_replace(second);
     news.await;
 }

@@ -429,8 +429,8 @@ impl NamedVolumes {
         }
         let is_restored = Trash::new(&self.paths).move_out(id, &directory)?;
         self.unseal(path)?;
-        if let Some(own) = self.read_id(path)? {
-            remove_tree(&self.deleted().join(own))?;
+        if let Some(volume_id) = self.read_id(path)? {
+            remove_tree(&self.deleted().join(volume_id))?;
         }
         Ok(is_restored)
     }

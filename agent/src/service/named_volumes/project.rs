@@ -75,15 +75,15 @@ impl Locked {
 
     fn is_as_copied(&self, path: &str) -> io::Result<bool> {
         let last = self.record.files.get(path).map(|copied| &copied.hash);
-        Ok(matches!(current(&self.tree, path)?, Found::File(own) if Some(&own) == last))
+        Ok(matches!(current(&self.tree, path)?, Found::File(hash) if Some(&hash) == last))
     }
 
     /// Whether a container has added, changed or deleted a file. If that can't be told, it has.
     fn is_written(&self, about: &CopiedDirectory) -> bool {
         let is_foreign = |path: &str| !about.is_covered(path) && !self.record.files.contains_key(path);
-        let mut own = self.record.files.keys().filter(|path| !about.is_covered(path));
+        let mut copied_paths = self.record.files.keys().filter(|path| !about.is_covered(path));
         self.tree.has_file(2 * MAX_LARGE_ENTRIES, is_foreign).unwrap_or(true)
-            || own.any(|path| !self.is_as_copied(path).unwrap_or(false))
+            || copied_paths.any(|path| !self.is_as_copied(path).unwrap_or(false))
     }
 
     fn list(&self) -> CopiedFiles {
@@ -99,7 +99,7 @@ impl Locked {
         }
         Ok(match current(&self.tree, path)? {
             Found::Nothing => Some(judge(last, None, new)),
-            Found::File(own) => Some(judge(last, Some(&own), new)),
+            Found::File(hash) => Some(judge(last, Some(&hash), new)),
             Found::Other => None,
         })
     }
@@ -128,8 +128,9 @@ impl Locked {
         // A project can't have files above or below another file, so it has dropped these.
         let mut dropped = Vec::new();
         for path in &obstructed {
-            let above =
-                Path::new(path).ancestors().filter_map(|one| self.record.files.get_key_value(one.to_str()?));
+            let above = Path::new(path)
+                .ancestors()
+                .filter_map(|ancestor| self.record.files.get_key_value(ancestor.to_str()?));
             let all = above.chain(self.record.files.range(inside(path)));
             dropped.extend(all.filter(|(_, copied)| !copied.is_kept).map(|(path, _)| path.clone()));
         }
@@ -189,8 +190,8 @@ impl Locked {
         };
         if self.record.files.is_empty() && !copy.keeps_owners {
             // A new volume is filled from the image, with its owners. The runtime gives only root's to the user.
-            let own = entries.directories.iter().filter(|(_, owner)| owner.is_some());
-            for directory in own.filter_map(|(path, _)| tree.directory(path, false).ok()) {
+            let owned_directories = entries.directories.iter().filter(|(_, owner)| owner.is_some());
+            for directory in owned_directories.filter_map(|(path, _)| tree.directory(path, false).ok()) {
                 fchown(directory, Some(0), Some(0))?;
             }
         }
@@ -239,8 +240,9 @@ impl Locked {
                 _ => {}
             }
         }
-        let mut own = entries.directories.iter().filter_map(|(path, owner)| Some((path, (*owner)?)));
-        own.try_for_each(|(path, owner)| tree.initialize_access(path, owner, copy.keeps_owners))
+        let mut directory_owners =
+            entries.directories.iter().filter_map(|(path, owner)| Some((path, (*owner)?)));
+        directory_owners.try_for_each(|(path, owner)| tree.initialize_access(path, owner, copy.keeps_owners))
     }
 }
 

@@ -50,9 +50,10 @@ pub(super) struct Record {
 
 impl Record {
     pub fn load(volume: &Path) -> io::Result<Record> {
-        match volume.join(STATE_FILE).exists() {
-            true => load(volume, STATE_FILE),
-            false => Ok(Record { layers: Vec::new(), files: load(volume, RECORD_FILE)? }),
+        if volume.join(STATE_FILE).exists() {
+            load(volume, STATE_FILE)
+        } else {
+            Ok(Record { layers: Vec::new(), files: load(volume, RECORD_FILE)? })
         }
     }
 

@@ -80,8 +80,8 @@ impl Fixture {
 
     fn in_trash(&self, path: &str) -> BTreeSet<String> {
         let entries = Trash::new(&self.volumes.paths).list().into_iter();
-        let own = entries.filter(|entry| entry.volume == "/shop/bind.src.replaced");
-        own.filter_map(|entry| fs::read_to_string(entry.path.join("data").join(path)).ok()).collect()
+        let replaced = entries.filter(|entry| entry.volume == "/shop/bind.src.replaced");
+        replaced.filter_map(|entry| fs::read_to_string(entry.path.join("data").join(path)).ok()).collect()
     }
 }
 

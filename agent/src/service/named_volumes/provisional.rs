@@ -44,7 +44,7 @@ fn is_changed(directory: &Path) -> io::Result<Option<bool>> {
         return Ok(Some(false));
     }
     let is_same =
-        matches!(current(&Tree::open(&data)?, SINGLE_FILE)?, Found::File(own) if own == copied.hash);
+        matches!(current(&Tree::open(&data)?, SINGLE_FILE)?, Found::File(hash) if hash == copied.hash);
     if is_large && is_same {
         fs::write(directory.join(MARKER_FILE), stamp)?;
     }

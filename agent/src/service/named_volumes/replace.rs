@@ -225,7 +225,7 @@ mod tests {
         let kept = Trash::new(&volumes.paths).list();
         for file in ["data/file", "copied"] {
             let texts: Vec<_> =
-                kept.iter().map(|one| fs::read_to_string(one.path.join(file)).unwrap()).collect();
+                kept.iter().map(|entry| fs::read_to_string(entry.path.join(file)).unwrap()).collect();
             assert_eq!(texts, ["first", "second"]);
         }
     }

@@ -40,13 +40,13 @@ pub(super) enum Access {
 
 impl Access {
     fn apply(self, file: &File, before: Option<Stat>, parent: &OwnedFd) -> io::Result<()> {
-        let of_parent = fstat(parent).map(|stat| (stat.st_uid, stat.st_gid))?;
+        let parent_owner = fstat(parent).map(|stat| (stat.st_uid, stat.st_gid))?;
         let (mode, (uid, gid)) = match self {
-            Access::Exact { mode, owner } => (mode, owner.unwrap_or(of_parent)),
+            Access::Exact { mode, owner } => (mode, owner.unwrap_or(parent_owner)),
             Access::Inherited { is_executable, default } => {
                 let mode = before.map_or(default, |old| old.st_mode) & 0o666;
                 let mode = if is_executable { mode | ((mode & 0o444) >> 2) } else { mode };
-                (mode, before.map_or(of_parent, |old| (old.st_uid, old.st_gid)))
+                (mode, before.map_or(parent_owner, |old| (old.st_uid, old.st_gid)))
             }
         };
         fchown(file, Some(uid), Some(gid))?;
@@ -168,7 +168,9 @@ impl Tree {
         if keeps_owner && found.st_uid == 0 {
             fchown(&directory, Some(owner.uid), Some(owner.gid))?;
         }
-        if let Some(mode) = owner.directory_mode.filter(|_| found.st_mode & DIRECTORY_BITS == 0o755) {
+        if let Some(mode) = owner.directory_mode
+            && found.st_mode & DIRECTORY_BITS == 0o755
+        {
             fchmod(&directory, Mode::from_raw_mode(mode & DIRECTORY_BITS))?;
         }
         Ok(())
@@ -232,8 +234,8 @@ impl Tree {
             return Ok(true);
         }
         let chains = removed.range(inside(path)).flat_map(|file| Path::new(file).ancestors());
-        let gone: BTreeSet<&Path> = chains.filter(|one| one.starts_with(path)).collect();
-        let parents: BTreeSet<&Path> = gone.iter().filter_map(|one| one.parent()).collect();
+        let gone: BTreeSet<&Path> = chains.filter(|ancestor| ancestor.starts_with(path)).collect();
+        let parents: BTreeSet<&Path> = gone.iter().filter_map(|gone_path| gone_path.parent()).collect();
         for directory in gone.intersection(&parents) {
             let opened = self.directory(directory, false)?;
             for entry in std::fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()))? {

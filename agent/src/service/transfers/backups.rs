@@ -75,12 +75,12 @@ fn remove_stray_keys(repository: &Path) -> io::Result<()> {
 impl Restic<'_> {
     pub(super) fn list(&self, volume: &VolumeRef) -> Result<Vec<Backup>> {
         let snapshots = self.snapshots(&format!("--tag={}", tags_of(volume)))?;
-        let describe = |one: Snapshot| Backup {
-            time_ms: one.number("time="),
-            bytes: one.number("bytes="),
-            copy: one.value("copy=").to_owned(),
-            job: one.value("job=").to_owned(),
-            id: one.id,
+        let describe = |snapshot: Snapshot| Backup {
+            time_ms: snapshot.number("time="),
+            bytes: snapshot.number("bytes="),
+            copy: snapshot.value("copy=").to_owned(),
+            job: snapshot.value("job=").to_owned(),
+            id: snapshot.id,
         };
         let mut backups: Vec<Backup> = snapshots.into_iter().map(describe).collect();
         backups.sort_by_key(|backup| backup.time_ms);
@@ -149,12 +149,12 @@ impl Transfers {
 
     pub(super) fn prepare(&self, order: &Order, job: &Job, creates_root: bool) -> Result<()> {
         let root = self.restic(order, job, &VolumeRef::default(), SHORT_PATIENCE)?;
-        let own = self.restic(order, job, &order.transfer.volume, SHORT_PATIENCE)?;
-        if own.repository == ROOT_REPOSITORY {
+        let volume_restic = self.restic(order, job, &order.transfer.volume, SHORT_PATIENCE)?;
+        if volume_restic.repository == ROOT_REPOSITORY {
             return root.open(creates_root).map(drop);
         }
-        root.register(&own.repository)?;
-        own.open(true).map(drop)
+        root.register(&volume_restic.repository)?;
+        volume_restic.open(true).map(drop)
     }
 
     pub(super) fn scan(&self, order: &Order, job: &Job) -> Result<()> {
@@ -170,10 +170,11 @@ impl Transfers {
             let is_requested = transfer.job != SCHEDULED_JOB && member.volume == transfer.volume;
             member.is_idle && !is_requested && self.is_sealed(&member.volume)
         });
-        job.progress
-            .send_modify(|now| now.skipped = skipped.iter().map(|one| one.volume.name.clone()).collect());
+        job.progress.send_modify(|now| {
+            now.skipped = skipped.iter().map(|member| member.volume.name.clone()).collect();
+        });
         // The others only join the backup of the volume that is due.
-        if skipped.iter().any(|one| one.volume == transfer.volume) { Vec::new() } else { members }
+        if skipped.iter().any(|member| member.volume == transfer.volume) { Vec::new() } else { members }
     }
 
     pub(super) fn list(&self, order: &Order, job: &Job, volume: &VolumeRef) -> Result<Vec<Backup>> {
@@ -230,7 +231,7 @@ impl Transfers {
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let probe_at = Cell::new(Some(Instant::now() + PROBE_DELAY));
         let check = || -> Result<()> {
-            snapshots.iter().try_for_each(|one| one.check())?;
+            snapshots.iter().try_for_each(|snapshot| snapshot.check())?;
             // An upload outlasts an outage of minutes, but a target that never answers is reported sooner.
             if probe_at.get().is_some_and(|at| at < Instant::now()) && job.progress.borrow().bytes == 0 {
                 probe_at.set(None);
@@ -292,11 +293,14 @@ impl Transfers {
         let check = || {
             let bytes = size_of_tree(&staging.0)?;
             job.progress.send_modify(|now| now.bytes = bytes.min(backup.bytes));
-            allowance.check(bytes).map_err(|why| match !keeps_holes && is_inflated(bytes) {
-                true => refused(format!(
-                    "{why}. restic 0.15 and later need no space for the holes of sparse files"
-                )),
-                false => why,
+            allowance.check(bytes).map_err(|why| {
+                if !keeps_holes && is_inflated(bytes) {
+                    refused(format!(
+                        "{why}. restic 0.15 and later need no space for the holes of sparse files"
+                    ))
+                } else {
+                    why
+                }
             })
         };
         restic.run_in(&staging.0, &arguments, &check)?;

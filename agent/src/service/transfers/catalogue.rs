@@ -45,10 +45,12 @@ impl Snapshot {
 
 /// The last backup of each copy, newest first.
 fn last_backups(mut snapshots: Vec<Snapshot>) -> Vec<BackupStatus> {
-    snapshots.sort_by_cached_key(|one| Reverse(one.number("time=")));
+    snapshots.sort_by_cached_key(|snapshot| Reverse(snapshot.number("time=")));
     let mut seen = BTreeSet::new();
     let all = snapshots.iter().filter_map(Snapshot::status);
-    all.filter(|one| seen.insert((one.volume.clone(), one.copy.clone()))).take(MAX_PAST_STATUSES).collect()
+    all.filter(|status| seen.insert((status.volume.clone(), status.copy.clone())))
+        .take(MAX_PAST_STATUSES)
+        .collect()
 }
 
 impl Restic<'_> {
@@ -73,7 +75,7 @@ impl Restic<'_> {
     /// Reads this root repository and all that it names.
     pub(super) fn scan(mut self) -> Result<Vec<BackupStatus>> {
         let root = self.snapshots("--host=tepui")?;
-        let names = root.iter().map(|one| one.value(REPOSITORY_TAG).to_owned());
+        let names = root.iter().map(|snapshot| snapshot.value(REPOSITORY_TAG).to_owned());
         let names: BTreeSet<String> = names.filter(|name| !name.is_empty() && !name.contains('/')).collect();
         let mut found = last_backups(root);
         for name in names {
@@ -101,8 +103,9 @@ mod tests {
         ]
         .map(|tags| Snapshot { id: String::new(), tags: tags.split(',').map(str::to_owned).collect() });
         let found = last_backups(snapshots.into());
-        let rows =
-            found.iter().map(|one| (one.volume.name.as_str(), one.history.succeeded, one.history.was_idle));
+        let rows = found
+            .iter()
+            .map(|status| (status.volume.name.as_str(), status.history.succeeded, status.history.was_idle));
         assert_eq!(Vec::from_iter(rows), [("pg#data#1", Some(3), true), ("/data", Some(2), false)]);
     }
 }

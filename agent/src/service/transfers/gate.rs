@@ -58,7 +58,8 @@ impl Drop for Guard {
     fn drop(&mut self) {
         for volume in &self.0 {
             let mut uses = lock(&USES);
-            if let Some(index) = uses.iter().position(|(one, purpose)| one == volume && *purpose == self.1) {
+            if let Some(index) = uses.iter().position(|(used, purpose)| used == volume && *purpose == self.1)
+            {
                 uses.swap_remove(index);
             }
             RELEASES.send_replace(());

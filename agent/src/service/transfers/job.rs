@@ -153,10 +153,10 @@ impl Job {
     }
 
     fn stream_for(&self, steps: &[Step]) -> Result<&UnixStream> {
-        self.stream
-            .as_ref()
-            .filter(|_| steps.contains(&self.step))
-            .ok_or_else(|| refused("this job has no such stream"))
+        match &self.stream {
+            Some(stream) if steps.contains(&self.step) => Ok(stream),
+            _ => Err(refused("this job has no such stream")),
+        }
     }
 
     /// The chunk of an export at an offset: empty at the end, `None` if it isn't ready yet. Blocks.

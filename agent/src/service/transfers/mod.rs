@@ -186,19 +186,19 @@ impl Transfers {
         }
         let (job, stream) = Job::open(transfer)?;
         let job = Arc::new(job);
-        let (transfers, own) = (self.clone(), job.clone());
+        let (transfers, running_job) = (self.clone(), job.clone());
         std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
-            let outcome = transfers.run(&order, &own, &stream);
-            own.progress.send_modify(|now| {
+            let outcome = transfers.run(&order, &running_job, &stream);
+            running_job.progress.send_modify(|now| {
                 now.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
             });
             let outcome = outcome.map_err(|error| error.describe());
             if let Err(why) = &outcome {
                 tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
             }
-            own.touch();
+            running_job.touch();
             // Before the stream closes, so that its reader can tell a failure from the end.
-            own.progress.send_modify(|now| now.outcome = Some(outcome));
+            running_job.progress.send_modify(|now| now.outcome = Some(outcome));
             drop(stream);
         })?;
         jobs.insert(key, job.clone());
@@ -208,7 +208,9 @@ impl Transfers {
     /// The job with this [run](Progress::run).
     pub(crate) fn find(&self, volume: &VolumeRef, run: &str) -> Result<Arc<Job>> {
         let jobs = lock(&self.jobs);
-        let found = jobs.iter().find(|((own, _), job)| own == volume && job.progress.borrow().run == run);
+        let found = jobs
+            .iter()
+            .find(|((job_volume, _), job)| job_volume == volume && job.progress.borrow().run == run);
         let ((_, name), job) =
             found.ok_or_else(|| refused("the transfer has expired, or its agent has restarted"))?;
         jobs.iter().filter(|((_, other), _)| other == name).for_each(|(_, job)| job.touch());

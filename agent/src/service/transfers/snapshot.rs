@@ -170,7 +170,7 @@ impl Transfers {
             return Ok((NamedVolumes::new(&self.paths).data(&path)?, work_dir));
         }
         let view = self.view()?;
-        let resource = view.total.volumes().find(|one| is_volume(one, volume));
+        let resource = view.total.volumes().find(|resource| is_volume(resource, volume));
         let resource = resource.ok_or_else(|| refused(format!("this agent has no volume {volume}")))?;
         let directory = VolumeDir::of(&self.paths, resource)?;
         Ok((Some(directory.find()?), directory.root.unwrap_or(work_dir)))
@@ -191,9 +191,10 @@ impl Transfers {
             .keys()
             .filter(|id| named.claimed_by(id).iter().any(|path| paths.contains(path)))
             .collect();
-        let of_executors = view.executors().map(|executor| (&executor.run, view.resources_of(executor)));
-        for (run, resources) in of_executors.chain(view.running_sandboxes()) {
-            if resources.volumes().any(|one| volumes.iter().any(|volume| is_volume(one, volume))) {
+        let executor_sandboxes =
+            view.executors().map(|executor| (&executor.run, view.resources_of(executor)));
+        for (run, resources) in executor_sandboxes.chain(view.running_sandboxes()) {
+            if resources.volumes().any(|resource| volumes.iter().any(|volume| is_volume(resource, volume))) {
                 users.extend(view.within(&run.container).into_iter().map(|container| &container.id));
             }
         }
@@ -274,15 +275,17 @@ impl Transfers {
         }
         *needed += bytes;
         if !has_room {
-            let why = match is_writable {
-                true => describe_shortage(*needed, spare),
-                false => "the agent's disk takes no copy of the volume; repair it".to_owned(),
+            let why = if is_writable {
+                describe_shortage(*needed, spare)
+            } else {
+                "the agent's disk takes no copy of the volume; repair it".to_owned()
             };
             return Err(refused(format!("{why}, or stop its users")));
         }
-        let method = match is_reflinked {
-            true => Method::Reflink,
-            false => Method::Passes(Sender::default(), Receiver::new(&staging.0)?),
+        let method = if is_reflinked {
+            Method::Reflink
+        } else {
+            Method::Passes(Sender::default(), Receiver::new(&staging.0)?)
         };
         Ok(Snapshot { staging, bytes, method, root })
     }
@@ -313,17 +316,19 @@ impl Transfers {
     /// Copies an [orphaned directory](orphans) to the trash, and returns the id of the entry.
     pub(super) fn copy_orphan(&self, job: &Job, volume: &VolumeRef, role: &str) -> Result<String> {
         let mut all = orphans::list(&self.paths, &self.view()?.total).into_iter();
-        let orphan = all.find(|one| one.role == volume.role && one.volume == volume.name);
+        let orphan = all.find(|orphan| orphan.role == volume.role && orphan.volume == volume.name);
         let orphan = orphan.ok_or_else(|| refused("this agent has no such orphaned directory"))?;
         let data = fs::canonicalize(&orphan.path)?;
         let bytes = size_of_tree(&data)?;
         job.progress.send_modify(|now| now.total = bytes);
         let staging = Staging::create(&orphan.root, None)?;
         let spare = self.spare(&orphan.root);
-        let method = match can_reflink(&staging.0) {
-            true => Method::Reflink,
-            false if bytes >= spare => return Err(refused(describe_shortage(bytes, spare))),
-            false => Method::Passes(Sender::default(), Receiver::new(&staging.0)?),
+        let method = if can_reflink(&staging.0) {
+            Method::Reflink
+        } else if bytes >= spare {
+            return Err(refused(describe_shortage(bytes, spare)));
+        } else {
+            Method::Passes(Sender::default(), Receiver::new(&staging.0)?)
         };
         let mut copy = Snapshot { staging, bytes, method, root: orphan.root.clone() };
         self.copy_directory(job, &data, &mut copy, Writers::Stopped, &|| Ok(()))?;
@@ -377,9 +382,12 @@ impl Transfers {
         let mut needs = BTreeMap::new();
         let planned = volumes.iter().map(|volume| self.plan_snapshot(job, volume, reading, &mut needs));
         let mut snapshots = planned.collect::<Result<Vec<Snapshot>>>()?;
-        let (held, mut copies): (Vec<_>, Vec<_>) =
-            volumes.iter().copied().zip(&mut snapshots).partition(|(_, one)| one.in_place().is_some());
-        let check_held = || held.iter().try_for_each(|(_, one)| one.check());
+        let (held, mut copies): (Vec<_>, Vec<_>) = volumes
+            .iter()
+            .copied()
+            .zip(&mut snapshots)
+            .partition(|(_, snapshot)| snapshot.in_place().is_some());
+        let check_held = || held.iter().try_for_each(|(_, snapshot)| snapshot.check());
         for (volume, copy) in &mut copies {
             self.copy(job, volume, copy, Writers::Running, &check_held)?;
         }
@@ -388,9 +396,11 @@ impl Transfers {
         let _guard = Transfers::hold(job, &copied)?;
         copies.iter().try_for_each(|(volume, copy)| self.copy_records(volume, &copy.staging))?;
         let (frozen, began) = self.freeze(job, &copied, max_pause)?;
-        let check = || match !frozen.is_empty() && began.elapsed() >= max_pause {
-            true => Err(pause_exceeded(max_pause)),
-            false => Ok(()),
+        let check = || {
+            if !frozen.is_empty() && began.elapsed() >= max_pause {
+                return Err(pause_exceeded(max_pause));
+            }
+            Ok(())
         };
         let result = copies
             .into_iter()
@@ -399,10 +409,12 @@ impl Transfers {
         let pause = if frozen.is_empty() { Duration::ZERO } else { began.elapsed() };
         job.progress.send_modify(|now| now.pause_secs = pause.as_secs_f64());
         result?;
-        match was_frozen {
-            true => Ok(snapshots),
-            false if pause >= max_pause => Err(pause_exceeded(max_pause)),
-            false => Err(refused("a stop or an exec session has ended the pause during the copy; try again")),
+        if was_frozen {
+            Ok(snapshots)
+        } else if pause >= max_pause {
+            Err(pause_exceeded(max_pause))
+        } else {
+            Err(refused("a stop or an exec session has ended the pause during the copy; try again"))
         }
     }
 }

@@ -117,9 +117,11 @@ impl Transfers {
         let copies =
             self.snapshot(job, &[volume], transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE), reading)?;
         let copy = &copies[0];
-        let check = || match was_sealed && !self.is_sealed(volume) {
-            true => Err(refused("the move was cancelled")),
-            false => copy.check(),
+        let check = || {
+            if was_sealed && !self.is_sealed(volume) {
+                return Err(refused("the move was cancelled"));
+            }
+            copy.check()
         };
         check()?;
         let data = copy.in_place().map_or_else(|| copy.staging.data(), Path::to_owned);

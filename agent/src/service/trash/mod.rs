@@ -338,7 +338,7 @@ impl Trash {
         if entry.path.exists() {
             tracing::info!(volume = entry.volume, id = entry.id, "deleting a volume in the trash: {why}");
         }
-        let root = entry.path.ancestors().nth(3).filter(|_| !entry.is_mount);
+        let root = if entry.is_mount { None } else { entry.path.ancestors().nth(3) };
         // A full disk may have no room for that directory.
         let rest = root
             .map(|root| root.join(DESTROYED).join(&entry.id))

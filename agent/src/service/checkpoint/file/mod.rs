@@ -178,10 +178,10 @@ impl FileStore {
                 }
             }
         }
-        let of_clients = self.paths.client_sandboxes();
-        for name in file_names(&of_clients)? {
+        let client_sandboxes = self.paths.client_sandboxes();
+        for name in file_names(&client_sandboxes)? {
             if let Some(container) = decode(&name).map(ContainerId::new) {
-                let at = touched(&of_clients.join(&name)).unwrap_or_default();
+                let at = touched(&client_sandboxes.join(&name)).unwrap_or_default();
                 strays.push((at, Arc::new(RunId::of_client(container))));
             }
         }

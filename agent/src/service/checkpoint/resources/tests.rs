@@ -19,11 +19,11 @@ fn saved(volumes: &[&Resource]) -> SavedResources {
 /// A work directory with the volume `v` of the role `db/a`, and a file in it.
 fn with_volume() -> (tempfile::TempDir, ResourcesFile, Resource, PathBuf) {
     let work = tempfile::tempdir().unwrap();
-    let (mut file, one) = (ResourcesFile::new(Paths::new(work.path())), volume("db/a", "v"));
-    file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap();
+    let (mut file, resource) = (ResourcesFile::new(Paths::new(work.path())), volume("db/a", "v"));
+    file.write(&saved(&[&resource]), &[VolumeChange::Create(resource.clone())]).unwrap();
     let data = work.path().join("volumes/roles/db a/v/data");
     fs::write(&data, "rows").unwrap();
-    (work, file, one, data)
+    (work, file, resource, data)
 }
 
 fn restart(work: &tempfile::TempDir) -> Result<SavedResources, CheckpointError> {
@@ -32,29 +32,29 @@ fn restart(work: &tempfile::TempDir) -> Result<SavedResources, CheckpointError> 
 
 #[test]
 fn a_volume_that_is_created_again_is_empty() {
-    let (work, mut file, one, data) = with_volume();
-    assert_eq!(restart(&work).unwrap(), saved(&[&one]));
-    file.write(&saved(&[]), &[VolumeChange::Destroy(one.clone())]).unwrap();
+    let (work, mut file, resource, data) = with_volume();
+    assert_eq!(restart(&work).unwrap(), saved(&[&resource]));
+    file.write(&saved(&[]), &[VolumeChange::Destroy(resource.clone())]).unwrap();
     assert_eq!(restart(&work).unwrap(), saved(&[]));
-    file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap();
+    file.write(&saved(&[&resource]), &[VolumeChange::Create(resource.clone())]).unwrap();
     assert_eq!(fs::read_dir(data.parent().unwrap()).unwrap().count(), 0);
 }
 
 #[test]
 fn volume_files_are_kept_if_the_destroy_checkpoint_fails() {
-    let (work, mut file, one, data) = with_volume();
+    let (work, mut file, resource, data) = with_volume();
     // The temporary file can't be created.
     fs::create_dir(work.path().join("meta/resources/reservations.info.tmp")).unwrap();
-    file.write(&saved(&[]), &[VolumeChange::Destroy(one.clone())]).unwrap_err();
-    assert_eq!(restart(&work).unwrap(), saved(&[&one]));
+    file.write(&saved(&[]), &[VolumeChange::Destroy(resource.clone())]).unwrap_err();
+    assert_eq!(restart(&work).unwrap(), saved(&[&resource]));
     assert!(data.exists());
 }
 
 #[test]
 fn restart_completes_checkpointed_operations() {
     for to in [None, Some(volume("web", "v"))] {
-        let (work, file, one, data) = with_volume();
-        let departures = vec![Departure { from: one.to_wire(), to: to.as_ref().map(Resource::to_wire) }];
+        let (work, file, resource, data) = with_volume();
+        let departures = vec![Departure { from: resource.to_wire(), to: to.as_ref().map(Resource::to_wire) }];
         file.store(&ResourcesRecord { is_present: true, departures, ..Default::default() }).unwrap();
         restart(&work).unwrap();
         assert!(!data.exists());
@@ -77,11 +77,11 @@ fn moving_a_volume_never_overwrites_other_files() {
 
 #[test]
 fn volume_files_survive_a_corrupt_checkpoint() {
-    let (work, _, one, data) = with_volume();
+    let (work, _, resource, data) = with_volume();
     fs::write(work.path().join("meta/resources/reservations.info"), "rubbish").unwrap();
     assert!(matches!(restart(&work), Err(CheckpointError::Damaged { .. })));
     let mut file = ResourcesFile::new(Paths::new(work.path()));
-    file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap();
+    file.write(&saved(&[&resource]), &[VolumeChange::Create(resource.clone())]).unwrap();
     assert!(data.exists());
 }
 
@@ -95,8 +95,8 @@ fn a_mount_disk_must_be_mounted_and_apart_from_the_work_directory() {
         let mut message = volume("db", "m").to_wire();
         let source = format!(r#"{{"type":"MOUNT","mount":{{"root":"{}"}}}}"#, root.display());
         message.disk.as_mut().unwrap().source = Some(wire::json::from_slice(source.as_bytes()).unwrap());
-        let one = Resource::from_wire(&message).unwrap();
-        let error = file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap_err();
+        let resource = Resource::from_wire(&message).unwrap();
+        let error = file.write(&saved(&[&resource]), &[VolumeChange::Create(resource.clone())]).unwrap_err();
         assert!(error.chain().contains(why), "{}", error.chain());
     }
 }

@@ -67,11 +67,12 @@ impl Cache {
         if !lock(&self.content).reserve(bytes, self.max_bytes) {
             return Ok(());
         }
-        let kept = self.create_unlinked().and_then(|own| copy(file, &own, is_cancelled).map(|()| own));
+        let kept =
+            self.create_unlinked().and_then(|cached| copy(file, &cached, is_cancelled).map(|()| cached));
         let mut content = lock(&self.content);
         match kept {
-            Ok(own) => {
-                content.add(key, own, bytes);
+            Ok(cached) => {
+                content.add(key, cached, bytes);
                 Ok(())
             }
             Err(error) => {

@@ -59,7 +59,8 @@ impl Item {
         let given = uri.output_file.as_deref().filter(|name| !name.is_empty());
         let output = Path::new(given.unwrap_or(name));
         let inside = output.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-        let Some(last) = output.file_name().filter(|_| inside) else {
+        let file_name = if inside { output.file_name() } else { None };
+        let Some(last) = file_name else {
             return match given {
                 Some(given) => refuse(&format!("its output_file '{given}' is not a path inside the sandbox")),
                 None => refuse("it has no file name; set output_file"),
@@ -68,18 +69,21 @@ impl Item {
         if last.len() > MAX_NAME {
             return refuse("its name is too long for a file; set output_file");
         }
-        let extract = uri.extract() && !uri.executable();
         // Mesos checks the name in the URI for cached files, and otherwise the output file's name.
         let ends = |ends: &[&str]| {
             let names = [last.to_str().unwrap_or_default(), if uri.cache() { name } else { "" }];
             names.iter().any(|name| ends.iter().any(|end| name.ends_with(end)))
         };
-        let action = match extract {
-            true if ends(&ARCHIVES) => FileAction::Unpack,
-            true if ends(&[".gz"]) => FileAction::Gunzip,
-            true => FileAction::NoArchive,
-            false if uri.executable() => FileAction::MakeExecutable,
-            false => FileAction::Nothing,
+        let action = if uri.executable() {
+            FileAction::MakeExecutable
+        } else if !uri.extract() {
+            FileAction::Nothing
+        } else if ends(&ARCHIVES) {
+            FileAction::Unpack
+        } else if ends(&[".gz"]) {
+            FileAction::Gunzip
+        } else {
+            FileAction::NoArchive
         };
         let plain = output.components().filter(|part| *part != Component::CurDir).collect();
         Ok(Item { source, output: plain, action, cache: uri.cache(), shown })
@@ -194,8 +198,8 @@ mod tests {
         renamed.cache = Some(true);
         assert_eq!(read(&renamed).unwrap().action, FileAction::Unpack);
         assert_eq!(read(&uri("http://a/data.gz")).unwrap().unpacked_name(), Path::new("data"));
-        let own = Uri { output_file: Some("b/own.gz".into()), ..uri("http://a/data.gz") };
-        assert_eq!(read(&own).unwrap().unpacked_name(), Path::new("own"));
+        let with_output_file = Uri { output_file: Some("b/own.gz".into()), ..uri("http://a/data.gz") };
+        assert_eq!(read(&with_output_file).unwrap().unpacked_name(), Path::new("own"));
         assert_eq!(read(&uri("http://a/.gz")).unwrap().unpacked_name(), Path::new("unpacked"));
     }
 

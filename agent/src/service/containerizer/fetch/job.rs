@@ -154,11 +154,11 @@ impl Job {
         &self,
         work: impl FnOnce(&Work) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        let own = self.0.clone();
+        let state = self.0.clone();
         let busy = self.0.busy.clone().lock_owned().await;
         let done = spawn_blocking(move || {
             let _busy = busy;
-            work(&own)
+            work(&state)
         });
         done.await.unwrap_or_else(|error| Err(format!("the agent is shutting down: {error}")))
     }
@@ -282,10 +282,8 @@ impl Work {
     }
 
     fn too_large(&self, free_bytes: u64) -> String {
-        let whose = match self.quota.load(Ordering::Relaxed) == free_bytes {
-            true => "the task's disk quota",
-            false => "the agent's disk",
-        };
+        let is_quota = self.quota.load(Ordering::Relaxed) == free_bytes;
+        let whose = if is_quota { "the task's disk quota" } else { "the agent's disk" };
         format!("it is larger than the {} that {whose} has left", megabytes(free_bytes))
     }
 

@@ -36,16 +36,16 @@ const RETRIES: u32 = 5;
 pub(super) fn refused_uris(config: &Config, task: &wire::v1::TaskInfo) -> Vec<Refusal> {
     let settings = &config.fetcher;
     let dirs = [&settings.local_dirs[..], settings.frameworks_home.as_slice()].concat();
-    let refuse = |uri| match item::Item::read(uri, settings.frameworks_home.as_deref()).map(|one| one.source)
-    {
-        Err(why) => Some(Refusal { text: format!("Can't fetch {why}"), flag: String::new() }),
-        Ok(item::Source::Url(_)) => None,
-        Ok(item::Source::File(path)) => {
-            let text = local::open(&path, &dirs, None).err()?;
-            let is_allowed = dirs.iter().any(|dir| path.starts_with(dir));
-            Some(Refusal { text, flag: if is_allowed { "" } else { "fetcher_local_dirs" }.to_owned() })
-        }
-    };
+    let refuse =
+        |uri| match item::Item::read(uri, settings.frameworks_home.as_deref()).map(|parsed| parsed.source) {
+            Err(why) => Some(Refusal { text: format!("Can't fetch {why}"), flag: String::new() }),
+            Ok(item::Source::Url(_)) => None,
+            Ok(item::Source::File(path)) => {
+                let text = local::open(&path, &dirs, None).err()?;
+                let is_allowed = dirs.iter().any(|dir| path.starts_with(dir));
+                Some(Refusal { text, flag: if is_allowed { "" } else { "fetcher_local_dirs" }.to_owned() })
+            }
+        };
     task.command.iter().flat_map(|command| &command.uris).filter_map(refuse).collect()
 }
 
@@ -96,7 +96,7 @@ impl FileFetcher {
         });
         let (target, log) =
             prepared.await?.map_err(|error| failed(format!("Failed to prepare the fetch: {error}")))?;
-        let quota = disk_quota(&start.launch.resources).filter(|_| self.enforces_quota);
+        let quota = if self.enforces_quota { disk_quota(&start.launch.resources) } else { None };
         let job = Job::new(self.sources.clone(), target, log, quota);
         let outcome = tokio::select! {
             outcome = Box::pin(job.fetch(start.uris())) => outcome,

@@ -54,8 +54,8 @@ fn nested_containers_share_parent_limits_unless_they_set_their_own() {
     let inner = of(task("cpus:1"), true).unwrap();
     assert_eq!((inner.shares_limits_with.as_ref(), inner.shares_ipc_with.as_ref()), (Some(&top), Some(&top)));
     assert!(inner.isolation.controllers.is_empty());
-    let own = v1::LinuxInfo { share_cgroups: Some(false), ..Default::default() };
-    let inner = of(with_linux(own), true).unwrap();
+    let unshared = v1::LinuxInfo { share_cgroups: Some(false), ..Default::default() };
+    let inner = of(with_linux(unshared), true).unwrap();
     assert_eq!(inner.shares_limits_with, None);
     assert!(!inner.isolation.controllers.is_empty());
     let pid = v1::LinuxInfo { share_pid_namespace: Some(true), ..Default::default() };
@@ -67,6 +67,6 @@ fn api_containers_get_only_the_sandbox_variable() {
     let program = Program::Client { parent: None, task: Arc::default() };
     let launch = launch_of(program, Resources::none());
     let prepared = prepared(Network::Host);
-    let own = environment::variables(&defaults(), &launch, &prepared, prepared.sandbox);
-    assert_eq!(own, [("MESOS_SANDBOX".to_owned(), "/srv/containers/alone".to_owned())]);
+    let variables = environment::variables(&defaults(), &launch, &prepared, prepared.sandbox);
+    assert_eq!(variables, [("MESOS_SANDBOX".to_owned(), "/srv/containers/alone".to_owned())]);
 }

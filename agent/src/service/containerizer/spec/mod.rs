@@ -105,18 +105,19 @@ fn add_process(
     prepared: &Prepared<'_>,
     spec: &mut ContainerSpec,
 ) -> Result<(), String> {
-    let of_image = prepared.image.map(|(own, _)| own);
+    let image_config = prepared.image.map(|(image_config, _)| image_config);
     let no_settings = ImageConfig::default();
-    let image = of_image.map(|own| if config.images.ignore_runtime { &no_settings } else { own });
+    let image =
+        image_config.map(|settings| if config.images.ignore_runtime { &no_settings } else { settings });
     let inside = if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
-    let own = environment::variables(config, launch, prepared, inside);
+    let agent_variables = environment::variables(config, launch, prepared, inside);
     let operator: Vec<(String, String)> = config.environment.clone().into_iter().collect();
-    spec.user = declared::first_user(config, launch, of_image)?;
+    spec.user = declared::first_user(config, launch, image_config)?;
     if let Program::Shared(_) = launch.program {
         // The container sees no sandbox, not even its own: a symlink there could mislead the agent, which creates the
         // tasks' sandboxes inside it.
         (spec.kind, spec.hidden) = (ContainerKind::Shared, Some(prepared.sandboxes.clone()));
-        spec.env = command::overlay([own.as_slice(), &operator]);
+        spec.env = command::overlay([agent_variables.as_slice(), &operator]);
         return Ok(());
     }
     let options = parameters::options(task)?;
@@ -129,10 +130,10 @@ fn add_process(
     let JoinRequest { argv, program, env, cwd, terminal, .. } = process;
     (spec.argv, spec.program) = (argv, program);
     let variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
-    spec.env = command::overlay([variables, &own, &operator, &env]);
+    spec.env = command::overlay([variables, &agent_variables, &operator, &env]);
     let is_docker = process::is_docker(task.container.as_ref());
     let runs_image =
-        of_image.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
+        image_config.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
     spec.cwd =
         cwd.unwrap_or_else(|| working_directory(image, if runs_image { Path::new("/") } else { inside }));
     spec.stdin = match terminal {
@@ -144,10 +145,10 @@ fn add_process(
     spec.sandbox = Some(SandboxMount { source: prepared.sandbox.to_owned(), target: inside.to_owned() });
     spec.sandbox_inode = prepared.nested.map(|nested| nested.inode);
     spec.owns_sandbox_content = !command.uris.is_empty();
-    if let Some((own, rootfs)) = prepared.image {
+    if let Some((image_config, rootfs)) = prepared.image {
         spec.rootfs = rootfs.clone();
         // Docker creates the directory that --workdir names.
-        spec.directories = own.volumes.iter().map(PathBuf::from).chain(workdir).collect();
+        spec.directories = image_config.volumes.iter().map(PathBuf::from).chain(workdir).collect();
     } else if let Program::GroupTask { .. } = launch.program {
         // Users may not enter the parent directories, which belong to the executor.
         spec.hidden = Some(prepared.sandboxes.clone());
@@ -164,8 +165,8 @@ fn rotation(logger: &Logger, task: &v1::TaskInfo) -> Result<Option<runtime::Rota
     if rotation.keeps_offsets && labels.any(|label| label.key == ::api::labels::PIPED_OUTPUT_LABEL) {
         rotation.stdout.keep = rotation::MAX_KEPT;
     }
-    let own = task.command.as_ref().map(command::environment).transpose()?.unwrap_or_default();
-    let (rotation, ignored) = rotation::for_task(rotation, &logger.prefix, &own)?;
+    let task_variables = task.command.as_ref().map(command::environment).transpose()?.unwrap_or_default();
+    let (rotation, ignored) = rotation::for_task(rotation, &logger.prefix, &task_variables)?;
     for option in ignored {
         tracing::warn!(task = %task.task_id.value, option, "ignoring an unsupported logrotate option");
     }
@@ -244,7 +245,7 @@ fn share_limits(
     spec: &mut ContainerSpec,
 ) -> Result<(), String> {
     let shares = linux_info(task).is_none_or(v1::LinuxInfo::share_cgroups);
-    if let Some(parent) = parent.filter(|_| shares) {
+    if shares && let Some(parent) = parent {
         spec.shares_limits_with = Some(runtime_id(parent.container())?);
         spec.isolation.controllers.clear();
         spec.limits = runtime::Limits::default();

@@ -205,15 +205,15 @@ fn task_without_an_image_starts_in_its_sandbox() {
 #[test]
 fn user_is_selected_from_task_framework_or_image() {
     let image = image();
-    let of = |defaults: &Config, own: Option<&str>, framework: &str| {
+    let of = |defaults: &Config, task_user: Option<&str>, framework: &str| {
         let mut task = task("cpus:1");
-        task.command.as_mut().unwrap().user = own.map(str::to_owned);
+        task.command.as_mut().unwrap().user = task_user.map(str::to_owned);
         let mut launch = launch(task);
         Arc::make_mut(&mut launch.framework).user = framework.to_owned();
         spec(defaults, &launch, Path::new("/s"), Some(&(image.clone(), overlay())), Network::Host)
             .map(|spec| spec.user)
     };
-    let user = |defaults: &Config, own: Option<&str>| of(defaults, own, "www").unwrap();
+    let user = |defaults: &Config, task_user: Option<&str>| of(defaults, task_user, "www").unwrap();
     assert_eq!(user(&defaults(), Some("me")).as_deref(), Some("me"));
     assert_eq!(user(&defaults(), Some("root")), None);
     assert_eq!(user(&defaults(), None).as_deref(), Some("www"));
@@ -222,18 +222,18 @@ fn user_is_selected_from_task_framework_or_image() {
     // An empty name means no user, and must not mean root.
     assert_eq!(user(&defaults(), Some("")).as_deref(), Some("www"));
     assert_eq!(user(&image_users(), Some("")).as_deref(), Some("nobody"));
-    for own in [None, Some("")] {
-        assert!(of(&defaults(), own, "").unwrap_err().contains("No user"), "{own:?}");
-        assert_eq!(of(&Config { switch_user: false, ..defaults() }, own, ""), Ok(None));
+    for task_user in [None, Some("")] {
+        assert!(of(&defaults(), task_user, "").unwrap_err().contains("No user"), "{task_user:?}");
+        assert_eq!(of(&Config { switch_user: false, ..defaults() }, task_user, ""), Ok(None));
     }
 }
 
 /// As in Docker: the app's user, else the image's.
 #[test]
 fn a_container_of_type_docker_has_the_user_of_its_image() {
-    let of = |own: Option<&str>, user: Option<&str>| {
+    let of = |task_user: Option<&str>, user: Option<&str>| {
         let mut task = task("cpus:1");
-        task.command.as_mut().unwrap().user = own.map(str::to_owned);
+        task.command.as_mut().unwrap().user = task_user.map(str::to_owned);
         let mut container = v1::ContainerInfo::default();
         container.set_type(ContainerType::Docker);
         task.container = Some(container);

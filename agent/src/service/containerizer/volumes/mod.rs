@@ -116,7 +116,10 @@ pub(super) fn refused_host_paths(config: &Config, task: &TaskInfo) -> Vec<Refusa
     let allowed = &config.host_volumes;
     let refuse = |wanted: WantedVolume| {
         let VolumeSource::Host(path) = wanted.volume.source else { return None };
-        let error = find(&path, &allowed.dirs).err().filter(|_| !is_skipped(&path, task))?;
+        let error = find(&path, &allowed.dirs).err()?;
+        if is_skipped(&path, task) {
+            return None;
+        }
         let flag = match &error {
             HostPathError::Forbidden => "host_path_volume_dirs",
             HostPathError::Failed(error) if error.kind() != io::ErrorKind::NotFound => "",
@@ -132,7 +135,7 @@ pub(super) fn refused_host_paths(config: &Config, task: &TaskInfo) -> Vec<Refusa
 /// have planted symlinks there, which must not lead to the sandbox itself or to another task's.
 fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
     let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
-    let is_own = [CONTAINERS, TASKS].into_iter().any(|own| path.starts_with(own));
+    let is_own = [CONTAINERS, TASKS].into_iter().any(|reserved| path.starts_with(reserved));
     if !is_plain || path.as_os_str().is_empty() || is_own {
         return Err(format!(
             "'{}' is not a directory that tasks can share: it has to be in the sandbox of their executor, outside of \
@@ -229,8 +232,8 @@ fn describe_refusal(path: &Path, error: &HostPathError) -> String {
 /// The paths of a container's named volumes, and the ids of its persistent ones.
 pub(super) fn names(start: &Start) -> Vec<String> {
     let named = WantedNamedVolumes::of(start).unwrap_or_default().claims;
-    let (own, of_parent) = persistent::resources_of(&start.launch);
-    let ids = own.volumes().chain(of_parent.volumes()).filter_map(|volume| volume.volume_id());
+    let (resources, parent_resources) = persistent::resources_of(&start.launch);
+    let ids = resources.volumes().chain(parent_resources.volumes()).filter_map(|volume| volume.volume_id());
     ids.map(str::to_owned).chain(named.iter().map(|claim| claim.path.to_string())).collect()
 }
 

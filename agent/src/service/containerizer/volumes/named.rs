@@ -159,19 +159,19 @@ impl WantedNamedVolumes {
             {
                 let files = take_files(&mut mounts, start, at, about, &owners);
                 let all = files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
-                let own = all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
-                mounts.copied.entry(directory.clone()).or_default().extend(own);
+                let copied_paths = all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
+                mounts.copied.entry(directory.clone()).or_default().extend(copied_paths);
                 copy(ProjectSource::Files(files), about.clone())?;
             }
             store
                 .set_directories(&claim.path, &target, &owners, *is_root)
                 .map_err(|error| failure(&error))?;
             let directory = if is_file { directory.join(SINGLE_FILE) } else { directory };
-            for inner in
-                declared.iter().filter(|_| !read_only).filter_map(|path| path.strip_prefix(&target).ok())
-            {
-                if store.add_directory(&claim.path, inner).map_err(|error| failure(&error))? {
-                    mounts.copied.entry(directory.clone()).or_default().insert(inner.to_owned());
+            if !read_only {
+                for inner in declared.iter().filter_map(|path| path.strip_prefix(&target).ok()) {
+                    if store.add_directory(&claim.path, inner).map_err(|error| failure(&error))? {
+                        mounts.copied.entry(directory.clone()).or_default().insert(inner.to_owned());
+                    }
                 }
             }
             mounts.managed.push(directory.clone());

@@ -24,8 +24,8 @@ pub(super) struct WantedVolume {
 
 /// The volumes of a task's container and of its parameters, as Mesos' messages.
 pub(super) fn messages(task: &v1::TaskInfo) -> Result<Vec<v1::Volume>, String> {
-    let own = task.container.iter().flat_map(|container| &container.volumes).cloned();
-    Ok(own.chain(parameters::options(task)?.run.volumes).collect())
+    let container_volumes = task.container.iter().flat_map(|container| &container.volumes).cloned();
+    Ok(container_volumes.chain(parameters::options(task)?.run.volumes).collect())
 }
 
 /// All volumes but images and the [named](super::named) ones.
@@ -86,14 +86,18 @@ fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
     match kind {
         Type::HostPath => {
             let host = source.host_path.as_ref().ok_or_else(lacking)?;
-            if host.mount_propagation.as_ref().is_some_and(|one| one.mode() == Propagation::Bidirectional) {
+            if host
+                .mount_propagation
+                .as_ref()
+                .is_some_and(|propagation| propagation.mode() == Propagation::Bidirectional)
+            {
                 return Err(unsupported("mount_propagation BIDIRECTIONAL"));
             }
-            match host.path.starts_with('/') {
-                true => Ok(VolumeSource::Host(host.path.as_str().into())),
+            if !host.path.starts_with('/') {
                 // Same message as in Mesos.
-                false => Err(format!("Path '{}' in HOST_PATH volume is not absolute", host.path)),
+                return Err(format!("Path '{}' in HOST_PATH volume is not absolute", host.path));
             }
+            Ok(VolumeSource::Host(host.path.as_str().into()))
         }
         Type::SandboxPath => {
             let sandbox = source.sandbox_path.as_ref().ok_or_else(lacking)?;
@@ -106,7 +110,8 @@ fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
         }
         Type::Secret => {
             let secret = source.secret.as_ref().ok_or_else(lacking)?;
-            let value = secret.value.as_ref().filter(|_| secret.r#type() != v1::secret::Type::Reference);
+            let is_reference = secret.r#type() == v1::secret::Type::Reference;
+            let value = if is_reference { None } else { secret.value.as_ref() };
             let value = value.ok_or(
                 "A volume refers to a secret by its name, which only the master resolves, when it launches a task; give it by value",
             )?;
@@ -175,9 +180,9 @@ mod tests {
     fn sandbox_volume_can_refer_to_the_parent() {
         for (kind, is_in_parent) in [("SELF", false), ("PARENT", true)] {
             let path = format!(r#""sandbox_path":{{"type":"{kind}","path":"a/b"}}"#);
-            let [one] = wanted(&of("SANDBOX_PATH", &path)).unwrap().try_into().unwrap();
+            let [parsed] = wanted(&of("SANDBOX_PATH", &path)).unwrap().try_into().unwrap();
             assert_eq!(
-                (one.is_in_parent, one.volume.source),
+                (parsed.is_in_parent, parsed.volume.source),
                 (is_in_parent, VolumeSource::Sandbox("a/b".into()))
             );
             // Only the field that the type names counts.

@@ -35,9 +35,9 @@ struct PersistentVolume {
 
 /// The persistent volumes that a container can mount.
 pub(super) struct PersistentVolumes {
-    own: Vec<PersistentVolume>,
+    volumes: Vec<PersistentVolume>,
     /// The volumes of the task's default executor.
-    of_parent: Vec<PersistentVolume>,
+    parent_volumes: Vec<PersistentVolume>,
 }
 
 /// The volumes of a container, with real paths on the host.
@@ -77,33 +77,35 @@ impl PersistentVolumes {
     ) -> Result<Self, LaunchFailure> {
         let find_all =
             |all: Resources| all.volumes().map(|it| find(config, paths, it)).collect::<Result<Vec<_>, _>>();
-        let (own, of_parent) = resources_of(launch);
-        let own = find_all(own)?;
-        let of_parent = find_all(of_parent)?;
-        if let Some(volume) = own.iter().find(|volume| volume.target.is_absolute() && !has_image) {
+        let (resources, parent_resources) = resources_of(launch);
+        let volumes = find_all(resources)?;
+        let parent_volumes = find_all(parent_resources)?;
+        if let Some(volume) = volumes.iter().find(|volume| volume.target.is_absolute() && !has_image) {
             return Err(invalid(format!(
                 "A persistent volume can't be mounted at {}: without an image its container_path must be relative to \
                  the sandbox",
                 volume.target.display()
             )));
         }
-        Ok(PersistentVolumes { own, of_parent })
+        Ok(PersistentVolumes { volumes, parent_volumes })
     }
 
     /// Adds the mount of a volume whose source is in a persistent one. Returns false for other volumes. Blocks.
     pub(super) fn redirect(&self, wanted: &WantedVolume, mounts: &mut Mounts) -> Result<bool, LaunchFailure> {
         let VolumeSource::Sandbox(path) = &wanted.volume.source else { return Ok(false) };
         // Mesos: the volumes of a task in a group are in the sandbox of its executor, too.
-        let of_parent = self.of_parent.iter().filter(|_| wanted.is_in_parent);
+        let parent_volumes = if wanted.is_in_parent { self.parent_volumes.as_slice() } else { &[] };
         let path = without_dots(path);
-        let mut around =
-            of_parent.chain(&self.own).filter_map(|it| Some((it, path.strip_prefix(&it.target).ok()?)));
-        let Some((persistent, inner)) = around.next() else { return Ok(false) };
+        let mut candidates = parent_volumes.iter().chain(&self.volumes);
+        let enclosing = candidates.find_map(|volume| Some((volume, path.strip_prefix(&volume.target).ok()?)));
+        let Some((persistent, inner)) = enclosing else { return Ok(false) };
         let directory = dir_below(&persistent.directory, inner).map_err(|why| {
             failed(format!("Can't mount '{}' of a persistent volume: {why}", path.display()))
         })?;
         mounts.managed.push(directory.clone());
-        mounts.owned.extend((!persistent.keeps_owner).then(|| directory.clone()));
+        if !persistent.keeps_owner {
+            mounts.owned.push(directory.clone());
+        }
         let target = wanted.volume.target.clone();
         let read_only = wanted.volume.read_only || persistent.read_only;
         mounts.volumes.push(Volume { target, source: VolumeSource::Host(directory), read_only });
@@ -112,9 +114,11 @@ impl PersistentVolumes {
 
     /// Adds the mounts of the container's own persistent volumes.
     pub(super) fn add_own(self, mounts: &mut Mounts) {
-        for PersistentVolume { directory, target, read_only, keeps_owner } in self.own {
+        for PersistentVolume { directory, target, read_only, keeps_owner } in self.volumes {
             mounts.managed.push(directory.clone());
-            mounts.owned.extend((!keeps_owner).then(|| directory.clone()));
+            if !keeps_owner {
+                mounts.owned.push(directory.clone());
+            }
             let source = VolumeSource::Host(directory);
             if !mounts.volumes.iter().any(|have| have.target == target && have.source == source) {
                 mounts.volumes.push(Volume { target, source, read_only });

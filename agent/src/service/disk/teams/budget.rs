@@ -81,8 +81,9 @@ impl Budget {
         let quota = quota.limit.map(|limit| Limit::Quota { limit, used_elsewhere: quota.used_elsewhere });
         let limit = quota.into_iter().chain(self.share(total, space)).min_by_key(|it| it.on_this_agent());
         let allowed = limit.map_or(u64::MAX, Limit::on_this_agent);
-        let mut verdict = Verdict { used, exceeded: limit.filter(|_| used > allowed), ..Verdict::default() };
-        let offender = self.find_offender(items).filter(|_| total > allowed);
+        let exceeded = if used > allowed { limit } else { None };
+        let mut verdict = Verdict { used, exceeded, ..Verdict::default() };
+        let offender = if total > allowed { self.find_offender(items) } else { None };
         if total <= allowed || offender.is_some() || self.marks.is_none() {
             self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
         }
@@ -126,10 +127,10 @@ impl Budget {
         let marks = self.marks.as_ref()?;
         let growth =
             |item: &Item| item.bytes.saturating_sub(marks.get(&item.directory).copied().unwrap_or(0));
-        items
-            .iter()
-            .max_by_key(|item| growth(item))
-            .filter(|_| items.iter().map(growth).sum::<u64>() > TOLERANCE)
+        if items.iter().map(growth).sum::<u64>() <= TOLERANCE {
+            return None;
+        }
+        items.iter().max_by_key(|item| growth(item))
     }
 }
 

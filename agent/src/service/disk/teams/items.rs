@@ -92,9 +92,9 @@ impl Sandboxes {
         let used = view.running_sandboxes().map(|(run, resources)| (Some(run.container.clone()), resources));
         for (writer, resources) in used.chain([(None, view.total.as_ref().clone())]) {
             // A MOUNT disk belongs to its volume alone.
-            let own =
+            let team_volumes =
                 resources.volumes().filter(|it| !it.is_on_mount_disk() && is_own(it.reserved_for().as_str()));
-            for directory in own.filter_map(|volume| VolumeDir::of(paths, volume).ok()) {
+            for directory in team_volumes.filter_map(|volume| VolumeDir::of(paths, volume).ok()) {
                 volumes.entry(directory.path).or_default().extend(writer.clone());
             }
         }

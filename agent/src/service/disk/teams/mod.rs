@@ -103,7 +103,8 @@ impl TeamDisks {
     pub(crate) fn excess(&self, team: &Path, mut volumes: impl Iterator<Item = PathBuf>) -> Option<String> {
         let teams = lock(&self.teams);
         let team = teams.get(team)?;
-        team.excess.clone().filter(|_| volumes.any(|volume| !team.quiet.contains(&volume)))
+        let excess = team.excess.as_ref()?;
+        volumes.any(|volume| !team.quiet.contains(&volume)).then(|| excess.clone())
     }
 
     /// The bytes that a team may still write; none without a limit.
@@ -141,8 +142,11 @@ impl TeamDisks {
     }
 
     pub(crate) fn set_quotas(&self, quotas: TeamDiskQuotas) {
+        if !self.enforces_quota {
+            return;
+        }
         let mut teams = lock(&self.teams);
-        for (role, quota) in quotas.teams.into_iter().filter(|_| self.enforces_quota) {
+        for (role, quota) in quotas.teams {
             let Some(team) = teams.get_mut(&Path::of(&role)) else { continue };
             team.has_quota = true;
             if std::mem::replace(&mut team.quota, quota) != quota {

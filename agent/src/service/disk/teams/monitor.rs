@@ -67,8 +67,8 @@ impl Monitor {
             if std::mem::replace(&mut was_empty, items.is_empty()) && was_empty && self.retire() {
                 return Some(());
             }
-            let mut verdict =
-                self.budget.judge(&items, self.quota, space.filter(|_| !self.disks.min_free.is_off()));
+            let guarded_space = if self.disks.min_free.is_off() { None } else { space };
+            let mut verdict = self.budget.judge(&items, self.quota, guarded_space);
             let cost = began.elapsed();
             if self.enlarge_share(&verdict).await {
                 verdict.stop.clear();

@@ -257,7 +257,7 @@ impl<'a> Pass<'a> {
         )?);
         let about = handle.metadata()?;
         let is_linked = !about.is_dir() && about.nlink() > 1 && about.dev() == self.device;
-        if let Some(first) = self.linked.get(&about.ino()).filter(|_| is_linked) {
+        if is_linked && let Some(first) = self.linked.get(&about.ino()) {
             return Ok((Opened::Link(first.clone()), about));
         }
         // A container's lease on the file must not block the agent.

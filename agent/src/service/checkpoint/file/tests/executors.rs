@@ -79,8 +79,8 @@ fn uuids_of_removed_updates_are_kept_for_executors() {
     assert!(fs::metadata(disk.updates(&run)).unwrap().len() < 1_500_000);
     let recovered = disk.load();
     let found = only_task(&recovered);
-    let own = found.updates.iter().map(|update| update.status.uuid()[0]);
-    let mut all: Vec<u8> = found.earlier.iter().map(|uuid| uuid[0]).chain(own).collect();
+    let current = found.updates.iter().map(|update| update.status.uuid()[0]);
+    let mut all: Vec<u8> = found.earlier.iter().map(|uuid| uuid[0]).chain(current).collect();
     all.sort_unstable();
     assert_eq!(all, (1..=50).collect::<Vec<u8>>());
     assert_eq!((found.launch.as_str(), found.group.len()), ("l1", 2));

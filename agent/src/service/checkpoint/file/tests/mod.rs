@@ -249,7 +249,7 @@ fn agent_keeps_its_id_without_its_agent_info_file() {
     let recovered = disk.store.load(&mut |text| warnings.push(text)).unwrap();
     assert_eq!((recovered.agent.as_ref(), recovered.id_without_info.as_ref()), (None, Some(&AGENT.into())));
     assert_eq!(only_run(&recovered).run, run);
-    assert!(matches!(&warnings[..], [one] if one.contains("slave.info is gone")), "{warnings:?}");
+    assert!(matches!(&warnings[..], [warning] if warning.contains("slave.info is gone")), "{warnings:?}");
     // A lost framework info, however, ends the framework's tasks.
     fs::remove_file(disk.store.paths.meta_framework(&AGENT.into(), &"F".into()).join(FRAMEWORK_INFO))
         .unwrap();
@@ -319,7 +319,7 @@ fn checkpoints_of_a_mesos_agent_are_neither_read_nor_removed() {
         let recovered = store.load(&mut |text| warnings.push(text)).unwrap();
         assert_eq!((recovered.agent, recovered.id_without_info), (None, None));
         assert!(recovered.frameworks.is_empty() && recovered.strays.is_empty());
-        assert!(matches!(&warnings[..], [one] if one.contains("Mesos agent")), "{warnings:?}");
+        assert!(matches!(&warnings[..], [warning] if warning.contains("Mesos agent")), "{warnings:?}");
     }
     // Once this agent is registered, the link leads to its own directory.
     store.write(&Write::Agent(Box::new(agent()))).unwrap();
