@@ -366,7 +366,7 @@ mod tests {
     fn redirects_may_reach_other_servers_but_not_the_local_host() {
         let url = |text: &str| Url::parse(text).unwrap();
         let network = url("https://user:secret@files.example.org/f");
-        let own = url("http://127.0.0.1:8000/f");
+        let loopback = url("http://127.0.0.1:8000/f");
         for (first, next, expected) in [
             (
                 &network,
@@ -380,7 +380,7 @@ mod tests {
             (&network, "http://127.0.0.1/g", Err("must not redirect to this machine")),
             (&network, "http://localhost:5051/g", Err("must not redirect to this machine")),
             (&network, "http://169.254.169.254/g", Err("must not redirect to this machine")),
-            (&own, "http://localhost:8001/g", Ok("http://localhost:8001/g")),
+            (&loopback, "http://localhost:8001/g", Ok("http://localhost:8001/g")),
         ] {
             match (follow(first, first, Some(url(next))), expected) {
                 (Ok(next), Ok(expected)) => assert_eq!(next.as_str(), expected),

@@ -76,7 +76,10 @@ impl Fence {
                 ports.iter().try_for_each(|port| (self.check)((address.ip().to_canonical(), *port).into()));
             checked.map_err(|why| refusal = Some(why)).is_ok()
         });
-        refusal.filter(|_| addresses.is_empty()).map_or(Ok(addresses), Err)
+        match refusal {
+            Some(why) if addresses.is_empty() => Err(why),
+            _ => Ok(addresses),
+        }
     }
 }
 

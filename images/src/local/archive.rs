@@ -64,10 +64,10 @@ impl ArchiveSource {
             return Ok(None);
         };
         let listing = archive.members.find("manifest.json");
-        let index = archive.members.find("index.json").filter(|_| reference.is_layout);
-        match listing.filter(|_| index.is_none()) {
-            Some(listing) => archive.docker_source(listing, reference),
-            None => archive.layout_source(reference),
+        let prefers_layout = reference.is_layout && archive.members.find("index.json").is_some();
+        match listing {
+            Some(listing) if !prefers_layout => archive.docker_source(listing, reference),
+            _ => archive.layout_source(reference),
         }
         .map(Some)
     }

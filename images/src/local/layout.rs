@@ -52,7 +52,7 @@ fn by_name(index: &[Descriptor], name: &str) -> Vec<Descriptor> {
     let tag = name.rsplit(':').next();
     let mut found = fitting(&|entry| entry.ref_name() == Some(name));
     if found.is_empty() {
-        found = fitting(&|entry| entry.image_name().is_some_and(|own| is_same_name(own, name)));
+        found = fitting(&|entry| entry.image_name().is_some_and(|entry_name| is_same_name(entry_name, name)));
     }
     if found.is_empty() {
         found = fitting(&|entry| entry.ref_name() == tag);

@@ -106,12 +106,12 @@ impl ConfigFile {
     /// Refuses an image for another operating system. An image for another processor is accepted: it may run by
     /// emulation, or its platform may be wrong, because builders copy it from the machine on which they run.
     pub(crate) fn check_platform(&self, host: &Platform) -> Result<(), ConfigError> {
-        let Some(own) = self.platform() else { return Ok(()) };
-        if own.fit(host).is_some() {
+        let Some(platform) = self.platform() else { return Ok(()) };
+        if platform.fit(host).is_some() {
             return Ok(());
         }
-        let (image, host_name) = (own.to_string(), host.to_string());
-        if own.os != host.os {
+        let (image, host_name) = (platform.to_string(), host.to_string());
+        if platform.os != host.os {
             return Err(ConfigError::Platform { image, host: host_name });
         }
         tracing::warn!(%image, host = %host_name, "this image was built for another architecture");
@@ -134,8 +134,11 @@ impl ConfigFile {
             stop_signal: filled(run.stop_signal),
             volumes: volumes(&run.volumes),
             healthcheck: run.healthcheck,
-            platform: self.platform().map(|own| crate::printable(&own.to_string(), 60)).unwrap_or_default(),
-            is_foreign: self.platform().is_some_and(|own| own.fit(&Platform::host()).is_none()),
+            platform: self
+                .platform()
+                .map(|platform| crate::printable(&platform.to_string(), 60))
+                .unwrap_or_default(),
+            is_foreign: self.platform().is_some_and(|platform| platform.fit(&Platform::host()).is_none()),
         };
         refuse_nul(&config)?;
         Ok(config)
@@ -220,7 +223,7 @@ mod tests {
         assert!(other.check_platform(&host).is_ok(), "the name of the processor is often wrong");
         let windows = parse(r#"{"os":"windows","architecture":"amd64","rootfs":{"type":"layers"}}"#).unwrap();
         assert!(windows.check_platform(&host).unwrap_err().to_string().contains("windows/amd64"));
-        let own = parse(r#"{"os":"linux","architecture":"x86_64","rootfs":{"type":"layers"}}"#).unwrap();
-        assert!(own.check_platform(&host).is_ok());
+        let native = parse(r#"{"os":"linux","architecture":"x86_64","rootfs":{"type":"layers"}}"#).unwrap();
+        assert!(native.check_platform(&host).is_ok());
     }
 }

@@ -29,9 +29,11 @@ impl Platform {
         if self.os != host.os {
             return None;
         }
-        let (own, wanted) = (go_architecture(&self.architecture), host.architecture.as_str());
-        match (own, wanted) {
-            _ if own == wanted => variant_fit(own, self.variant.as_deref(), host.variant.as_deref()),
+        let (architecture, wanted) = (go_architecture(&self.architecture), host.architecture.as_str());
+        match (architecture, wanted) {
+            _ if architecture == wanted => {
+                variant_fit(architecture, self.variant.as_deref(), host.variant.as_deref())
+            }
             ("386", "amd64") | ("arm", "arm64") => Some(100),
             _ => None,
         }
@@ -70,15 +72,15 @@ fn go_architecture(name: &str) -> &str {
 }
 
 /// Images for an older variant of the same processor also run; the nearest variant is preferred.
-fn variant_fit(architecture: &str, own: Option<&str>, host: Option<&str>) -> Option<u8> {
+fn variant_fit(architecture: &str, variant: Option<&str>, host: Option<&str>) -> Option<u8> {
     let number = |v: Option<&str>, absent: u8| match v {
         None | Some("") => Some(absent),
         Some(text) => text.strip_prefix('v')?.parse::<u8>().ok(),
     };
     match architecture {
-        "arm64" => number(own, 8)?.checked_sub(8).map(|extra| extra * 10),
-        "arm" => number(host, 7)?.checked_sub(number(own, 7)?),
-        "amd64" => number(own, 1).filter(|n| *n <= amd64_level()).map(|n| n.saturating_sub(1)),
+        "arm64" => number(variant, 8)?.checked_sub(8).map(|extra| extra * 10),
+        "arm" => number(host, 7)?.checked_sub(number(variant, 7)?),
+        "amd64" => number(variant, 1).filter(|n| *n <= amd64_level()).map(|n| n.saturating_sub(1)),
         _ => Some(0),
     }
 }

@@ -252,7 +252,8 @@ impl BlobSource for PeerSource {
     }
 
     fn offer(&self) -> Option<Arc<Offer>> {
-        self.transfer.offer.clone().filter(|_| self.is_shareable())
+        let offer = self.transfer.offer.as_ref()?;
+        self.is_shareable().then(|| offer.clone())
     }
 
     fn resolution(&self) -> Option<Resolution> {

@@ -68,10 +68,8 @@ impl Inflater {
         let pool = Arc::new(Pool::default());
         inflate(&mut blob, &pool, &mut |buffer, length, consumed| {
             self.check_limits(length as u64, consumed)?;
-            match pipe::send_all(&self.to, &Chunk::new(buffer, length, &pool)) {
-                true => Ok(()),
-                false => Err(LayerError::Aborted),
-            }
+            let is_sent = pipe::send_all(&self.to, &Chunk::new(buffer, length, &pool));
+            if is_sent { Ok(()) } else { Err(LayerError::Aborted) }
         })?;
         let digest = blob.hasher.finish();
         // `Flow::End` marks a complete stream; without it the next stages treat the tar as cut off.

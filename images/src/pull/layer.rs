@@ -80,15 +80,15 @@ async fn lease_stored(
     job: &Arc<LayerPull>,
     source: &dyn BlobSource,
 ) -> Result<Option<Arc<LayerLease>>, LayerError> {
-    let own = job.clone();
-    let Some(lease) = blocking(move || own.store.lease(&own.layer.diff_id)).await? else { return Ok(None) };
-    let own = job.clone();
-    match blocking(move || own.store.layer_access(&own.layer.diff_id, &own.origin)).await? {
+    let pull = job.clone();
+    let Some(lease) = blocking(move || pull.store.lease(&pull.layer.diff_id)).await? else { return Ok(None) };
+    let pull = job.clone();
+    match blocking(move || pull.store.layer_access(&pull.layer.diff_id, &pull.origin)).await? {
         LayerAccess::Granted => {}
         LayerAccess::Confirm if source.has_blob(&job.layer.blob).await => {
             let origin = source.is_private().then(|| job.origin.clone());
-            let own = job.clone();
-            blocking(move || own.store.add_origin(&own.layer.diff_id, origin)).await?;
+            let pull = job.clone();
+            blocking(move || pull.store.add_origin(&pull.layer.diff_id, origin)).await?;
         }
         LayerAccess::Confirm | LayerAccess::Download => return Ok(None),
     }
@@ -100,19 +100,18 @@ async fn lease_stored(
 async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<Arc<LayerLease>, LayerError> {
     let digest = &job.layer.blob.digest;
     // A saved part may be the whole blob, so only its own repository continues a private one.
-    let saved_as = match source.is_private() {
-        true => Digest::of(Algorithm::Sha256, format!("{:?}", job.origin).as_bytes()),
-        false => digest.clone(),
+    let saved_as = if source.is_private() {
+        Digest::of(Algorithm::Sha256, format!("{:?}", job.origin).as_bytes())
+    } else {
+        digest.clone()
     };
     let size = job.layer.blob.size;
     let is_saved = source.is_resumable() && (size >= job.store.limits.resume_from || job.offer.is_some());
     let mut is_first = true;
     loop {
         let name = saved_as.clone();
-        let partial = match is_saved {
-            true => job.store.blocking(move |store| store.partial(&name, size)).await,
-            false => None,
-        };
+        let partial =
+            if is_saved { job.store.blocking(move |store| store.partial(&name, size)).await } else { None };
         let attempt = Attempt::new(job, &saved_as, partial.as_ref().is_some_and(|partial| partial.len() > 0));
         let error = match attempt.run(&*source, partial).await {
             Ok(lease) => return Ok(lease),
@@ -162,7 +161,7 @@ impl Attempt {
         partial: Option<Partial>,
     ) -> Result<Arc<LayerLease>, LayerError> {
         let job = &self.job;
-        let file = partial.as_ref().filter(|_| job.offer.is_some()).and_then(Partial::reader);
+        let file = if job.offer.is_some() { partial.as_ref().and_then(Partial::reader) } else { None };
         job.offer_download(file.clone());
         let outcome = self.unpack(source, partial).await;
         if outcome.is_err() {
@@ -176,9 +175,9 @@ impl Attempt {
         {
             let job = job.clone();
             let saved_as = self.saved_as.clone();
-            let verified = file.filter(|_| outcome.is_ok());
+            let is_verified = outcome.is_ok();
             blocking(move || {
-                if let Some(file) = verified {
+                if is_verified && let Some(file) = file {
                     job.store.keep_blob(&file, &saved_as, &job.layer.diff_id, &job.layer.blob.digest);
                 }
                 job.store.forget_partial(&saved_as);
@@ -201,19 +200,18 @@ impl Attempt {
         let fanout = job.fanout.clone();
         let digest = blob.digest.clone();
         let waiting = Arc::new(move |_: &str, pause| fanout.layer(&digest, LayerEvent::Waiting { pause }));
-        let body = match from == blob.size && from > 0 {
-            true => None,
-            false => Some(source.blob(blob, FetchOptions { from, waiting }).await?),
-        };
+        let is_complete = from == blob.size && from > 0;
+        let body =
+            if is_complete { None } else { Some(source.blob(blob, FetchOptions { from, waiting }).await?) };
         let (network, pieces) = mpsc::channel(pipe::MAX_QUEUED_READS);
         let (to_hash, hash_input) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
         let (to_unpack, unpack_input) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
         let inflater = Inflater::new(job, &self.spent, [to_hash, to_unpack]);
         let hasher = Hasher::new(job.layer.diff_id.algorithm());
-        let own = job.clone();
+        let pull = job.clone();
         let inflating = spawn_blocking(move || inflater.run(partial, pieces));
         let hashing = spawn_blocking(move || pipe::hash_all(&hash_input, hasher));
-        let unpacking = spawn_blocking(move || unpack(&own, TarReader::new(unpack_input)));
+        let unpacking = spawn_blocking(move || unpack(&pull, TarReader::new(unpack_input)));
         let sent = self.send(body, from, network).await;
         let inflated = join(inflating).await.flatten();
         let hashed = join(hashing).await?;

@@ -66,7 +66,7 @@ pub struct PullOptions {
 impl PullOptions {
     fn grant(&self, store: &StoreState, name: &ImageName) -> Option<CredentialFingerprint> {
         match name {
-            ImageName::Registry(own) if own.registry == crate::CLUSTER_REGISTRY => {
+            ImageName::Registry(reference) if reference.registry == crate::CLUSTER_REGISTRY => {
                 Some(CredentialFingerprint::of_owner(self.owner))
             }
             _ => self.secret.as_ref().map(|secret| store.fingerprint(secret)),
@@ -176,8 +176,11 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
             fetch(pull, Arc::new(source.map_err(SourceError::from)?)).await
         }
         ImageName::Archive(archive) => {
-            let known = lock(&store.known_archives).get(&name.to_string()).copied();
-            let mut known = known.filter(|_| !options.force);
+            let mut known = if options.force {
+                None
+            } else {
+                lock(&store.known_archives).get(&name.to_string()).copied()
+            };
             loop {
                 let opened = open_archive(pull, archive, known.take()).await;
                 if let Some(source) = opened.map_err(SourceError::from)? {
@@ -267,7 +270,8 @@ async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFa
     let image = plan.image(name, leases);
     let (store, canonical) = (store.clone(), name.to_string());
     // Images that the registry gave without credentials of this pull are available to every pull.
-    let grant = pull.grant.clone().filter(|_| matches!(name, ImageName::Registry(_)) && source.is_private());
+    let is_private = matches!(name, ImageName::Registry(_)) && source.is_private();
+    let grant = if is_private { pull.grant.clone() } else { None };
     let layers = image.leases.clone();
     let resolutions = source.resolution().into_iter().collect();
     blocking(move || {
@@ -303,7 +307,7 @@ async fn fetch_layers(
 ) -> Result<Vec<Arc<LayerLease>>, PullFailure> {
     let budget = Arc::new(AtomicU64::new(store.limits.image_bytes));
     let (working, mut ended) = mpsc::channel::<()>(1);
-    let one = |layer: &PlannedLayer| {
+    let fetch_layer = |layer: &PlannedLayer| {
         let digest = layer.blob.digest.clone();
         let job = |fanout| layer::LayerPull {
             store: store.clone(),
@@ -319,23 +323,23 @@ async fn fetch_layers(
             blob: digest.clone(),
             registry: source.repository().registry,
         };
-        let mut own = Some(job(fanout.clone()));
+        let mut unstarted_job = Some(job(fanout.clone()));
         let flight = store.flights.layers.join(key, fanout.clone(), |fanout| {
-            own = None;
+            unstarted_job = None;
             layer::pull_layer(job(fanout), source.clone()).boxed()
         });
         let source = source.clone();
         async move {
             let mut outcome = flight.await;
             // The result of another pull says nothing about this pull's access to the layer.
-            if let Some(own) = own {
+            if let Some(unstarted_job) = unstarted_job {
                 // The other pull's lease keeps the layer in the store meanwhile.
-                outcome = Box::pin(layer::pull_layer(own, source)).await;
+                outcome = Box::pin(layer::pull_layer(unstarted_job, source)).await;
             }
             outcome.map_err(|source| PullFailure::Layer { digest, source })
         }
     };
-    let jobs: Vec<_> = layers.iter().map(one).collect();
+    let jobs: Vec<_> = layers.iter().map(fetch_layer).collect();
     drop(working);
     let outcome = stream::iter(jobs).buffered(store.limits.parallel_layers.max(1)).try_collect().await;
     if outcome.is_err() {

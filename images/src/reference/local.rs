@@ -65,8 +65,8 @@ fn is_ref_name(name: &str) -> bool {
 }
 
 /// Whether two texts name the same image; one of them may be abbreviated.
-pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
-    one == other || canonical(one).zip(canonical(other)).is_some_and(|(one, other)| one == other)
+pub(crate) fn is_same_name(name: &str, other: &str) -> bool {
+    name == other || canonical(name).zip(canonical(other)).is_some_and(|(name, other)| name == other)
 }
 
 impl fmt::Display for LayoutRef {

@@ -23,7 +23,10 @@ pub(super) fn challenge(headers: &HeaderMap) -> Option<Challenge> {
     let lines = headers.get_all(WWW_AUTHENTICATE).iter().take(8).filter_map(|value| value.to_str().ok());
     let all: Vec<_> = lines.filter(|line| line.len() <= 4096).flat_map(parse).collect();
     let bearer = all.iter().find_map(|(scheme, parameters)| {
-        let realm = parameters.get("realm").filter(|_| scheme == "bearer")?;
+        if scheme != "bearer" {
+            return None;
+        }
+        let realm = parameters.get("realm")?;
         Some(Challenge::Bearer { realm: realm.clone(), service: parameters.get("service").cloned() })
     });
     bearer.or_else(|| all.iter().any(|(scheme, _)| scheme == "basic").then_some(Challenge::Basic))
@@ -89,16 +92,16 @@ pub(super) fn has_known_token_service(peer: &RegistryHost) -> bool {
 /// known or listed token services may (CVE-2020-15157 and similar). Others are requested without credentials.
 pub(super) fn token_service(peer: &RegistryHost, realm: &str) -> Result<(Url, bool), &'static str> {
     let url = Url::parse(realm).map_err(|_| "it is not a valid URL")?;
-    let (own, host) = (peer.base.host_str(), url.host_str());
+    let (registry_host, host) = (peer.base.host_str(), url.host_str());
     if host.is_none() {
         return Err("it is not a valid URL");
     }
     if !url.username().is_empty() || url.password().is_some() {
         return Err("the URL of its token service contains credentials");
     }
-    let known = |pair: &(&str, &str)| own == Some(pair.0) && host == Some(pair.1);
+    let known = |pair: &(&str, &str)| registry_host == Some(pair.0) && host == Some(pair.1);
     let listed = || peer.token_services.iter().any(|service| host == Some(service.as_str()));
-    let is_trusted = own == host || KNOWN_REALMS.iter().any(known) || listed();
+    let is_trusted = registry_host == host || KNOWN_REALMS.iter().any(known) || listed();
     match url.scheme() {
         "https" => Ok((url, is_trusted)),
         "http" if peer.allows_http => Ok((url, is_trusted)),
@@ -145,7 +148,7 @@ mod tests {
     #[test]
     fn credentials_go_only_to_trusted_token_realms() {
         let host = |name: &str| RegistryHost::new(name, &TrustedHosts::default()).unwrap();
-        let (hub, own, plain) =
+        let (hub, private, plain) =
             (host("registry-1.docker.io"), host("r.example:5000"), host("127.0.0.1:5000"));
         let token_services = vec![("registry.own.example".to_owned(), "gitlab.own.example".to_owned())];
         let trust = TrustedHosts { token_services, ..TrustedHosts::default() };
@@ -153,22 +156,22 @@ mod tests {
         let other = RegistryHost::new("other.example", &trust).unwrap();
         for (peer, realm, expected) in [
             (&hub, "https://auth.docker.io/token", Some(true)),
-            (&own, "https://r.example/token", Some(true)),
+            (&private, "https://r.example/token", Some(true)),
             (&plain, "http://127.0.0.1:5001/token", Some(true)),
             (&host("registry.gitlab.com"), "https://gitlab.com/jwt/auth", Some(true)),
             (&listed, "https://gitlab.own.example/jwt/auth", Some(true)),
             // Any service may be requested, but without the credentials.
             (&other, "https://gitlab.own.example/jwt/auth", Some(false)),
             (&hub, "https://auth.docker.io.evil.example/token", Some(false)),
-            (&own, "https://auth.docker.io/token", Some(false)),
-            (&own, "https://evil.example/token", Some(false)),
+            (&private, "https://auth.docker.io/token", Some(false)),
+            (&private, "https://evil.example/token", Some(false)),
             (&plain, "http://127.0.0.2:5000/token", Some(false)),
             (&listed, "http://gitlab.own.example/jwt/auth", None),
             (&hub, "http://auth.docker.io/token", None),
-            (&own, "http://r.example:5000/token", None),
-            (&own, "https://r.example@evil.example/", None),
-            (&own, "ftp://r.example/", None),
-            (&own, "/token", None),
+            (&private, "http://r.example:5000/token", None),
+            (&private, "https://r.example@evil.example/", None),
+            (&private, "ftp://r.example/", None),
+            (&private, "/token", None),
         ] {
             assert_eq!(token_service(peer, realm).ok().map(|(_, trusted)| trusted), expected, "{realm}");
         }

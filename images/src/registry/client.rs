@@ -84,9 +84,9 @@ impl Registries {
                 || peer.cluster_client.is_some()
                 || peer.registry == self.default
                 || self.mirrors.includes(&peer.registry);
-            let http = match fence.filter(|_| !is_configured) {
-                Some(fence) => Arc::new(self.http.within(fence.clone())),
-                None => self.http.clone(),
+            let http = match fence {
+                Some(fence) if !is_configured => Arc::new(self.http.within(fence.clone())),
+                _ => self.http.clone(),
             };
             let down = AtomicBool::new(false);
             Arc::new(Endpoint {
@@ -110,7 +110,9 @@ impl Registries {
         } else {
             for mirror in self.mirrors.of(&reference.registry) {
                 let mut trust = self.trust.clone();
-                trust.insecure.extend(mirror.uses_http.then(|| mirror.host.clone()));
+                if mirror.uses_http {
+                    trust.insecure.push(mirror.host.clone());
+                }
                 endpoints.push(endpoint(
                     mirror.reference(reference),
                     RegistryHost::new(&mirror.host, &trust)?,
@@ -176,7 +178,10 @@ impl RegistrySource {
 
     /// The tag that the registry resolves to this image. Beside a digest, an unconfirmed one is only a comment.
     pub(crate) fn resolved_tag(&self) -> Option<String> {
-        self.name().tag.clone().filter(|_| self.digest.is_none() || self.is_tag_confirmed)
+        if self.digest.is_some() && !self.is_tag_confirmed {
+            return None;
+        }
+        self.name().tag.clone()
     }
 
     async fn head_of(&self, target: &str) -> Result<Option<Digest>, RegistryError> {

@@ -54,7 +54,7 @@ impl Clients {
         url: &Url,
     ) -> Result<Client, RegistryError> {
         let is_own_host = peer.is_own_host(url);
-        if let Some(client) = peer.cluster_client.as_ref().filter(|_| is_own_host) {
+        if is_own_host && let Some(client) = &peer.cluster_client {
             return Ok(client.clone());
         }
         let rules = Rules {
@@ -79,9 +79,10 @@ impl Clients {
         if let Some(client) = clients.get(&rules) {
             return Ok(client.clone());
         }
-        let builder = match rules.verifies_certificates {
-            true => builder().tls_backend_preconfigured(verifier::config()),
-            false => builder().tls_danger_accept_invalid_certs(true),
+        let builder = if rules.verifies_certificates {
+            builder().tls_backend_preconfigured(verifier::config())
+        } else {
+            builder().tls_danger_accept_invalid_certs(true)
         };
         Ok(clients.entry(rules).or_insert(build(builder, peer)?).clone())
     }
@@ -146,9 +147,12 @@ impl Clients {
     }
 
     fn detected_url(&self, peer: &RegistryHost) -> Option<Url> {
-        let schemes = lock(&self.schemes);
         // The same host may allow HTTP as a mirror, but not as the registry in an image's name.
-        schemes.get(&peer.registry).filter(|_| peer.allows_http).map(|scheme| with_scheme(&peer.base, scheme))
+        if !peer.allows_http {
+            return None;
+        }
+        let schemes = lock(&self.schemes);
+        schemes.get(&peer.registry).map(|scheme| with_scheme(&peer.base, scheme))
     }
 }
 

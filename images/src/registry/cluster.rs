@@ -31,8 +31,11 @@ pub(super) fn hosts(
     limits: &Limits,
 ) -> Result<Vec<RegistryHost>, RegistryError> {
     let registry = || CLUSTER_REGISTRY.to_owned();
-    let addresses = servers.map(ClusterServers::addresses).unwrap_or_default();
-    let servers = servers.filter(|_| !addresses.is_empty()).ok_or(RegistryError::NoCluster)?;
+    let servers = servers.ok_or(RegistryError::NoCluster)?;
+    let addresses = servers.addresses();
+    if addresses.is_empty() {
+        return Err(RegistryError::NoCluster);
+    }
     let tls = servers.tls().map_err(|error| RegistryError::Certificate {
         registry: registry(),
         path: "this host's certificate".into(),

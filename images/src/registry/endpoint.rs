@@ -109,9 +109,10 @@ impl Endpoint {
     ) -> Result<(HttpRequest, Response), RegistryError> {
         let accept = path.starts_with("manifests/").then_some(ACCEPT);
         let has_digest = path.starts_with("blobs/sha");
-        let path = match path.starts_with('/') {
-            true => path.to_owned(),
-            false => format!("v2/{}/{path}", self.reference.repository),
+        let path = if path.starts_with('/') {
+            path.to_owned()
+        } else {
+            format!("v2/{}/{path}", self.reference.repository)
         };
         let authorization = self.tokens.cached_header(&self.reference).await;
         let (from, waiting) = (start.from, start.waiting.clone());
@@ -166,7 +167,7 @@ impl Endpoint {
             if repeated.status().is_success() {
                 return Ok(repeated);
             }
-            challenge = auth::challenge(repeated.headers()).filter(|_| is_own_response(&repeated));
+            challenge = if is_own_response(&repeated) { auth::challenge(repeated.headers()) } else { None };
         }
         let Some(challenge) = challenge else {
             // Without credentials, 403 is final, and the registry's own message says more.

@@ -65,7 +65,7 @@ impl Resolve for GuardedResolver {
             // The operator's own proxy may be at any address; no registry can redirect to it.
             let is_proxy = clients::is_proxy(name.as_str());
             let mut allowed: Vec<SocketAddr> = found.collect();
-            if let Some(fence) = guard.fence.as_ref().filter(|_| !is_proxy) {
+            if !is_proxy && let Some(fence) = &guard.fence {
                 allowed = fence.allowed(name.as_str(), allowed)?;
             }
             allowed.retain(|address| is_proxy || guard.allows(address.ip()));

@@ -54,8 +54,9 @@ impl RegistryHost {
         let host = base.host_str().ok_or_else(refuse)?;
         let (loopback, listed) = (guard::is_loopback_host(host), listed(host));
         let base = if loopback && !listed { with("http")? } else { base };
-        let own = trust.token_services.iter().filter(|(of, _)| of.eq_ignore_ascii_case(registry));
-        let token_services = own.map(|(_, host)| host.to_ascii_lowercase()).collect();
+        let registry_services =
+            trust.token_services.iter().filter(|(of, _)| of.eq_ignore_ascii_case(registry));
+        let token_services = registry_services.map(|(_, host)| host.to_ascii_lowercase()).collect();
         Ok(Self {
             registry: registry.to_owned(),
             base,
@@ -123,15 +124,15 @@ mod tests {
     #[test]
     fn addresses_are_checked_before_connecting() {
         let none = TrustedHosts::default();
-        let own = RegistryHost::new("r.example", &none).unwrap();
+        let remote = RegistryHost::new("r.example", &none).unwrap();
         let plain = RegistryHost::new("127.0.0.1:5000", &none).unwrap();
         let check =
             |host: &RegistryHost, url: &str, digest| host.check(&Url::parse(url).unwrap(), digest).is_ok();
-        assert!(check(&own, "https://cdn.example/x", false));
+        assert!(check(&remote, "https://cdn.example/x", false));
         assert!(check(&plain, "http://127.0.0.1:6000/x", false));
-        assert!(check(&own, "http://cdn.example/x", true), "the digest protects it");
-        assert!(!check(&own, "http://cdn.example/x", false));
-        assert!(!check(&own, "http://r.example/x", true), "the registry itself has TLS");
+        assert!(check(&remote, "http://cdn.example/x", true), "the digest protects it");
+        assert!(!check(&remote, "http://cdn.example/x", false));
+        assert!(!check(&remote, "http://r.example/x", true), "the registry itself has TLS");
         for bad in [
             "https://169.254.169.254/",
             "https://127.0.0.1/",
@@ -142,7 +143,7 @@ mod tests {
             "https://0x7f.1/",
             "http://127.0.0.1/",
         ] {
-            assert!(!check(&own, bad, true), "{bad} was taken");
+            assert!(!check(&remote, bad, true), "{bad} was taken");
         }
         assert!(!check(&plain, "http://169.254.169.254/latest/meta-data", true));
     }

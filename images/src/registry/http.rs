@@ -141,8 +141,8 @@ impl Http {
             if let Some(accept) = request.accept {
                 builder = builder.header(ACCEPT, accept);
             }
-            if let Some(authorization) =
-                request.authorization.as_ref().filter(|_| url.origin() == request.url.origin())
+            if let Some(authorization) = &request.authorization
+                && url.origin() == request.url.origin()
             {
                 builder = builder.header(AUTHORIZATION, authorization);
             }
@@ -177,10 +177,11 @@ impl Http {
             Ok(Err(error)) => Err(RegistryError::Unreachable {
                 registry: peer.registry.clone(),
                 what: request.what.clone(),
-                proxy: error
-                    .url()
-                    .filter(|_| !peer.loopback && peer.cluster_client.is_none())
-                    .and_then(super::clients::proxy_for),
+                proxy: if peer.loopback || peer.cluster_client.is_some() {
+                    None
+                } else {
+                    error.url().and_then(super::clients::proxy_for)
+                },
                 source: Arc::new(error.without_url()),
             }),
             Err(_) => Err(self.stalled(peer, &request.what, 0, 0)),

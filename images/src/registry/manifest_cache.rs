@@ -25,8 +25,9 @@ struct Entry {
 impl ManifestCache {
     /// What a tag or digest referred to last.
     pub(super) fn get(&self, repository: &RegistryRef, target: &str) -> Option<RawDocument> {
-        let mut own = self.0.iter().filter(|entry| entry.repository.same_repository(repository));
-        own.rfind(|entry| entry.target == target || entry.digest == target)
+        let mut entries = self.0.iter().filter(|entry| entry.repository.same_repository(repository));
+        entries
+            .rfind(|entry| entry.target == target || entry.digest == target)
             .map(|entry| entry.document.clone())
     }
 

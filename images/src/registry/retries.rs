@@ -45,12 +45,12 @@ impl Retries {
     /// are left, or the server requests longer pauses than allowed.
     pub(crate) fn pause(&mut self, cost: u32, requested: Option<Duration>) -> Option<Duration> {
         self.left = self.left.checked_sub(cost)?;
-        let own = jitter(self.next);
+        let backoff_pause = jitter(self.next);
         self.next = self.backoff.after(self.next);
-        let Some(pause) = requested else { return Some(own) };
+        let Some(pause) = requested else { return Some(backoff_pause) };
         self.retry_after_budget = self.retry_after_budget.checked_sub(pause)?;
         // Clients that the server postponed must not all return at the same moment.
-        Some(pause + own / 4)
+        Some(pause + backoff_pause / 4)
     }
 
     /// Pauses before the next attempt; `false` if the error is final.

@@ -120,9 +120,9 @@ impl TokenCache {
     }
 
     pub(super) async fn credential(&self, of: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
-        if let Some(own) = self.secret.as_ref().and_then(|secret| secret.stored(of)) {
+        if let Some(credential) = self.secret.as_ref().and_then(|secret| secret.stored(of)) {
             self.secret_used.store(true, Ordering::Relaxed);
-            return Ok(Some(own.clone()));
+            return Ok(Some(credential.clone()));
         }
         // Read again each time: credentials of clouds last for hours, and agents run for months.
         let Some(config) = self.docker_config() else { return Ok(None) };
@@ -134,8 +134,8 @@ impl TokenCache {
     /// Whether the credential was stored together with this token service. So a pull secret can't redirect the
     /// operator's credentials.
     fn allows_token_service(&self, of: &RegistryRef, credential: &Credential, host: &str) -> bool {
-        let of_operator = self.docker_config();
-        [&self.secret, &of_operator]
+        let operator_config = self.docker_config();
+        [&self.secret, &operator_config]
             .into_iter()
             .flatten()
             .any(|config| config.allows_token_service(of, credential, host))
@@ -262,7 +262,9 @@ impl AuthRequest<'_> {
             })?;
         let (registry, host) = (self.peer.registry.clone(), url.host_str().unwrap_or_default().to_owned());
         let is_trusted = is_trusted
-            || credential.as_ref().is_some_and(|own| cache.allows_token_service(self.of, own, &host));
+            || credential
+                .as_ref()
+                .is_some_and(|credential| cache.allows_token_service(self.of, credential, &host));
         let login = if !is_trusted && credential.take().is_some() {
             let hint = format!("without credentials: {}", without_credentials_hint(&registry, &host));
             lock(&cache.without_credentials).insert(registry, host);
@@ -322,14 +324,16 @@ impl AuthRequest<'_> {
         let (mut method, mut form, mut authorization) = (Method::GET, None, None);
         match &credential {
             Some(Credential::IdentityToken(token)) => {
-                let own = [
+                let refresh_fields = [
                     ("grant_type", "refresh_token"),
                     ("client_id", "tepui"),
                     ("refresh_token", token.as_str()),
                 ];
                 method = Method::POST;
                 form = Some(
-                    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs.chain(own)).finish(),
+                    form_urlencoded::Serializer::new(String::new())
+                        .extend_pairs(pairs.chain(refresh_fields))
+                        .finish(),
                 );
             }
             other => {

@@ -72,14 +72,14 @@ impl Verifier {
         if let Some(complete) = self.complete.get() {
             return complete.clone();
         }
-        let of_host = (self.read_host)();
-        let trusted = [&self.more[..], of_host].concat();
+        let host_certificates = (self.read_host)();
+        let trusted = [&self.more[..], host_certificates].concat();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         let usual =
             WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone()).build().ok();
         let store = Arc::new(TrustStore { usual, trusted });
-        if of_host.is_empty() { store } else { self.complete.get_or_init(|| store).clone() }
+        if host_certificates.is_empty() { store } else { self.complete.get_or_init(|| store).clone() }
     }
 }
 

@@ -172,10 +172,10 @@ pub(super) fn copy_directory_metadata(from: impl AsFd, to: impl AsFd) -> Result<
 }
 
 /// Whether two directories have the same owner, mode and attributes.
-pub(super) fn has_same_metadata(one: impl AsFd, other: impl AsFd) -> Result<bool, Errno> {
-    let (a, b) = (rustix::fs::fstat(&one)?, rustix::fs::fstat(&other)?);
+pub(super) fn has_same_metadata(directory: impl AsFd, other: impl AsFd) -> Result<bool, Errno> {
+    let (a, b) = (rustix::fs::fstat(&directory)?, rustix::fs::fstat(&other)?);
     let same = (a.st_mode, a.st_uid, a.st_gid) == (b.st_mode, b.st_uid, b.st_gid);
-    Ok(same && kept_attributes(&one)? == kept_attributes(&other)?)
+    Ok(same && kept_attributes(&directory)? == kept_attributes(&other)?)
 }
 
 fn copy_attributes(from: impl AsFd, to: impl AsFd) -> Result<(), Errno> {

@@ -113,9 +113,9 @@ impl Union {
     }
 
     /// Whether two layers have different owners, modes or attributes for a directory.
-    fn has_other_metadata(&self, path: &[u8], one: usize, other: usize) -> bool {
+    fn has_other_metadata(&self, path: &[u8], layer: usize, other: usize) -> bool {
         let open = |index: usize| open_plain(&self.layers[index].root, path);
-        let same = open(one).and_then(|one| copy::has_same_metadata(&one, &open(other)?));
+        let same = open(layer).and_then(|directory| copy::has_same_metadata(&directory, &open(other)?));
         !same.unwrap_or(false)
     }
 

@@ -53,7 +53,9 @@ pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
     }
     let used: BTreeSet<&Digest> = input.uses.iter().flatten().collect();
     let free = |plan: &mut GcPlan, layer: &Digest| {
-        if let Some(bytes) = input.layers.get(layer).filter(|_| !used.contains(layer)) {
+        if !used.contains(layer)
+            && let Some(bytes) = input.layers.get(layer)
+        {
             plan.layers.insert(layer.clone());
             plan.bytes += bytes;
         }

@@ -61,7 +61,10 @@ fn machine_of(program: &Path) -> Option<Machine> {
 }
 
 fn machine_in(header: &[u8]) -> Option<Machine> {
-    header.get(18..20).filter(|_| header.starts_with(b"\x7fELF"))?.try_into().ok()
+    if !header.starts_with(b"\x7fELF") {
+        return None;
+    }
+    header.get(18..20)?.try_into().ok()
 }
 
 fn emulated() -> impl Iterator<Item = Machine> {

@@ -151,9 +151,9 @@ impl StoreState {
     /// refers to that digest. Records of other repositories are not used: the permission to pull an image there doesn't
     /// apply here.
     pub(super) fn find_image_record(&self, name: &ImageName) -> Result<Option<ImageRecord>, StoreError> {
-        let own = self.read_image_record(&name.to_string())?;
-        let ImageName::Registry(wanted) = name else { return Ok(own) };
-        let (None, Some(digest)) = (&own, &wanted.digest) else { return Ok(own) };
+        let exact = self.read_image_record(&name.to_string())?;
+        let ImageName::Registry(wanted) = name else { return Ok(exact) };
+        let (None, Some(digest)) = (&exact, &wanted.digest) else { return Ok(exact) };
         let same = |record: &ImageRecord| match record.image_name() {
             Some(ImageName::Registry(other)) => {
                 other.same_repository(wanted) && (record.manifest == *digest || record.top == *digest)
@@ -177,10 +177,17 @@ impl StoreState {
 
     /// The stored image to which the registry has last resolved a tag, as far as pulls have recorded that.
     pub(crate) fn last_resolved(&self, wanted: &RegistryRef) -> Option<ImageName> {
-        let tag = wanted.tag.as_ref().filter(|_| wanted.digest.is_none())?;
+        if wanted.digest.is_some() {
+            return None;
+        }
+        let tag = wanted.tag.as_ref()?;
         let with_time = |record: ImageRecord| {
             let ImageName::Registry(name) = record.image_name()? else { return None };
-            let resolved = record.resolutions.iter().find(|one| one.tag == *tag).map(|one| one.resolved_at);
+            let resolved = record
+                .resolutions
+                .iter()
+                .find(|resolution| resolution.tag == *tag)
+                .map(|resolution| resolution.resolved_at);
             let time = if name == *wanted { record.pulled_at } else { resolved? };
             name.same_repository(wanted).then_some((time, ImageName::Registry(name)))
         };

@@ -58,11 +58,13 @@ impl StoreState {
         let is_same_blob = |known: &LayerOrigin| {
             known.origin.registry == wanted.origin.registry && known.blob == wanted.blob
         };
-        Ok(match known.iter().any(|known| known.origin == wanted.origin) {
-            true => LayerAccess::Granted,
-            false if known.iter().any(is_same_blob) => LayerAccess::Confirm,
-            false => LayerAccess::Download,
-        })
+        if known.iter().any(|known| known.origin == wanted.origin) {
+            Ok(LayerAccess::Granted)
+        } else if known.iter().any(is_same_blob) {
+            Ok(LayerAccess::Confirm)
+        } else {
+            Ok(LayerAccess::Download)
+        }
     }
 
     /// Records that a repository has a leased layer. `None` stands for a public one, which makes the layer public.

@@ -116,7 +116,10 @@ impl Partial {
 
     /// The next bytes from earlier downloads; empty at their end.
     pub(crate) fn read(&mut self, limit: usize) -> io::Result<Vec<u8>> {
-        let Some(file) = self.file.as_mut().filter(|_| self.unread > 0) else { return Ok(Vec::new()) };
+        if self.unread == 0 {
+            return Ok(Vec::new());
+        }
+        let Some(file) = &mut self.file else { return Ok(Vec::new()) };
         let mut bytes = vec![0; usize::try_from(self.unread).unwrap_or(limit).min(limit)];
         file.read_exact(&mut bytes)?;
         self.unread -= bytes.len() as u64;

@@ -33,8 +33,9 @@ impl StoreState {
     pub(super) fn remove(&self, name: &ImageName) -> Result<Removed, StoreError> {
         let text = name.to_string();
         let locked = self.root.lock()?;
-        let (own, others): (Vec<_>, Vec<_>) = self.image_records()?.into_iter().partition(|p| p.name == text);
-        let Some(record) = own.first() else { return Err(StoreError::NotFound { name: text }) };
+        let (matching, others): (Vec<_>, Vec<_>) =
+            self.image_records()?.into_iter().partition(|p| p.name == text);
+        let Some(record) = matching.first() else { return Err(StoreError::NotFound { name: text }) };
         let needed = self.needed(&others)?;
         self.check_unused(&text, &(&self.diff_ids(record)? - &needed.layers))?;
         files::remove_file(&self.root.by_name("names", text.as_bytes()))?;
@@ -158,9 +159,9 @@ impl StoreState {
 
     fn remove_link(&self, diff_id: &Digest) -> Result<(), StoreError> {
         let link = self.link_path(diff_id);
-        let own =
+        let is_link_to_layer =
             std::fs::read_link(&link).is_ok_and(|target| target.to_string_lossy().contains(diff_id.hex()));
-        if own {
+        if is_link_to_layer {
             files::remove_file(&link)?;
         }
         Ok(())

@@ -25,9 +25,10 @@ pub(super) fn new_seal(dir: &Path) -> Result<String, Errno> {
 
 /// Whether a layer still has this seal; also returns how many bytes of content that covers.
 pub(super) fn has_seal(dir: &Path, seal: &str) -> Result<(bool, u64), Errno> {
-    let hasher = match seal.starts_with("sha256:") {
-        true => SealHasher::Sha256(Box::new(Hasher::new(Algorithm::Sha256))),
-        false => SealHasher::Blake3(Box::default()),
+    let hasher = if seal.starts_with("sha256:") {
+        SealHasher::Sha256(Box::new(Hasher::new(Algorithm::Sha256)))
+    } else {
+        SealHasher::Blake3(Box::default())
     };
     hash_tree(dir, hasher).map(|(now, bytes)| (now == seal, bytes))
 }

@@ -67,11 +67,9 @@ impl StoreState {
                 let layers = parts.layers.iter();
                 let cached = layers.filter(|it| self.blob_path(&it.diff_id, &it.digest).exists()).count();
                 let is_complete = cached == parts.layers.len();
-                found.extend((cached > 0).then_some(SharedImage {
-                    id,
-                    is_complete,
-                    resolutions: record.resolutions,
-                }));
+                if cached > 0 {
+                    found.push(SharedImage { id, is_complete, resolutions: record.resolutions });
+                }
             }
         }
         for image in &mut found {

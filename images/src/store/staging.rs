@@ -44,10 +44,10 @@ impl StagingArea {
         let name = self.unused_name();
         let dir = self.dir.join(&name);
         let failed = |errno: Errno| StoreError::io("make", &dir, errno);
-        let own = self.handle();
-        let handle = match create_dir(&own, &name) {
+        let session_dir = self.handle();
+        let handle = match create_dir(&session_dir, &name) {
             // The staging area was deleted, for example to free space.
-            Err(Errno::NOENT) => create_dir(&*self.recreate(&own)?, &name),
+            Err(Errno::NOENT) => create_dir(&*self.recreate(&session_dir)?, &name),
             other => other,
         };
         let handle = handle.map_err(failed)?;
@@ -58,11 +58,11 @@ impl StagingArea {
 
     /// Creates an unnamed file, which is deleted when it is closed.
     pub(crate) fn scratch(&self) -> io::Result<File> {
-        let (name, own) = (self.unused_name(), self.handle());
-        let file = match new_file(&own, &name) {
+        let (name, session_dir) = (self.unused_name(), self.handle());
+        let file = match new_file(&session_dir, &name) {
             Err(Errno::NOENT) => {
-                let own = self.recreate(&own).map_err(io::Error::other)?;
-                new_file(&own, &name)
+                let recreated = self.recreate(&session_dir).map_err(io::Error::other)?;
+                new_file(&recreated, &name)
             }
             other => other,
         };

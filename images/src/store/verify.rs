@@ -205,12 +205,13 @@ impl Verifier<'_> {
                     if let Some(record) = user {
                         problem.why += &format!("; in use by {}", record.dir.display());
                     }
-                    match layers::try_lock_unused(&dir)?.filter(|_| user.is_none()) {
-                        Some(_lock) => {
-                            moved.extend(self.store.move_to_staging(&dir)?);
-                            true
-                        }
-                        None => false,
+                    if let Some(_lock) = layers::try_lock_unused(&dir)?
+                        && user.is_none()
+                    {
+                        moved.extend(self.store.move_to_staging(&dir)?);
+                        true
+                    } else {
+                        false
                     }
                 }
             });

@@ -80,8 +80,8 @@ impl Unpacker {
             return Err(UnpackError::refuse(name.path(), "it is a hard link to a directory"));
         }
         let dir = self.dirs.open(name.parent())?;
-        if let Some(own) = stat_entry(&*dir, name.last()).map_err(failed)? {
-            if (own.st_dev, own.st_ino) == (found.st_dev, found.st_ino) {
+        if let Some(existing) = stat_entry(&*dir, name.last()).map_err(failed)? {
+            if (existing.st_dev, existing.st_ino) == (found.st_dev, found.st_ino) {
                 return Ok(true);
             }
             self.remove_existing(&dir, name)?;

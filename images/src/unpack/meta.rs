@@ -41,9 +41,9 @@ pub(crate) fn owner(uid: u32, gid: u32) -> (Option<Uid>, Option<Gid>) {
 /// (`trusted.overlay.*`, `user.overlay.*`) and security modules. Empty capabilities occur in real layers and are
 /// ignored.
 fn is_kept(key: &[u8], value: &[u8]) -> bool {
-    let own = key.starts_with(b"user.") && key.len() > 5 && !key.starts_with(b"user.overlay.");
+    let is_user_attribute = key.starts_with(b"user.") && key.len() > 5 && !key.starts_with(b"user.overlay.");
     let valid = !key.contains(&0);
-    valid && (own || (key == b"security.capability" && !value.is_empty()))
+    valid && (is_user_attribute || (key == b"security.capability" && !value.is_empty()))
 }
 
 /// The attributes of a file that a layer may set, sorted by name.

@@ -99,8 +99,10 @@ fn number(value: &[u8], key: &str) -> Result<Option<u64>, UnpackError> {
 }
 
 pub(super) fn digits(text: &[u8]) -> Option<u64> {
-    let all = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(text).ok().filter(|_| all)?.parse().ok()
+    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// `[-]seconds[.fraction]`

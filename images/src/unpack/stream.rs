@@ -307,11 +307,10 @@ pub(super) fn number(raw: &[u8]) -> Result<u64, UnpackError> {
         let (high, low) = raw.split_at(raw.len().saturating_sub(8));
         let positive = high.iter().enumerate().all(|(i, b)| *b == if i == 0 { 0x80 } else { 0 });
         let value = low.iter().fold(0u64, |n, b| n << 8 | u64::from(*b));
-        return match high.is_empty() {
-            true if raw[0] == 0x80 => Ok(value & !(0x80 << 56)),
-            false if positive => Ok(value),
-            _ => Err(bad()),
-        };
+        if high.is_empty() {
+            return if raw[0] == 0x80 { Ok(value & !(0x80 << 56)) } else { Err(bad()) };
+        }
+        return if positive { Ok(value) } else { Err(bad()) };
     }
     let blank = |b: &u8| matches!(b, 0 | b' ');
     let start = raw.iter().position(|b| !blank(b)).unwrap_or(raw.len());

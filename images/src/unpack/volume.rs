@@ -117,7 +117,10 @@ impl<R: BufRead> Read for PaddedGzip<R> {
                 return Ok(length);
             }
             let has_more = skip_zeros(member.get_mut())?;
-            self.0 = self.0.take().filter(|_| has_more).map(|done| GzDecoder::new(done.into_inner()));
+            self.0 = match self.0.take() {
+                Some(done) if has_more => Some(GzDecoder::new(done.into_inner())),
+                _ => None,
+            };
         }
         Ok(0)
     }

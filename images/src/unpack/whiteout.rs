@@ -154,11 +154,11 @@ impl Unpacker {
                 Ok(true)
             }
             Some(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
-                let own = crate::tree::open_dir(&*dir, last).map_err(failed)?;
-                set_opaque(&own).map_err(failed)?;
+                let subdirectory = crate::tree::open_dir(&*dir, last).map_err(failed)?;
+                set_opaque(&subdirectory).map_err(failed)?;
                 // The directory was deleted and created again: neither the content nor the attributes of the old one
                 // are visible.
-                self.dirs.mark_entry(&own).map_err(failed)?;
+                self.dirs.mark_entry(&subdirectory).map_err(failed)?;
                 Ok(false)
             }
             Some(_) => Ok(false),

@@ -231,10 +231,10 @@ impl Member {
         if !content.fill_buf().map_err(UnpackError::Read)?.is_empty() {
             return Err(UnpackError::refuse(&path, "it is longer than the archive says"));
         }
-        match u64::from(content.get_ref().crc().sum()) == crc {
-            true => Ok(()),
-            false => Err(UnpackError::refuse(&path, "its checksum is wrong")),
+        if u64::from(content.get_ref().crc().sum()) != crc {
+            return Err(UnpackError::refuse(&path, "its checksum is wrong"));
         }
+        Ok(())
     }
 
     /// The compressed content after the member's own header.
@@ -293,8 +293,9 @@ fn extra_field(mut extra: &[u8], wanted: u64) -> Option<&[u8]> {
 /// The modification time from the extra field, in seconds since 1970.
 fn extended_mtime(extra: &[u8]) -> Option<i64> {
     let stamp = extra_field(extra, 0x5455)?;
-    let seconds = number::<4>(stamp, 1).filter(|_| stamp[0] & 1 != 0)?;
-    Some(seconds.try_into().unwrap_or_default())
+    let seconds = number::<4>(stamp, 1)?;
+    let has_mtime = stamp[0] & 1 != 0;
+    has_mtime.then(|| seconds.try_into().unwrap_or_default())
 }
 
 /// The modification time from DOS date and time, which have no time zone.

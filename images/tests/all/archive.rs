@@ -87,7 +87,7 @@ async fn archives_from_older_versions_and_other_tools_are_read() {
     // Before Docker 25: a directory for each layer, shared layers as links.
     let (base, top) = (tar(&[file("a", "base")]), tar(&[file("b", "top")]));
     let ids = [sha256(&base), sha256(&top)];
-    let (both, one) = (config(&ids), config(&ids[..1]));
+    let (both, base_only) = (config(&ids), config(&ids[..1]));
     let old = write(
         "old.tar",
         &[
@@ -99,7 +99,7 @@ async fn archives_from_older_versions_and_other_tools_are_read() {
             member("33cc/layer.tar", top.clone()),
             hardlink("44dd/layer.tar", "11aa/layer.tar"),
             member("both.json", both.clone()),
-            member("one.json", one.clone()),
+            member("one.json", base_only.clone()),
             member(
                 "manifest.json",
                 listing(&[
@@ -213,7 +213,8 @@ async fn corrupt_or_escaping_archives_are_rejected() {
     let place = tempfile::tempdir().unwrap();
     let layer = tar(&[file("f", "x")]);
     let good = config(&[sha256(&layer)]);
-    let one = |config: &str, layer: &str| member("manifest.json", listing(&[(config, &["a:1"], &[layer])]));
+    let manifest_with =
+        |config: &str, layer: &str| member("manifest.json", listing(&[(config, &["a:1"], &[layer])]));
     let parts = || vec![member("c.json", good.clone()), member("l.tar", layer.clone())];
     let with = |more: Vec<Member>| tar(&[parts(), more].concat());
     let secret = place.path().join("secret");
@@ -224,34 +225,50 @@ async fn corrupt_or_escaping_archives_are_rejected() {
         ("no tar", b"hello".repeat(300), "malformed"),
         (
             "cut short and packed",
-            gzip(&with(vec![one("c.json", "l.tar")]))[..200].to_vec(),
+            gzip(&with(vec![manifest_with("c.json", "l.tar")]))[..200].to_vec(),
             "cannot decompress",
         ),
         ("no listing", with(vec![]), "neither manifest.json nor"),
         ("a listing that is no JSON", with(vec![member("manifest.json", "[")]), "is malformed"),
         ("an empty listing", with(vec![member("manifest.json", "[]")]), "lists no image"),
-        ("no configuration", with(vec![one("none.json", "l.tar")]), "configuration is missing"),
-        ("no layer", with(vec![one("c.json", "none.tar")]), "layer 0 is missing"),
-        ("a configuration outside", with(vec![one("../c.json", "l.tar")]), "configuration is missing"),
-        ("a layer outside", with(vec![one("c.json", secret.to_str().unwrap())]), "layer 0 is missing"),
+        ("no configuration", with(vec![manifest_with("none.json", "l.tar")]), "configuration is missing"),
+        ("no layer", with(vec![manifest_with("c.json", "none.tar")]), "layer 0 is missing"),
+        (
+            "a configuration outside",
+            with(vec![manifest_with("../c.json", "l.tar")]),
+            "configuration is missing",
+        ),
+        (
+            "a layer outside",
+            with(vec![manifest_with("c.json", secret.to_str().unwrap())]),
+            "layer 0 is missing",
+        ),
         (
             "a link to outside",
-            with(vec![symlink("s.tar", secret.to_str().unwrap()), one("c.json", "s.tar")]),
+            with(vec![symlink("s.tar", secret.to_str().unwrap()), manifest_with("c.json", "s.tar")]),
             "layer 0 is missing",
         ),
         (
             "a link that climbs",
-            with(vec![symlink("s.tar", "../../x"), one("c.json", "s.tar")]),
+            with(vec![symlink("s.tar", "../../x"), manifest_with("c.json", "s.tar")]),
             "points outside",
         ),
         (
             "a link to itself",
-            with(vec![symlink("s.tar", "s.tar"), one("c.json", "s.tar")]),
+            with(vec![symlink("s.tar", "s.tar"), manifest_with("c.json", "s.tar")]),
             "layer 0 is missing",
         ),
-        ("a climbing name", with(vec![member("../x", ""), one("c.json", "l.tar")]), "escapes the root"),
-        ("one name twice", with(vec![member("l.tar", "x"), one("c.json", "l.tar")]), "occurs twice"),
-        ("a sparse file", with(vec![sparse, one("c.json", "l.tar")]), "sparse"),
+        (
+            "a climbing name",
+            with(vec![member("../x", ""), manifest_with("c.json", "l.tar")]),
+            "escapes the root",
+        ),
+        (
+            "one name twice",
+            with(vec![member("l.tar", "x"), manifest_with("c.json", "l.tar")]),
+            "occurs twice",
+        ),
+        ("a sparse file", with(vec![sparse, manifest_with("c.json", "l.tar")]), "sparse"),
         (
             "more layers than the configuration has",
             with(vec![member("manifest.json", listing(&[("c.json", &[], &["l.tar", "l.tar"])]))]),
@@ -259,12 +276,12 @@ async fn corrupt_or_escaping_archives_are_rejected() {
         ),
         (
             "another layer than the configuration names",
-            with(vec![member("m.tar", tar(&[file("f", "y")])), one("c.json", "m.tar")]),
+            with(vec![member("m.tar", tar(&[file("f", "y")])), manifest_with("c.json", "m.tar")]),
             "its content has digest",
         ),
         (
             "a configuration that is none",
-            with(vec![member("d.json", "{}"), one("d.json", "l.tar")]),
+            with(vec![member("d.json", "{}"), manifest_with("d.json", "l.tar")]),
             "malformed",
         ),
         ("cut in the middle of a layer", with(vec![])[..1800].to_vec(), "ends inside"),

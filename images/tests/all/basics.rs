@@ -101,9 +101,9 @@ async fn images_are_pulled_with_every_compression_format() {
 async fn docker_manifests_and_indexes_resolve_to_the_same_image() {
     testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
-    let own = build(&[(tar(&[file("who", "ours")]), Compression::Gzip)]);
+    let native = build(&[(tar(&[file("who", "ours")]), Compression::Gzip)]);
     let layout = tempfile::tempdir().unwrap();
-    Blobs::of(&own).write(layout.path(), "t", OCI_MANIFEST, &own.manifest);
+    Blobs::of(&native).write(layout.path(), "t", OCI_MANIFEST, &native.manifest);
     registry.push_layout(layout.path(), "t", "app:docker", &["--format", "v2s2"]);
 
     let mut foreign = build(&[(tar(&[file("who", "theirs")]), Compression::Gzip)]);
@@ -121,9 +121,9 @@ async fn docker_manifests_and_indexes_resolve_to_the_same_image() {
     let index = format!(
         r#"{{"schemaVersion":2,"mediaType":"{OCI_INDEX}","manifests":[{},{}]}}"#,
         entry(&foreign, "s390x"),
-        entry(&own, architecture())
+        entry(&native, architecture())
     );
-    let mut blobs = Blobs::of(&own);
+    let mut blobs = Blobs::of(&native);
     blobs.add(&foreign);
     blobs.put(index.as_bytes());
     let layout = tempfile::tempdir().unwrap();
@@ -136,12 +136,12 @@ async fn docker_manifests_and_indexes_resolve_to_the_same_image() {
     let manifest = place.path().join("manifests/sha256").join(docker.manifest_digest.hex());
     assert!(fs::read_to_string(manifest).unwrap().contains(DOCKER_MANIFEST));
     let through_index = pull(&store, &registry.image("app:index")).await.unwrap();
-    assert_eq!(through_index.manifest_digest, own.digest());
+    assert_eq!(through_index.manifest_digest, native.digest());
     assert_eq!(through_index.layers[0].diff_id, docker.layers[0].diff_id);
     // An index is also found again by its own digest.
     let by_digest = registry.image(&format!("app@{}", crate::kit::layout::sha256(index.as_bytes())));
     let before = registry.requests("/v2/app/");
-    assert_eq!(pull(&store, &by_digest).await.unwrap().manifest_digest, own.digest());
+    assert_eq!(pull(&store, &by_digest).await.unwrap().manifest_digest, native.digest());
     assert_eq!(registry.requests("/v2/app/"), before);
 
     // An image without an index is accepted for any processor: many name that of the machine that built them.
@@ -186,19 +186,19 @@ async fn concurrent_pulls_are_deduplicated() {
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let content = crate::kit::tars::Member { data: noise(4 << 20, 3), ..file("big", "") };
     let shared = tar(&[content]);
-    let own = |text: &str| tar(&[file("own", text)]);
-    let a = build(&[(shared.clone(), Compression::Gzip), (own("a"), Compression::Gzip)]);
-    let b = build(&[(shared, Compression::Gzip), (own("b"), Compression::Gzip)]);
+    let top_layer = |text: &str| tar(&[file("own", text)]);
+    let a = build(&[(shared.clone(), Compression::Gzip), (top_layer("a"), Compression::Gzip)]);
+    let b = build(&[(shared, Compression::Gzip), (top_layer("b"), Compression::Gzip)]);
     registry.push(&a, "app:a");
     registry.push(&b, "app:b");
     let store = open(place.path()).await;
     let events = Arc::new(Events::default());
-    let one = |tag: &str| {
+    let pull_tag = |tag: &str| {
         let (store, events) = (store.clone(), events.clone());
         let name = store.name(&registry.image(tag)).unwrap();
         async move { store.pull(&name, PullOptions::default(), events).await.unwrap() }
     };
-    let pulls = (0..8).map(|n| one(if n % 2 == 0 { "app:a" } else { "app:b" }));
+    let pulls = (0..8).map(|n| pull_tag(if n % 2 == 0 { "app:a" } else { "app:b" }));
     let images = futures_util::future::join_all(pulls).await;
     assert_eq!(images[0].manifest_digest, a.digest());
     assert_eq!(images[1].manifest_digest, b.digest());

@@ -125,14 +125,14 @@ async fn failures_are_reported_and_transient_ones_retried() {
 async fn credentials_are_sent_only_to_their_server() {
     let other = Server::start(|_| Response::new(200, "content"));
     let target = format!("http://{}/f", other.address);
-    let own = Server::start(move |request| match request.path.as_str() {
+    let origin = Server::start(move |request| match request.path.as_str() {
         "/f" => Response::redirect("/g"),
         _ => Response::redirect(target.clone()),
     });
-    let (outcome, _) = download(&format!("http://user:secret@{}/f", own.address), 100).await;
+    let (outcome, _) = download(&format!("http://user:secret@{}/f", origin.address), 100).await;
     assert_eq!(outcome.unwrap(), b"content");
     let logins = |server: &Server| -> Vec<bool> {
         server.requests().iter().map(|request| request.authorization.is_some()).collect()
     };
-    assert_eq!((logins(&own), logins(&other)), (vec![true, true], vec![false]));
+    assert_eq!((logins(&origin), logins(&other)), (vec![true, true], vec![false]));
 }

@@ -79,8 +79,8 @@ fn extracted_files_belong_to_the_caller_and_lose_privileges() {
         let before = fs::metadata(place.path()).unwrap().mode();
         unpack(&archive, place.path()).unwrap();
         let found = fs::metadata(place.path().join("closed/tool")).unwrap();
-        let own = rustix::process::geteuid().as_raw();
-        assert_eq!((found.permissions().mode() & 0o7777, found.uid()), (0o755, own));
+        let current_uid = rustix::process::geteuid().as_raw();
+        assert_eq!((found.permissions().mode() & 0o7777, found.uid()), (0o755, current_uid));
         let mode = fs::metadata(place.path().join("closed")).unwrap().permissions().mode();
         assert_eq!(mode & 0o7777, 0o700);
         assert_eq!(fs::read_link(place.path().join("link")).unwrap(), Path::new("/usr/share/java"));

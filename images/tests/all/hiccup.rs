@@ -25,8 +25,8 @@ const TEMPORARY_FAULTS: [(&str, TemporaryFault); 3] = [
 /// A registry whose first response to a request selected by `is_faulty` is faulty. It requires tokens and also issues
 /// them.
 fn faulty_server(is_faulty: RequestFilter, fault: TemporaryFault) -> Server {
-    let (image, own) = (tiny_image("x"), Arc::new(OnceLock::<String>::new()));
-    let (address, count) = (own.clone(), AtomicUsize::new(0));
+    let (image, server_address) = (tiny_image("x"), Arc::new(OnceLock::<String>::new()));
+    let (address, count) = (server_address.clone(), AtomicUsize::new(0));
     let server = Server::start(move |request| {
         let response = if request.path.starts_with("/token") {
             Response::new(200, r#"{"token":"t0ken"}"#)
@@ -42,7 +42,7 @@ fn faulty_server(is_faulty: RequestFilter, fault: TemporaryFault) -> Server {
             response
         }
     });
-    own.set(server.address.clone()).unwrap();
+    server_address.set(server.address.clone()).unwrap();
     server
 }
 
@@ -164,9 +164,10 @@ async fn truncated_body_without_content_length_is_resumed() {
     let is_healed = healed.clone();
     let server = serve_changed(&image, move |request, response| {
         let limit = if is_healed.load(Ordering::Relaxed) == 0 { 50_000 } else { usize::MAX };
-        match request.range.is_some() && limit == 50_000 {
-            true => ranged(request, response, 0),
-            false => ranged(request, response, limit),
+        if request.range.is_some() && limit == 50_000 {
+            ranged(request, response, 0)
+        } else {
+            ranged(request, response, limit)
         }
     });
     let place = tempfile::tempdir().unwrap();

@@ -153,11 +153,12 @@ async fn digest_and_size_mismatches_in_image_metadata_are_rejected() {
     let server = Server::start(move |request| {
         let response = valid_response(&served, request);
         let lie = format!("sha256:{}", "0".repeat(64));
-        match request.path.contains("/manifests/") {
-            true => Response::new(200, response.body)
+        if request.path.contains("/manifests/") {
+            Response::new(200, response.body)
                 .header("Content-Type", OCI_MANIFEST)
-                .header("Docker-Content-Digest", lie),
-            false => response,
+                .header("Docker-Content-Digest", lie)
+        } else {
+            response
         }
     });
     assert_refused(&server, "but declared sha256:0000").await;
@@ -173,9 +174,12 @@ async fn digest_and_size_mismatches_in_image_metadata_are_rejected() {
     let image = tiny_image("x");
     let wanted = sha256(&image.config).to_string();
     let served = image.clone();
-    let server = Server::start(move |request| match request.path.ends_with(&wanted) {
-        true => Response::new(200, vec![b' '; served.config.len()]),
-        false => valid_response(&served, request),
+    let server = Server::start(move |request| {
+        if request.path.ends_with(&wanted) {
+            Response::new(200, vec![b' '; served.config.len()])
+        } else {
+            valid_response(&served, request)
+        }
     });
     assert_refused(&server, "its configuration has digest").await;
 }
@@ -259,8 +263,8 @@ async fn decompression_bombs_use_bounded_disk_space() {
     // Layers that are within the limit one by one, but not together.
     let limits = Limits { image_bytes: 3 << 20, ..short_limits() };
     let together = ImageStore::open(StoreConfig { limits, ..config(&place.path().join("2")) }).await.unwrap();
-    let one = |n: usize| (tar(&[zeros((2 << 20) + n)]), Compression::Gzip);
-    let server = serve_changed(&build(&[one(1), one(2)]), |_, a| a);
+    let large_layer = |n: usize| (tar(&[zeros((2 << 20) + n)]), Compression::Gzip);
+    let server = serve_changed(&build(&[large_layer(1), large_layer(2)]), |_, a| a);
     let error = pull_error(&together, &server.image("app")).await;
     assert!(error.contains("together with the image's other layers"), "{error}");
     // A zstd frame that wants two gigabytes of memory.

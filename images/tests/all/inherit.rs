@@ -82,8 +82,8 @@ async fn implicit_directories_inherit_attributes_from_lower_layers() {
         assert!(lines.iter().any(|line| line.starts_with("./home/app#user.colour=")), "{what}: {lines:#?}");
     }
     // An entry in a later layer takes precedence, also one that removes the directory before it is created again.
-    let own = vec![dir("home/app/").mode(0o711).owner(7, 7), file("tmp/x", "")];
-    let fixture = LayeredImage::new(&[base(), own, vec![file("home/app/f", "1")]]).await;
+    let middle = vec![dir("home/app/").mode(0o711).owner(7, 7), file("tmp/x", "")];
+    let fixture = LayeredImage::new(&[base(), middle, vec![file("home/app/f", "1")]]).await;
     assert_eq!(
         select_entries(&fixture.list_files("own").await, &["home/app", "tmp"]),
         ["home/app|d|711|7:7", "tmp|d|1777|0:0"]

@@ -55,10 +55,12 @@ async fn generic_manifest_and_config_media_types_are_accepted() {
         let essence = vague.split(';').next().unwrap();
         let image = relabelled(tiny_image(&number.to_string()), OCI_CONFIG, essence);
         let served = image.clone();
-        let server = Server::start(move |request| match request.path.contains("/manifests/") {
-            true if vague.is_empty() => Response::new(200, served.manifest.clone()),
-            true => Response::new(200, served.manifest.clone()).header("Content-Type", vague),
-            false => valid_response(&served, request),
+        let server = Server::start(move |request| {
+            if !request.path.contains("/manifests/") {
+                return valid_response(&served, request);
+            }
+            let response = Response::new(200, served.manifest.clone());
+            if vague.is_empty() { response } else { response.header("Content-Type", vague) }
         });
         let pulled = pull(&store, &server.image("app")).await;
         let pulled = pulled.unwrap_or_else(|e| panic!("{vague:?}: {}", e.report()));

@@ -70,11 +70,11 @@ async fn each_repository_uses_the_credentials_for_its_path() {
         ("team-a", "QTpwYQ=="),
     ] {
         pull(&store, &server.image(repository)).await.unwrap();
-        let own = format!("/v2/{repository}/manifests/");
+        let manifests_path = format!("/v2/{repository}/manifests/");
         let seen: Vec<String> = server
             .requests()
             .into_iter()
-            .filter(|request| request.path.starts_with(&own))
+            .filter(|request| request.path.starts_with(&manifests_path))
             .filter_map(|request| request.authorization)
             .collect();
         assert_eq!(seen, [format!("Basic {login}")], "{repository}");
@@ -112,8 +112,8 @@ async fn one_token_serves_all_layers_of_a_repository() {
     });
     let image = crate::kit::layout::build(&tars.collect::<Vec<_>>());
     let address = Arc::new(std::sync::OnceLock::<String>::new());
-    let own = address.clone();
-    let server = with_tokens(image, move |_| format!("http://{}/token", own.get().unwrap()), 300);
+    let realm_address = address.clone();
+    let server = with_tokens(image, move |_| format!("http://{}/token", realm_address.get().unwrap()), 300);
     address.set(server.address.clone()).unwrap();
     let place = tempfile::tempdir().unwrap();
     let store = store_with(place.path(), &server.address, AUTH).await;
@@ -141,7 +141,7 @@ async fn rejected_token_is_refreshed_once() {
     testkit::require_root();
     let (image, issued) = (tiny_image("x"), Arc::new(AtomicUsize::new(0)));
     let address = Arc::new(std::sync::OnceLock::<String>::new());
-    let (own, counter) = (address.clone(), issued.clone());
+    let (realm_address, counter) = (address.clone(), issued.clone());
     let server = Server::start(move |request| {
         if request.path.starts_with("/token") {
             return Response::new(
@@ -154,7 +154,7 @@ async fn rejected_token_is_refreshed_once() {
         if request.authorization.as_deref() == Some(good) {
             return valid_response(&image, request);
         }
-        let realm = format!(r#"Bearer realm="http://{}/token""#, own.get().unwrap());
+        let realm = format!(r#"Bearer realm="http://{}/token""#, realm_address.get().unwrap());
         Response::new(401, "").header("WWW-Authenticate", realm)
     });
     address.set(server.address.clone()).unwrap();
@@ -259,7 +259,7 @@ async fn identity_tokens_are_exchanged_and_registry_tokens_sent_verbatim() {
     testkit::require_root();
     let image = tiny_image("x");
     let address = Arc::new(std::sync::OnceLock::<String>::new());
-    let own = address.clone();
+    let realm_address = address.clone();
     let server = Server::start(move |request| {
         if request.path == "/token" {
             let right = request.body.split('&').any(|pair| pair == "refresh_token=id%26entity")
@@ -275,7 +275,8 @@ async fn identity_tokens_are_exchanged_and_registry_tokens_sent_verbatim() {
         match request.authorization.as_deref() {
             Some("Bearer t0ken" | "Bearer re6istry") => valid_response(&image, request),
             _ => {
-                let realm = format!(r#"Bearer realm="http://{}/token",service="s""#, own.get().unwrap());
+                let realm =
+                    format!(r#"Bearer realm="http://{}/token",service="s""#, realm_address.get().unwrap());
                 Response::new(401, "").header("WWW-Authenticate", realm)
             }
         }

@@ -68,9 +68,12 @@ async fn failing_or_corrupt_mirrors_are_skipped() {
         ("breaks off each time", on_layer(Fault::Cut(half))),
         (
             "another manifest",
-            Proxy::start(&origin.address, |request, _| match request.path.contains("/manifests/") {
-                true => Fault::Body(b"{}".to_vec(), "Docker-Content-Digest: sha256:0\r\n"),
-                false => Fault::None,
+            Proxy::start(&origin.address, |request, _| {
+                if request.path.contains("/manifests/") {
+                    Fault::Body(b"{}".to_vec(), "Docker-Content-Digest: sha256:0\r\n")
+                } else {
+                    Fault::None
+                }
             }),
         ),
     ] {

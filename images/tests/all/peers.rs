@@ -69,16 +69,16 @@ fn id(server: &Server, repository: &str, image: &BuiltImage) -> ImageId {
 async fn private_blob_is_not_served_via_another_image_that_lists_it() {
     let image = tiny_image("private");
     let layer = &image.layers[0];
-    let own = image.clone();
+    let served_image = image.clone();
     let server = Server::start(move |request| {
         let is_team = request.path.starts_with("/v2/team/");
         if is_team && request.authorization.is_none() {
             Response::new(401, "").header("WWW-Authenticate", "Basic")
-        } else if !is_team && request.path.ends_with(&sha256(&own.layers[0]).to_string()) {
+        } else if !is_team && request.path.ends_with(&sha256(&served_image.layers[0]).to_string()) {
             // HEAD fails at once, while GET waits for the error's text, which keeps the pull in progress.
             Response { stall_after: Some(0), ..Response::new(400, "no") }
         } else {
-            valid_response(&own, request)
+            valid_response(&served_image, request)
         }
     });
     let place = tempfile::tempdir().unwrap();
@@ -114,8 +114,8 @@ async fn cached_blobs_are_evicted_lru_and_before_images() {
     let mut all = Vec::new();
     for content in ["one", "two"] {
         let image = tiny_image(content);
-        let own = image.clone();
-        let server = Server::start(move |request| valid_response(&own, request));
+        let served = image.clone();
+        let server = Server::start(move |request| valid_response(&served, request));
         pull(&store, &server.image("app")).await.unwrap();
         let layer = place.path().join("layers/sha256").join(image.diff_ids[0].hex());
         let blob =

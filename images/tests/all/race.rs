@@ -123,8 +123,8 @@ async fn symlink_race_during_unpack_cannot_escape_the_store() {
     fs::write(canary.join("b/file"), "alive").unwrap();
     let before = describe(&canary);
     // Two images with two layers in common.
-    let (one, two) = (image(&[1, 2, 3]), image(&[1, 2, 4]));
-    for (name, image) in [("one", &one), ("two", &two)] {
+    let (first_image, second_image) = (image(&[1, 2, 3]), image(&[1, 2, 4]));
+    for (name, image) in [("one", &first_image), ("two", &second_image)] {
         Blobs::of(image).write(&place.path().join(name), "t", OCI_MANIFEST, &image.manifest);
     }
     let name = |name: &str| format!("oci:{}:t", place.path().join(name).display());

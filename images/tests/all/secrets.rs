@@ -122,13 +122,16 @@ async fn pull_credentials_override_the_operators_default() {
 /// for a login. The repository `team/bare` lacks the layer.
 fn server_with_manifests(image: BuiltImage) -> Server {
     let layer = crate::kit::layout::sha256(&image.layers[0]).to_string();
-    Server::start(move |request| match request.path.starts_with("/v2/team/") {
-        true if request.authorization.is_none() => Response::new(401, "").header("WWW-Authenticate", "Basic"),
-        is_team if request.path.ends_with(&layer) && (!is_team || request.path.contains("/bare/")) => {
-            Response::new(404, "")
+    Server::start(move |request| {
+        let is_team = request.path.starts_with("/v2/team/");
+        if is_team && request.authorization.is_none() {
+            return Response::new(401, "").header("WWW-Authenticate", "Basic");
         }
-        false if request.path.starts_with("/v2/manifest-only/blobs/") => Response::new(404, ""),
-        _ => valid_response(&image, request),
+        let lacks_layer = request.path.ends_with(&layer) && (!is_team || request.path.contains("/bare/"));
+        if lacks_layer || request.path.starts_with("/v2/manifest-only/blobs/") {
+            return Response::new(404, "");
+        }
+        valid_response(&image, request)
     })
 }
 
@@ -138,19 +141,19 @@ async fn private_blobs_are_not_shared_across_repositories() {
     testkit::require_root();
     let image = tiny_image("private");
     let place = tempfile::tempdir().unwrap();
-    let own = server_with_manifests(image.clone());
+    let home = server_with_manifests(image.clone());
     let other = server_with_manifests(image.clone());
     let store = open(place.path(), None).await;
-    let copy = own.image("copy:v1");
-    let (owner, merged) = tokio::join!(pull_as(&store, &own, Some(login(&own, A))), pull(&store, &copy));
+    let copy = home.image("copy:v1");
+    let (owner, merged) = tokio::join!(pull_as(&store, &home, Some(login(&home, A))), pull(&store, &copy));
     assert!(merged.is_err());
     owner.unwrap();
     let with_login = async |name: &str| {
-        let options = PullOptions { secret: Some(login(&own, B)), ..PullOptions::default() };
-        store.pull(&store.name(&own.image(name)).unwrap(), options, Arc::new(NoProgress)).await
+        let options = PullOptions { secret: Some(login(&home, B)), ..PullOptions::default() };
+        store.pull(&store.name(&home.image(name)).unwrap(), options, Arc::new(NoProgress)).await
     };
     assert!(with_login("team/bare:v1").await.is_err());
-    for server in [&own, &other] {
+    for server in [&home, &other] {
         let error = pull_error(&store, &server.image("copy:v1")).await;
         assert!(error.contains(&crate::kit::layout::sha256(&image.layers[0]).to_string()), "{error}");
         let error = pull_error(&store, &server.image("manifest-only:v1")).await;

@@ -242,11 +242,15 @@ mod system {
         let replaced: Vec<Member> = (0..100).flat_map(again).collect();
         for (what, members) in [("opaque", opaque), ("mixed", mixed), ("replaced", replaced)] {
             let times = entries / members.len();
-            let one = measure_cpu_time(&members, times, Duration::ZERO);
-            let most = if soak { one.mul_f64(2.3) } else { one * 3 + Duration::from_millis(100) };
-            let two = measure_cpu_time(&members, 2 * times, most);
-            println!("{what}: {one:?} for {entries}, {two:?} for twice as many");
-            assert!(two <= most, "{what}: {one:?} for {entries}, {two:?} for twice as many");
+            let single_time = measure_cpu_time(&members, times, Duration::ZERO);
+            let most =
+                if soak { single_time.mul_f64(2.3) } else { single_time * 3 + Duration::from_millis(100) };
+            let double_time = measure_cpu_time(&members, 2 * times, most);
+            println!("{what}: {single_time:?} for {entries}, {double_time:?} for twice as many");
+            assert!(
+                double_time <= most,
+                "{what}: {single_time:?} for {entries}, {double_time:?} for twice as many"
+            );
         }
     }
 }

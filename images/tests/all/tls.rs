@@ -62,11 +62,11 @@ fn certificates(place: &Path) {
     for (name, address) in [("own", HOST), ("other", "10.99.88.99")] {
         let (key, file) = (path(&format!("{name}.key")), path(&format!("{name}.pem")));
         let names = format!("subjectAltName=IP:{address}");
-        let own = [
+        let self_signed = [
             "req", "-x509", "-days", "2", "-subj", "/CN=own", "-addext", &names, "-keyout", &key, "-out",
             &file,
         ];
-        run("openssl", &[&own[..], &curve].concat());
+        run("openssl", &[&self_signed[..], &curve].concat());
     }
     let all =
         ["ca.pem", "own.pem", "other.pem"].map(|name| std::fs::read_to_string(place.join(name)).unwrap());
@@ -109,11 +109,13 @@ async fn trusted(place: &Path) {
     // A registry on the network must not redirect to plain HTTP nor to this machine.
     let inside = Server::start(|_| Response::new(200, "secret"));
     let to = inside.address.clone();
-    let listed =
-        Server::start_on(&format!("{HOST}:0"), move |request| match request.path.contains("/manifests/") {
-            true => Response::redirect(format!("http://{to}/x")),
-            false => Response::new(404, ""),
-        });
+    let listed = Server::start_on(&format!("{HOST}:0"), move |request| {
+        if request.path.contains("/manifests/") {
+            Response::redirect(format!("http://{to}/x"))
+        } else {
+            Response::new(404, "")
+        }
+    });
     let lists = |address: &str| StoreConfig {
         insecure_registries: vec![address.to_owned()],
         ..config(&place.join("listed"))
@@ -123,7 +125,7 @@ async fn trusted(place: &Path) {
     assert!(error.contains("must not redirect to this machine"), "{error}");
     assert!(inside.requests().is_empty());
     // A certificate in the host's trust store is accepted without an authority, but only for its own name.
-    let own = |name: &str| {
+    let serve_with_certificate = |name: &str| {
         let files = (place.join(format!("{name}.pem")), place.join(format!("{name}.key")));
         Server::start_tls(&format!("{HOST}:0"), (&files.0, &files.1), |request| {
             valid_response(&tiny_image("own"), request)
@@ -131,10 +133,10 @@ async fn trusted(place: &Path) {
     };
     let store = open(&place.join("own-store")).await;
     assert_eq!(
-        pull(&store, &own("own").image("app")).await.unwrap().manifest_digest,
+        pull(&store, &serve_with_certificate("own").image("app")).await.unwrap().manifest_digest,
         tiny_image("own").digest()
     );
-    let error = pull_error(&store, &own("other").image("app")).await;
+    let error = pull_error(&store, &serve_with_certificate("other").image("app")).await;
     assert!(error.contains("certificate"), "{error}");
     // Only blobs may come from a server without TLS, because their digests are known.
     let storage =
@@ -143,9 +145,10 @@ async fn trusted(place: &Path) {
         let to = storage.address.clone();
         let files = (place.join("cert.pem"), place.join("key.pem"));
         let registry = Server::start_tls(&format!("{HOST}:0"), (&files.0, &files.1), move |request| {
-            match request.path.contains(part) {
-                true => Response::redirect(format!("http://{to}{}", request.path)),
-                false => valid_response(&tiny_image("blobs"), request),
+            if request.path.contains(part) {
+                Response::redirect(format!("http://{to}{}", request.path))
+            } else {
+                valid_response(&tiny_image("blobs"), request)
             }
         });
         let store = open(&place.join(part.trim_matches('/'))).await;
@@ -199,9 +202,10 @@ async fn through_proxy(place: &Path) {
     });
     let to = storage.address.clone();
     let registry = Server::start_tls(&format!("{HOST}:0"), files, move |request| {
-        match request.path.contains("/blobs/") {
-            true => Response::redirect(format!("https://{to}{}", request.path)),
-            false => valid_response(&tiny_image("proxied"), request),
+        if request.path.contains("/blobs/") {
+            Response::redirect(format!("https://{to}{}", request.path))
+        } else {
+            valid_response(&tiny_image("proxied"), request)
         }
     });
     let store = open(&place.join("proxied")).await;

@@ -48,10 +48,16 @@ async fn document_with_an_ambiguous_type_is_rejected() {
     for (what, content_type, text) in cases {
         let served = image.clone();
         let (sent, content_type) = (text.clone(), content_type.to_owned());
-        let server = Server::start(move |request| match request.path.ends_with("/manifests/latest") {
-            true if content_type.is_empty() => Response::new(200, sent.clone()),
-            true => Response::new(200, sent.clone()).header("Content-Type", content_type.clone()),
-            false => valid_response(&served, request),
+        let server = Server::start(move |request| {
+            if !request.path.ends_with("/manifests/latest") {
+                return valid_response(&served, request);
+            }
+            let response = Response::new(200, sent.clone());
+            if content_type.is_empty() {
+                response
+            } else {
+                response.header("Content-Type", content_type.clone())
+            }
         });
         let place = tempfile::tempdir().unwrap();
         let store = open(place.path()).await;
@@ -71,9 +77,12 @@ async fn index_entry_must_match_its_manifest() {
         let entry = descriptor(called, &image.manifest).replace('}', &platform);
         let index = format!(r#"{{"schemaVersion":2,"mediaType":"{OCI_INDEX}","manifests":[{entry}]}}"#);
         let served = image.clone();
-        let server = Server::start(move |request| match request.path.ends_with("/manifests/latest") {
-            true => Response::new(200, index.clone()).header("Content-Type", OCI_INDEX),
-            false => valid_response(&served, request),
+        let server = Server::start(move |request| {
+            if request.path.ends_with("/manifests/latest") {
+                Response::new(200, index.clone()).header("Content-Type", OCI_INDEX)
+            } else {
+                valid_response(&served, request)
+            }
         });
         let place = tempfile::tempdir().unwrap();
         let store = open(place.path()).await;

@@ -250,7 +250,7 @@ fn refuse_lookalikes(other_keys: &BTreeMap<String, IgnoredAny>) -> Result<(), Ma
     const KNOWN_KEYS: [&str; 5] = ["schemaVersion", "mediaType", "config", "layers", "manifests"];
     const SCHEMA_1: [&str; 2] = ["fsLayers", "signatures"];
     for key in other_keys.keys() {
-        if KNOWN_KEYS.iter().any(|own| own.eq_ignore_ascii_case(key)) {
+        if KNOWN_KEYS.iter().any(|known| known.eq_ignore_ascii_case(key)) {
             return Err(ambiguous(&format!("it has a key {:?}", short(key))));
         }
         if SCHEMA_1.contains(&key.as_str()) {

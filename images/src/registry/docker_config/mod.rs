@@ -195,8 +195,13 @@ impl DockerConfig {
     /// The helper program for this repository. Docker: a registry's own helper takes precedence over `credsStore`. The
     /// latter knows only hosts, so credentials for the repository's path take precedence over it.
     fn helper_program(&self, of: &RegistryRef) -> Option<&String> {
-        let own = self.helpers.get(&of.registry);
-        own.or_else(|| self.store.as_ref().filter(|_| self.stored_for_path(of).is_none()))
+        if let Some(helper) = self.helpers.get(&of.registry) {
+            return Some(helper);
+        }
+        if self.stored_for_path(of).is_some() {
+            return None;
+        }
+        self.store.as_ref()
     }
 
     /// The credential for the repository, from the helper program or else from the file.
@@ -225,11 +230,11 @@ impl DockerConfig {
             tag: None,
             digest: None,
         };
-        let own = self.auths.iter().filter(|(key, _)| host_of(key) == of.registry);
+        let registry_auths = self.auths.iter().filter(|(key, _)| host_of(key) == of.registry);
         let mut auths: BTreeMap<&String, Value> =
-            own.map(|(key, entry)| (key, entry.credential.to_json())).collect();
-        let of_host = self.credential(&of).await?;
-        auths.extend(of_host.map(|credential| (&of.registry, credential.to_json())));
+            registry_auths.map(|(key, entry)| (key, entry.credential.to_json())).collect();
+        let host_credential = self.credential(&of).await?;
+        auths.extend(host_credential.map(|credential| (&of.registry, credential.to_json())));
         Ok((!auths.is_empty()).then(|| json!({"auths": auths}).to_string()))
     }
 

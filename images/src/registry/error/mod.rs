@@ -253,9 +253,10 @@ fn advice(registry: &str, proxy: Option<&str>, error: &reqwest::Error) -> String
 }
 
 fn untrusted_advice(registry: &str, trusts_any: bool) -> String {
-    let cause = match trusts_any {
-        true => "this host doesn't trust the CA that signed its certificate:",
-        false => "this host trusts no CA at all: install the package ca-certificates; for a private CA,",
+    let cause = if trusts_any {
+        "this host doesn't trust the CA that signed its certificate:"
+    } else {
+        "this host trusts no CA at all: install the package ca-certificates; for a private CA,"
     };
     format!(
         "{cause} put the CA certificate into {CERTS_DIR}/{registry}/ca.crt, or name the file with --registry_ca_file"
@@ -264,7 +265,10 @@ fn untrusted_advice(registry: &str, trusts_any: bool) -> String {
 
 /// The TLS error of a failed connection.
 fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
-    causes(error).filter(|_| error.is_connect()).find_map(|cause| cause.downcast_ref())
+    if !error.is_connect() {
+        return None;
+    }
+    causes(error).find_map(|cause| cause.downcast_ref())
 }
 
 pub(super) fn causes<'a>(

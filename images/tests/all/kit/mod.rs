@@ -138,12 +138,12 @@ fn attributes(dir: &Path, path: &str) -> Vec<String> {
     let length = rustix::fs::llistxattr(&whole, &mut names[..]).unwrap_or(0);
     let names =
         names[..length].split(|b| *b == 0).filter(|n| n.starts_with(b"user.") || n.starts_with(b"security."));
-    let one = |name: &[u8]| {
+    let read_attribute = |name: &[u8]| {
         let mut value = [0u8; 4096];
         let length = rustix::fs::lgetxattr(&whole, name, &mut value[..]).unwrap();
         format!("{path}#{}={:?}", String::from_utf8_lossy(name), &value[..length])
     };
-    names.map(one).collect()
+    names.map(read_attribute).collect()
 }
 
 pub fn shell(script: &str, arguments: &[&Path]) -> String {
@@ -170,14 +170,16 @@ pub fn is_child() -> bool {
 /// A command that runs one test of this binary again, as a child process; the test checks [`is_child`]. If `script` is
 /// given, it runs first, in private mount and network namespaces.
 pub fn rerun_test(test: &str, script: Option<&str>, environment: &[(&str, &str)]) -> Command {
-    let own = std::env::current_exe().unwrap();
+    let test_binary = std::env::current_exe().unwrap();
     let mut command = match script {
         Some(script) => {
             let mut command = Command::new("unshare");
-            command.args(["-m", "-n", "sh", "-ec", &format!("{script}\nexec \"$0\" \"$@\"")]).arg(own);
+            command
+                .args(["-m", "-n", "sh", "-ec", &format!("{script}\nexec \"$0\" \"$@\"")])
+                .arg(test_binary);
             command
         }
-        None => Command::new(own),
+        None => Command::new(test_binary),
     };
     command
         .args([test, "--exact", "--include-ignored", "--nocapture"])

@@ -76,7 +76,7 @@ impl Server {
         handler: impl Fn(&Request) -> Response + Send + Sync + 'static,
     ) -> Self {
         let certificates =
-            CertificateDer::pem_file_iter(certificate).unwrap().map(|one| one.unwrap()).collect();
+            CertificateDer::pem_file_iter(certificate).unwrap().map(|parsed| parsed.unwrap()).collect();
         let key = PrivateKeyDer::from_pem_file(key).unwrap();
         let config =
             ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key).unwrap();
