@@ -1,6 +1,7 @@
 //! Runs every target on its seeds, and for two seconds on random changes of them. `tools/scripts/fuzz.sh` searches with
 //! coverage guidance.
 
+#[allow(unsafe_code, reason = "a global allocator implements an unsafe trait")]
 #[path = "../engine/counting.rs"]
 mod counting;
 
