@@ -181,19 +181,20 @@ impl NetworkManager {
         let overlay = &self.0.overlay;
         let ports = request.ports_by_network(wanted)?;
         let in_overlays: Vec<_> =
-            wanted.iter().filter(|one| !overlay.is_cni_network(&one.network)).cloned().collect();
+            wanted.iter().filter(|interface| !overlay.is_cni_network(&interface.network)).cloned().collect();
         let mut leases = tokio::select! {
             leases = overlay.lease(request.container, &in_overlays) => leases.context(CONNECT)?,
             _ = cancelled => return Err(Error::Cancelled),
         };
-        let interfaces = wanted.iter().zip(interface_names(wanted)).zip(ports).map(|((one, name), ports)| {
-            PlannedInterface {
-                name,
-                ports,
-                lease: leases.remove(&one.network),
-                info: request.network_info(&one.network),
-            }
-        });
+        let interfaces =
+            wanted.iter().zip(interface_names(wanted)).zip(ports).map(|((interface, name), ports)| {
+                PlannedInterface {
+                    name,
+                    ports,
+                    lease: leases.remove(&interface.network),
+                    info: request.network_info(&interface.network),
+                }
+            });
         let plan = Plan {
             container: request.container.clone(),
             interfaces: interfaces.collect(),

@@ -55,7 +55,9 @@ impl NetworkSettings {
     /// are those of all other networks.
     pub fn dns_of(&self, docker: bool, network: &str) -> Option<&Dns> {
         let find = |name: Option<&str>| {
-            self.dns_of_named.iter().find(|one| one.is_docker == docker && one.network.as_deref() == name)
+            self.dns_of_named
+                .iter()
+                .find(|entry| entry.is_docker == docker && entry.network.as_deref() == name)
         };
         find(Some(network)).or_else(|| find(None)).map(|found| &found.dns)
     }

@@ -60,8 +60,8 @@ impl FenceTable {
             }
             return Ok(());
         }
-        let own = serving::address::own_addresses();
-        fence.hosts.retain(|host| !own.contains(host));
+        let local_addresses = serving::address::own_addresses();
+        fence.hosts.retain(|host| !local_addresses.contains(host));
         let update = |filter: Netlink| {
             let is_current = written.as_ref() == Some(&fence) && nftables::has_table(&filter, IPV4, TABLE)?;
             if is_current { Ok(()) } else { write(&filter, &fence) }

@@ -94,7 +94,7 @@ impl NetworkCheck {
     fn inspect_input(&self) -> Vec<Problem> {
         let networks = &*self.manager.0;
         let settings = &networks.config.settings;
-        let Some(own) = networks.config.address else {
+        let Some(local_address) = networks.config.address else {
             let cause = "its address is IPv6, but stacks, overlay networks, VIPs and the protection of internal \
                          ports need IPv4";
             return vec![Problem::warning(
@@ -112,16 +112,16 @@ impl NetworkCheck {
         // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
         let has_others = !vxlan.is_empty() || !servers.is_empty();
         let from_any = has_others.then(|| NeededPorts::vxlan(settings.vxlan_port, None));
-        let mut overlay = firewall::blocked_ports(Some(own), from_any.as_slice());
+        let mut overlay = firewall::blocked_ports(Some(local_address), from_any.as_slice());
         if overlay.is_empty() {
-            overlay = firewall::blocked_ports(Some(own), &vxlan);
+            overlay = firewall::blocked_ports(Some(local_address), &vxlan);
         }
         let tasks = servers.iter().filter_map(|server| {
             let (first, last) = self.task_ports?;
             let effect = "ingress can't reach tasks on the host's network";
             Some(NeededPorts { protocol: Protocol::Tcp, first, last, client: Some(*server), effect })
         });
-        let mut tasks = firewall::blocked_ports(Some(own), &tasks.collect::<Vec<_>>());
+        let mut tasks = firewall::blocked_ports(Some(local_address), &tasks.collect::<Vec<_>>());
         let backends = networks.ports.backends().into_iter().flat_map(|(protocol, port)| {
             let effect = "they can't reach the instance behind it (`tepui ps` shows which)";
             servers.iter().map(move |server| NeededPorts {
@@ -134,14 +134,17 @@ impl NetworkCheck {
         });
         // The command for the whole range opens these, too.
         if tasks.is_empty() {
-            tasks = firewall::denied_ports(own, &backends.collect::<Vec<_>>());
+            tasks = firewall::denied_ports(local_address, &backends.collect::<Vec<_>>());
         }
         let warning = |kind: ProblemKind, found: &Obstacle| {
             Problem::warning(kind, Subject::this_host(), &found.cause, found.remedy())
         };
-        let overlay = overlay.iter().map(|found| match vxlan.is_empty() {
-            true => warning(ProblemKind::FirewallBlocksOverlay, found),
-            false => critical(ProblemKind::FirewallBlocksOverlay, &found.cause, &found.remedy()),
+        let overlay = overlay.iter().map(|found| {
+            if vxlan.is_empty() {
+                warning(ProblemKind::FirewallBlocksOverlay, found)
+            } else {
+                critical(ProblemKind::FirewallBlocksOverlay, &found.cause, &found.remedy())
+            }
         });
         overlay.chain(tasks.iter().map(|found| warning(ProblemKind::FirewallBlocksTasks, found))).collect()
     }

@@ -144,10 +144,10 @@ pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
     for &address in &published.addresses {
         let [ports, selves] = sets(address);
         let mapped = mapped_to(filter, published.table, address)?;
-        let (own, others): (Vec<_>, Vec<_>) =
+        let (withdrawn, others): (Vec<_>, Vec<_>) =
             mapped.into_iter().partition(|port| keys.iter().any(|key| key[..] == port[..]));
-        own.iter().for_each(|port| all.delete_element(ports, port));
-        is_changed |= !own.is_empty();
+        withdrawn.iter().for_each(|port| all.delete_element(ports, port));
+        is_changed |= !withdrawn.is_empty();
         let pair = octets(address).repeat(2);
         let pairs = nftables::elements(filter, INET, published.table, selves)?;
         if others.is_empty() && pairs.iter().any(|(found, _)| *found == pair) {
@@ -175,9 +175,9 @@ fn keep_selves(filter: &Netlink, published: &Published<'_>) -> Result<(), Errno>
 
 /// The ports that are mapped to an address, as keys of their set.
 fn mapped_to(filter: &Netlink, table: &str, address: IpAddr) -> Result<Vec<Vec<u8>>, Errno> {
-    let own = octets(address);
+    let address_bytes = octets(address);
     let mut mapped = nftables::elements(filter, INET, table, sets(address)[0])?;
-    mapped.retain(|(_, receiver)| receiver.starts_with(&own));
+    mapped.retain(|(_, receiver)| receiver.starts_with(&address_bytes));
     Ok(mapped.into_iter().map(|(port, _)| port).collect())
 }
 

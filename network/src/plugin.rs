@@ -31,7 +31,7 @@ pub fn supervise_main() -> ! {
 
 fn run_daemon(settings: Value) -> io::Result<()> {
     match settings.get(resolver::DAEMON) {
-        Some(own) => resolver::run(own.clone()),
+        Some(resolver_settings) => resolver::run(resolver_settings.clone()),
         None => forwarder::run(settings),
     }
 }

@@ -14,16 +14,16 @@ use crate::kernel::routes;
 use crate::nat;
 use crate::vip::table as vip;
 
-/// Removes stale tables, except the agent's `own` one for VIPs, which serves until the master has sent the addresses.
+/// Removes stale tables, except the agent's own `vip_table`, which serves until the master has sent the addresses.
 /// Another agent that is just creating its table restores it.
-pub(crate) fn remove_stale_tables(own: &str) -> Result<(), Error> {
-    match remove(own) {
+pub(crate) fn remove_stale_tables(vip_table: &str) -> Result<(), Error> {
+    match remove(vip_table) {
         Err(errno) if errno == Errno::PERM || lacks_nftables(errno) => Ok(()),
         removed => removed.map_err(Error::of("remove a stale nftables table")),
     }
 }
 
-fn remove(own: &str) -> Result<(), Errno> {
+fn remove(vip_table: &str) -> Result<(), Errno> {
     let filter = Netlink::netfilter()?;
     // Before the routes are read: an agent reserves its range before it creates its table.
     let port_tables = nftables::tables(&filter, INET)?;
@@ -40,7 +40,7 @@ fn remove(own: &str) -> Result<(), Errno> {
     if routes.iter().any(routes::Route::is_for_vips) {
         return Ok(());
     }
-    let mut stale = vip_tables.iter().filter(|name| name.starts_with(vip::TABLES) && **name != own);
+    let mut stale = vip_tables.iter().filter(|name| name.starts_with(vip::TABLES) && **name != vip_table);
     stale.try_for_each(|name| nftables::delete_table(&filter, IPV4, name))
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Forwarding {
     ipv4: Vec<String>,
     ipv6: Vec<String>,
     /// External interfaces on which an operator has enabled IPv4 forwarding.
-    of_operator: Vec<String>,
+    enabled_by_operator: Vec<String>,
     /// Containers can have IPv6.
     pub(super) has_ipv6: bool,
 }
@@ -33,8 +33,8 @@ impl Forwarding {
     /// Determines the forwarding that containers need on this host.
     pub(super) fn needed() -> io::Result<Self> {
         let (ipv6, has_ipv6) = ipv6();
-        let (ipv4, of_operator) = ipv4()?;
-        Ok(Self { ipv4, ipv6, of_operator, has_ipv6 })
+        let (ipv4, enabled_by_operator) = ipv4()?;
+        Ok(Self { ipv4, ipv6, enabled_by_operator, has_ipv6 })
     }
 
     /// Enables forwarding.
@@ -77,7 +77,7 @@ pub(super) fn separate(filter: &Netlink, name: &str, outside: &Forwarding) -> Re
             all.rule(chain, |rule| rule.sent_by(device).end(Verdict::Drop));
         }
     }
-    for device in &outside.of_operator {
+    for device in &outside.enabled_by_operator {
         all.rule("onward4", |rule| rule.sent_by(device).end(Verdict::Drop));
     }
     all.commit(filter)
@@ -129,10 +129,11 @@ fn ipv6() -> (Vec<String>, bool) {
     if read(&format!("{IPV6}/all/forwarding")).is_ok_and(|on| on != "0") {
         return (Vec::new(), !devices.is_empty());
     }
-    let can_be_had = |device: &String| fs::exists(force_forwarding(device)).unwrap_or(false);
-    match !devices.is_empty() && devices.iter().all(can_be_had) {
-        true => (devices, true),
-        false => (Vec::new(), false),
+    let can_force_forwarding = |device: &String| fs::exists(force_forwarding(device)).unwrap_or(false);
+    if !devices.is_empty() && devices.iter().all(can_force_forwarding) {
+        (devices, true)
+    } else {
+        (Vec::new(), false)
     }
 }
 
@@ -185,7 +186,7 @@ mod tests {
             fs::write(forwarding("routed"), "1").unwrap();
             let needed = Forwarding::needed().unwrap();
             assert!(needed.ipv4.contains(&"own".to_owned()), "{needed:?}");
-            assert_eq!(needed.of_operator, ["routed"]);
+            assert_eq!(needed.enabled_by_operator, ["routed"]);
         });
     }
 

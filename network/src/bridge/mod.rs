@@ -152,9 +152,9 @@ impl Bridge {
     /// All mapped ports of the host. Blocks.
     pub(crate) fn mapped_ports(&self) -> Ports {
         let state = self.state.blocking_lock();
-        let own = state.containers.values().flat_map(|member| &member.network.ports);
+        let bridge_ports = state.containers.values().flat_map(|member| &member.network.ports);
         let others = state.published.values().flat_map(|published| &published.ports);
-        own.chain(others).map(|port| (port.protocol, port.host_port)).collect()
+        bridge_ports.chain(others).map(|port| (port.protocol, port.host_port)).collect()
     }
 
     /// The network of a container, if it uses this one.
@@ -186,8 +186,9 @@ impl Bridge {
                 host
             }
         };
-        let own = state.containers.values().map(|member| member.network.published());
-        let ipv6 = host.maintain(own.chain(state.published.values().map(PublishedPorts::published)))?;
+        let bridge_ports = state.containers.values().map(|member| member.network.published());
+        let ipv6 =
+            host.maintain(bridge_ports.chain(state.published.values().map(PublishedPorts::published)))?;
         Ok((host, ipv6))
     }
 
@@ -223,7 +224,9 @@ impl Bridge {
         if let Some(dns) = dns {
             return dns::of_operator(dns);
         }
-        if let Some(gateway) = gateway.filter(|_| !self.config.settings.dns.is_empty()) {
+        if let Some(gateway) = gateway
+            && !self.config.settings.dns.is_empty()
+        {
             return dns::of_gateway(gateway, self.start_forwarder(state, gateway).is_ok());
         }
         let (text, has_server) = dns::of_host();
@@ -239,8 +242,8 @@ impl Bridge {
     /// Content of `/etc/resolv.conf` in another network, by the container's first interface. Blocks.
     pub(crate) fn resolv_conf_for(&self, interface: &Interface, is_docker: bool) -> String {
         let mut state = self.state.blocking_lock();
-        // Through an overlay network containers reach the gateway of this one.
-        let gateway = state.gateway().filter(|_| interface.vni.is_some());
+        // Containers in an overlay network can reach the bridge network's gateway.
+        let gateway = if interface.vni.is_some() { state.gateway() } else { None };
         self.resolv_conf(&mut state, self.config.settings.dns_of(is_docker, &interface.network), gateway)
     }
 
@@ -252,12 +255,15 @@ impl Bridge {
     /// Starts the DNS forwarder for the gateway and redirects queries to it, unless there are no servers to forward to.
     fn start_forwarder(&self, state: &mut State, gateway: Ipv4Addr) -> Result<(), Error> {
         let servers = &self.config.settings.dns.get();
-        let Some(host) = state.host.as_ref().filter(|_| !servers.is_empty()) else { return Ok(()) };
+        if servers.is_empty() {
+            return Ok(());
+        }
+        let Some(host) = &state.host else { return Ok(()) };
         if !state.forwarder.as_mut().is_some_and(|forwarder| forwarder.is_serving(gateway, servers)) {
             let started = DnsForwarder::start(&self.runtime, &self.config, gateway, host.range(), servers);
             let listener = redirect::listener(gateway);
             let what = format!("containers can't resolve names: can't start the DNS forwarder at {listener}");
-            // The former one serves until now, so that a change of the servers leaves no gap.
+            // The old forwarder serves until now, so that a change of the servers leaves no gap.
             state.forwarder.replace(started.context(what)?).into_iter().for_each(DnsForwarder::kill);
         }
         if let Err(errno) = redirect::maintain(gateway) {
@@ -301,10 +307,12 @@ impl Bridge {
     /// processes. Ignores containers without an address. Blocks.
     pub(crate) fn disconnect(&self, container: &ContainerId) -> Result<(), Error> {
         let mut state = self.state.blocking_lock();
-        let own = state.containers.get(container).map(|member| member.network.published());
-        let others = state.published.get(container).map(PublishedPorts::published);
-        for published in own.into_iter().chain(others).filter(|_| state.host.is_some()) {
-            nat::withdraw(&published).map_err(Error::of("unmap the ports of a container"))?;
+        if state.host.is_some() {
+            let bridge_ports = state.containers.get(container).map(|member| member.network.published());
+            let others = state.published.get(container).map(PublishedPorts::published);
+            for published in bridge_ports.into_iter().chain(others) {
+                nat::withdraw(&published).map_err(Error::of("unmap the ports of a container"))?;
+            }
         }
         if state.containers.contains_key(container) {
             self.records.remove(container.as_str())?;
@@ -342,7 +350,9 @@ impl Bridge {
 
     /// Removes everything from the host's network if there are no containers, and announces a change of the gateway.
     fn finish_change(&self, state: &mut State) {
-        if let Some(host) = state.host.as_ref().filter(|_| state.is_unused()) {
+        if let Some(host) = &state.host
+            && state.is_unused()
+        {
             match host.release().and_then(|()| self.records.remove(RANGE_FILE)) {
                 Ok(()) => state.host = None,
                 Err(error) => warn_once(&format!(

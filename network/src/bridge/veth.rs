@@ -43,7 +43,7 @@ pub(crate) struct VethNetwork {
 impl VethNetwork {
     /// All addresses of the container, IPv4 first.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
-        self.pairs().into_iter().map(|(own, _)| own).collect()
+        self.pairs().into_iter().map(|(address, _)| address).collect()
     }
 
     /// The container's addresses, each with the host's address of the same family.
@@ -95,10 +95,10 @@ impl VethNetwork {
         let mut batch = Batch::default();
         // The kernel ignores a description while it creates an interface.
         batch.add(NEW_LINK, 0, &link_header(index, UP), |link| _ = link.text(20, container));
-        for (own, gateway) in self.pairs() {
+        for (address, gateway) in self.pairs() {
             links::add_address(&mut batch, index, gateway);
-            links::add_neighbour(&mut batch, index, own, inside_mac);
-            routes::add(&mut batch, index, Some(own), None);
+            links::add_neighbour(&mut batch, index, address, inside_mac);
+            routes::add(&mut batch, index, Some(address), None);
         }
         host.request(batch)?;
         Ok(())
@@ -110,8 +110,8 @@ impl VethNetwork {
         let index = name_to_index(&socket, INTERFACE)?;
         let mut batch = Batch::default();
         batch.add(NEW_LINK, 0, &link_header(index, UP), |_| ());
-        for (own, gateway) in self.pairs() {
-            links::add_address(&mut batch, index, own);
+        for (address, gateway) in self.pairs() {
+            links::add_address(&mut batch, index, address);
             links::add_neighbour(&mut batch, index, gateway, GATEWAY_MAC);
             routes::add(&mut batch, index, Some(gateway), None);
             routes::add(&mut batch, index, None, Some(gateway));

@@ -51,20 +51,22 @@ impl CniNetworks {
         let Ok(_exclusive) = self.commands.try_write() else { return false };
         let mut attachments = Vec::new();
         for container in self.records.containers() {
-            let own = self.records.read(&container);
+            let recorded = self.records.read(&container);
             // The record is unreadable, and GC would release the addresses of a container that may run.
-            if own.is_empty() {
+            if recorded.is_empty() {
                 return false;
             }
-            attachments.extend(own.into_iter().map(|one| (plugin_id(&container), one.connection)));
+            attachments.extend(
+                recorded.into_iter().map(|attachment| (plugin_id(&container), attachment.connection)),
+            );
         }
         for network in configuration.networks.values() {
             if network.is_gc_disabled || !network.versions.iter().any(|version| version == GC_VERSION) {
                 continue;
             }
-            let own = attachments.iter().filter(|(_, connection)| connection.network == network.name);
+            let in_network = attachments.iter().filter(|(_, connection)| connection.network == network.name);
             let valid =
-                own.map(|(id, connection)| json!({"containerID": id, "ifname": connection.interface}));
+                in_network.map(|(id, connection)| json!({"containerID": id, "ifname": connection.interface}));
             for why in self.collect_in(network, &valid.collect()) {
                 warn_once(&format!("GC of the CNI network '{}' failed: {why}", network.name));
             }

@@ -161,9 +161,9 @@ mod tests {
 
     #[test]
     fn single_plugin_and_plugin_list_configs_are_parsed() {
-        let one = parsed("\u{feff}{\r\n  \"name\": \"web\",\r\n  \"type\": \"bridge\"\r\n}\r\n").unwrap();
-        assert_eq!((one.name.as_str(), one.versions.len()), ("web", 0));
-        assert_eq!(one.plugins, [json!({"name": "web", "type": "bridge"})]);
+        let single = parsed("\u{feff}{\r\n  \"name\": \"web\",\r\n  \"type\": \"bridge\"\r\n}\r\n").unwrap();
+        assert_eq!((single.name.as_str(), single.versions.len()), ("web", 0));
+        assert_eq!(single.plugins, [json!({"name": "web", "type": "bridge"})]);
         let list =
             r#"{"cniVersion": "0.4.0", "name": "web", "plugins": [{"type": "bridge"}, {"type": "portmap"}]}"#;
         let list = parsed(list).unwrap();

@@ -210,8 +210,11 @@ impl CniNetworks {
         let mut failed = lock(&self.failed);
         failed.remove(container);
         if released.is_err() {
-            let namespace = namespace.filter(|_| failed.len() < MAX_FAILED_NAMESPACES);
-            lock(&self.namespaces).extend(namespace.map(|file| (container.clone(), file)));
+            if let Some(file) = namespace
+                && failed.len() < MAX_FAILED_NAMESPACES
+            {
+                lock(&self.namespaces).insert(container.clone(), file);
+            }
             failed.insert(container.clone(), Instant::now());
         }
         released
@@ -244,7 +247,8 @@ impl CniNetworks {
         let call = Call { command: "DEL", container: &id, interface, namespace, deadline };
         // After a failure the address must not be released: rules of the failed plugin would apply to its next owner.
         attachment.requests.iter().rev().try_for_each(|request| {
-            let result = attachment.result.as_ref().filter(|_| plugin::is_deleted_with_result(request));
+            let result =
+                if plugin::is_deleted_with_result(request) { attachment.result.as_ref() } else { None };
             self.plugins.run(call, &with_result(request, result)).map(drop)
         })
     }

@@ -95,7 +95,8 @@ impl Plugins {
             let supported = self.versions(name_of(plugin), deadline)?;
             common.retain(|version| supported.is_empty() || supported.iter().any(|other| other == version));
         }
-        let configured = common.iter().rfind(|version| network.versions.iter().any(|own| own == *version));
+        let configured =
+            common.iter().rfind(|version| network.versions.iter().any(|listed| listed == *version));
         let chosen = configured.or(common.last()).copied().map(str::to_owned);
         let why = "its CNI plugins support no common version of the CNI specification; install plugins of one release";
         chosen.map(Some).ok_or_else(|| why.to_owned())
@@ -133,14 +134,16 @@ impl Plugins {
             fs::metadata(path).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
         };
         let is_name = Path::new(name).file_name().is_some_and(|file| file == name);
-        let mut programs = self.directories.iter().filter(|_| is_name).map(|directory| directory.join(name));
-        programs.find(is_program).ok_or_else(|| {
-            let directories: Vec<String> = self.directories.iter().map(|directory| directory.display().to_string()).collect();
-            format!(
-                "there is no CNI plugin '{name}' in {}; install it, or add its directory to --network_cni_plugins_dir",
-                directories.join(", ")
-            )
-        })
+        let mut candidates = self.directories.iter().map(|directory| directory.join(name));
+        if is_name && let Some(program) = candidates.find(is_program) {
+            return Ok(program);
+        }
+        let directories: Vec<String> =
+            self.directories.iter().map(|directory| directory.display().to_string()).collect();
+        Err(format!(
+            "there is no CNI plugin '{name}' in {}; install it, or add its directory to --network_cni_plugins_dir",
+            directories.join(", ")
+        ))
     }
 
     fn execute(&self, program: &Path, call: Call<'_>, request: &Value) -> Result<Finished, String> {

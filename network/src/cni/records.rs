@@ -68,9 +68,9 @@ impl Records {
         let _change = lock(&self.change);
         let content = serde_json::to_vec(attachments).map_err(|error| error.to_string())?;
         for directory in &self.directories {
-            let own = directory.join(encode(container.as_str()));
-            let changed = if attachments.is_empty() { remove(&own) } else { replace(&own, &content) };
-            changed.map_err(|error| format!("can't change the record {}: {error}", own.display()))?;
+            let path = directory.join(encode(container.as_str()));
+            let changed = if attachments.is_empty() { remove(&path) } else { replace(&path, &content) };
+            changed.map_err(|error| format!("can't change the record {}: {error}", path.display()))?;
             // Fails as long as there are other containers.
             let _ = fs::remove_dir(directory);
         }

@@ -20,9 +20,9 @@ pub(super) struct Assigned {
 /// An address can't be read.
 pub(super) fn read(result: &Value) -> Result<Assigned, String> {
     let all: Vec<&Value> = result["ips"].as_array().into_iter().flatten().collect();
-    let own: Vec<&Value> = all.iter().copied().filter(|entry| !is_of_host(result, entry)).collect();
+    let container_ips: Vec<&Value> = all.iter().copied().filter(|entry| !is_of_host(result, entry)).collect();
     // Some plugins never name a sandbox.
-    let new = if own.is_empty() { all } else { own };
+    let new = if container_ips.is_empty() { all } else { container_ips };
     let mut entries: Vec<(&Value, &Value)> =
         new.into_iter().map(|entry| (&entry["address"], &entry["gateway"])).collect();
     let old = [&result["ip4"], &result["ip6"]].map(|entry| (&entry["ip"], &entry["gateway"]));

@@ -115,7 +115,8 @@ fn a_container_is_connected_and_disconnected() {
     // Changes of the file don't matter for DEL.
     host.config("{}");
     assert_eq!(networks.containers(), [c1()]);
-    let interfaces: Vec<String> = networks.interfaces(&c1()).into_iter().map(|one| one.interface).collect();
+    let interfaces: Vec<String> =
+        networks.interfaces(&c1()).into_iter().map(|connection| connection.interface).collect();
     assert_eq!(interfaces, ["eth0", "eth1"]);
     networks.disconnect(&c1()).unwrap();
 
@@ -254,7 +255,8 @@ fn failed_cni_del_is_retried() {
     assert!(why.contains("'web'") && why.contains("'portmap' failed: busy"), "{why}");
     let expected = ["DEL portmap c1 eth1 open", "DEL bridge c1 eth1 open", "DEL portmap c1 eth0 open"];
     assert_eq!(host.call_names(), expected);
-    let left: Vec<String> = networks.interfaces(&c1()).into_iter().map(|one| one.interface).collect();
+    let left: Vec<String> =
+        networks.interfaces(&c1()).into_iter().map(|connection| connection.interface).collect();
     assert_eq!(left, ["eth0"]);
     networks.clean_up();
     assert_eq!(host.call_names(), ["DEL portmap c1 eth0 open"]);

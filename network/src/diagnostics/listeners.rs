@@ -22,15 +22,17 @@ impl NetworkManager {
     pub async fn check_listeners(&self, target: Target, ports: Vec<u16>) -> Result<ContainerNetwork, Error> {
         let _permit = self.0.diagnoses.acquire().await.expect("the semaphore is never closed");
         let (interfaces, _) = self.interfaces(&target.owner).await;
-        let addresses: Vec<IpAddr> = interfaces.into_iter().flat_map(|one| one.addresses).collect();
+        let addresses: Vec<IpAddr> =
+            interfaces.into_iter().flat_map(|interface| interface.addresses).collect();
         let is_local_agent = target.agent.is_some_and(|agent| agent.ip().is_loopback());
         let check = move |is_of_host: bool| -> Vec<NetworkTest> {
             let listeners = Listeners::read();
             let test = |port: u16| {
                 let mapping = PortMapping { protocol: Protocol::Tcp, host_port: port, container_port: port };
-                let outcome = match is_of_host {
-                    true => listeners.check_on_host(port, is_local_agent),
-                    false => listeners.check(&mapping, &addresses),
+                let outcome = if is_of_host {
+                    listeners.check_on_host(port, is_local_agent)
+                } else {
+                    listeners.check(&mapping, &addresses)
                 };
                 Finding::new("port", format!("{port}/tcp"), outcome).into_answer(&[])
             };
@@ -63,9 +65,12 @@ impl NetworkManager {
     ) -> Result<io::Result<T>, Error> {
         let pid = target.pid;
         let namespace: Option<NetworkNamespace> = self.namespace(&target.owner).await;
-        self.blocking(move |_| match is_on_host_network(pid)? {
-            true => Ok(act(true)),
-            false => namespace.ok_or_else(super::not_running)?.run(|| act(false)),
+        self.blocking(move |_| {
+            if is_on_host_network(pid)? {
+                Ok(act(true))
+            } else {
+                namespace.ok_or_else(super::not_running)?.run(|| act(false))
+            }
         })
         .await
     }

@@ -63,12 +63,12 @@ impl NetworkManager {
         let (interfaces, _) = self.interfaces(&owner).await;
         let namespace = self.namespace(&owner).await;
         let isolation = self.blocking(move |networks| networks.isolation.filter_of(&owner)).await?;
-        let isolation = isolation.filter(|_| !interfaces.is_empty());
+        let isolation = if interfaces.is_empty() { None } else { isolation };
         let mut probes = Vec::new();
         if let Some((policy, _)) = &isolation {
             probes.push(Probe::untested("host", format!("workload policy of {policy}"), ISOLATED));
         } else if !interfaces.is_empty() {
-            probes.extend(probe_gateways(&interfaces, agent.map_or(0, |own| own.port())));
+            probes.extend(probe_gateways(&interfaces, agent.map_or(0, |address| address.port())));
             let gateway = *self.gateway().borrow();
             let master_address =
                 master.as_ref().and_then(|master| master.to_string().parse::<SocketAddr>().ok());
@@ -83,12 +83,11 @@ impl NetworkManager {
             let resolv_conf = resolv_conf.await;
             let listed = server.addresses_in(&hosts.await.unwrap_or_default());
             let gateway = *self.gateway().borrow();
-            let socket = listed
-                .first()
-                .copied()
-                .zip(server.port)
-                .filter(|_| isolation.is_none())
-                .map(SocketAddr::from);
+            let socket = if isolation.is_none() {
+                listed.first().copied().zip(server.port).map(SocketAddr::from)
+            } else {
+                None
+            };
             let closed = self.blocking(move |_| socket.filter(|at| is_closed(*at, gateway))).await?;
             let ranges = self.0.config.settings.ranges.clone();
             probes.push(Probe::new("name", server.to_string(), move || {
@@ -144,14 +143,14 @@ fn probe_gateways(interfaces: &[Interface], port: u16) -> Vec<Probe> {
     interfaces.iter().filter_map(probe).collect()
 }
 
-/// The test of the way to the host.
-fn probe_host(own: Option<SocketAddr>, gateway: Option<Ipv4Addr>) -> Probe {
-    let address = match (own, gateway) {
+/// Probes the connection from the container to its agent's host.
+fn probe_host(agent: Option<SocketAddr>, gateway: Option<Ipv4Addr>) -> Probe {
+    let address = match (agent, gateway) {
         // The host's address in the bridge network, at which the agent listens for executors.
-        (Some(own), Some(gateway)) if own.ip().is_loopback() => {
-            Some(SocketAddr::new(gateway.into(), own.port()))
+        (Some(agent), Some(gateway)) if agent.ip().is_loopback() => {
+            Some(SocketAddr::new(gateway.into(), agent.port()))
         }
-        _ => own.filter(|own| !own.ip().is_loopback()),
+        _ => agent.filter(|agent| !agent.ip().is_loopback()),
     };
     match address {
         Some(address) => Probe::new("host", address.ip().to_string(), move || reach_host(address)),

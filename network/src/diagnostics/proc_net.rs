@@ -43,7 +43,9 @@ impl Listeners {
             .filter(|socket| socket.state == UdpState::Close)
             .map(|socket| (Protocol::Udp, socket.local_address));
         Listeners(
-            tcp.chain(udp).map(|(protocol, own)| (protocol, own.port(), own.ip().to_canonical())).collect(),
+            tcp.chain(udp)
+                .map(|(protocol, local)| (protocol, local.port(), local.ip().to_canonical()))
+                .collect(),
         )
     }
 
@@ -71,7 +73,7 @@ impl Listeners {
             );
         }
         let reached: Vec<IpAddr> =
-            all.into_iter().filter(|one| allows_loopback || !one.is_loopback()).collect();
+            all.into_iter().filter(|address| allows_loopback || !address.is_loopback()).collect();
         self.check(&PortMapping { protocol: Protocol::Tcp, host_port: port, container_port: port }, &reached)
     }
 
@@ -94,12 +96,13 @@ impl Listeners {
         let others = same_protocol.filter(|(.., address)| is_reached(address)).map(|(_, number, _)| number);
         let others: BTreeSet<&u16> = others.collect();
         let others: Vec<String> = others.into_iter().take(MAX_SHOWN).map(ToString::to_string).collect();
-        let remedy = match others.is_empty() {
-            true => "`tepui task logs` shows whether the server in the task has started".to_owned(),
-            false => format!(
+        let remedy = if others.is_empty() {
+            "`tepui task logs` shows whether the server in the task has started".to_owned()
+        } else {
+            format!(
                 "The task listens on {}: publish that port, or let its server use port {wanted}",
                 others.join(", ")
-            ),
+            )
         };
         Outcome::failed(format!("nothing listens on port {wanted} in the container"), remedy)
     }
@@ -139,8 +142,8 @@ mod tests {
         let local = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("[::1]:0").or_else(|_| UdpSocket::bind("127.0.0.1:0")).unwrap();
         let listeners = Listeners::read();
-        let check = |protocol, address: std::net::SocketAddr, own: &[IpAddr]| {
-            listeners.check(&port(protocol, address.port()), own)
+        let check = |protocol, address: std::net::SocketAddr, reached: &[IpAddr]| {
+            listeners.check(&port(protocol, address.port()), reached)
         };
         let works = Outcome::Works(String::new());
         assert_eq!(check(Protocol::Tcp, tcp.local_addr().unwrap(), &[]), works);

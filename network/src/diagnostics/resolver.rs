@@ -94,14 +94,15 @@ impl ResolvConf {
 
     /// The names for which a short name may stand, in the order of their queries.
     fn full_names(&self, name: &str) -> Vec<Name> {
-        let own = format!("{}.", name.trim_end_matches('.'));
-        let searched = self.search.iter().map(|domain| format!("{own}{}.", domain.trim_end_matches('.')));
+        let absolute = format!("{}.", name.trim_end_matches('.'));
+        let searched =
+            self.search.iter().map(|domain| format!("{absolute}{}.", domain.trim_end_matches('.')));
         let names: Vec<String> = if name.ends_with('.') {
-            vec![own]
+            vec![absolute]
         } else if name.matches('.').count() >= self.ndots {
-            [own.clone()].into_iter().chain(searched).collect()
+            [absolute.clone()].into_iter().chain(searched).collect()
         } else {
-            searched.chain([own.clone()]).collect()
+            searched.chain([absolute.clone()]).collect()
         };
         names.iter().filter_map(|name| Name::from_ascii(name).ok()).collect()
     }

@@ -70,7 +70,8 @@ pub(crate) fn name_servers(settings: &NetworkSettings, gateway: Option<Ipv4Addr>
     let listed = text
         .lines()
         .filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok());
-    listed.chain(gateway.filter(|_| !settings.dns.is_empty())).collect()
+    let forwarder = if settings.dns.is_empty() { None } else { gateway };
+    listed.chain(forwarder).collect()
 }
 
 /// The operator's settings. Mesos: `--default_container_dns`.

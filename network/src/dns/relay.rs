@@ -67,12 +67,12 @@ impl Relay {
             queries: Arc::default(),
             connections: Arc::default(),
         });
-        let own = relay.clone();
-        thread::Builder::new().spawn(move || own.receive_queries())?;
-        let own = relay.clone();
-        thread::Builder::new().spawn(move || own.accept_connections(&tcp))?;
-        let own = relay.clone();
-        thread::Builder::new().spawn(move || own.poll_upstreams())?;
+        let udp_relay = relay.clone();
+        thread::Builder::new().spawn(move || udp_relay.receive_queries())?;
+        let tcp_relay = relay.clone();
+        thread::Builder::new().spawn(move || tcp_relay.accept_connections(&tcp))?;
+        let polling_relay = relay.clone();
+        thread::Builder::new().spawn(move || polling_relay.poll_upstreams())?;
         Ok(relay)
     }
 
@@ -145,12 +145,12 @@ impl Relay {
                 thread::park_timeout(ERROR_PAUSE);
                 continue;
             };
-            let own = self.clone();
+            let relay = self.clone();
             let query = packet[..length].to_vec();
             self.serve(client, &self.queries, MAX_QUERIES, move || {
-                if let Some(answer) = own.resolve(&query, query_server) {
+                if let Some(answer) = relay.resolve(&query, query_server) {
                     // Fails if the client is gone.
-                    let _ = own.udp.send_to(&answer, client);
+                    let _ = relay.udp.send_to(&answer, client);
                 }
             });
         }
@@ -162,9 +162,11 @@ impl Relay {
                 thread::park_timeout(ERROR_PAUSE);
                 continue;
             };
-            let own = self.clone();
+            let relay = self.clone();
             // The client sees the closed connection after any error.
-            self.serve(client, &self.connections, MAX_CONNECTIONS, move || _ = own.relay_connection(&stream));
+            self.serve(client, &self.connections, MAX_CONNECTIONS, move || {
+                let _ = relay.relay_connection(&stream);
+            });
         }
     }
 

@@ -169,9 +169,9 @@ fn obstacles(
             address,
         ) {
             // `ufw allow` appends behind the denial, and `prepend` skips a rule that differs only in its action.
-            (Program::Ufw, Outcome::Denied, None, Some(own)) => {
+            (Program::Ufw, Outcome::Denied, None, Some(local_address)) => {
                 format!(
-                    "ufw prepend allow to {own} port {} proto {}",
+                    "ufw prepend allow to {local_address} port {} proto {}",
                     ports.range(':'),
                     ports.protocol.as_str()
                 )
@@ -188,7 +188,7 @@ fn obstacles(
         );
         let ports = blocked
             .iter()
-            .map(|(one, outcome)| (format!("{}/{}", one.first, one.protocol.as_str()), *outcome))
+            .map(|(ports, outcome)| (format!("{}/{}", ports.first, ports.protocol.as_str()), *outcome))
             .collect();
         Some(Obstacle { cause, ports, command: commands.join("; "), program: chain.program() })
     };

@@ -186,8 +186,10 @@ impl Chain {
                 outcome: Outcome::DeniedByDefault,
             });
         }
-        for decision in all.iter_mut().filter(|_| self.family != INET) {
-            decision.conditions.insert(0, Condition::equal(Field::Family, self.family.into()));
+        if self.family != INET {
+            for decision in &mut all {
+                decision.conditions.insert(0, Condition::equal(Field::Family, self.family.into()));
+            }
         }
         all
     }
@@ -213,8 +215,10 @@ impl Chain {
                 Some(Action::Return) if rule.is_unconditional() => break,
                 Some(Action::Return) => {
                     match &rule.conditions[..] {
-                        [one] if !rule.is_partial => {
-                            reached.conditions.push(Condition { is_negated: !one.is_negated, ..one.clone() });
+                        [condition] if !rule.is_partial => {
+                            reached
+                                .conditions
+                                .push(Condition { is_negated: !condition.is_negated, ..condition.clone() });
                         }
                         _ => reached.is_partial = true,
                     }
@@ -238,18 +242,20 @@ impl Chain {
 
     /// What happens to a packet at best: unknown conditions hold for rules that accept, but not for those that deny.
     pub(super) fn best_outcome(&self, packet: Packet<'_>) -> Outcome {
-        self.first_outcome(|one| one.matches(packet).unwrap_or(one.outcome == Outcome::Accepted))
+        self.first_outcome(|decision| {
+            decision.matches(packet).unwrap_or(decision.outcome == Outcome::Accepted)
+        })
     }
 
     /// What happens to a packet if no unknown condition holds.
     pub(super) fn likely_outcome(&self, packet: Packet<'_>) -> Outcome {
-        self.first_outcome(|one| one.matches(packet) == Some(true))
+        self.first_outcome(|decision| decision.matches(packet) == Some(true))
     }
 
     /// Whether a packet is denied for some value of its unknown fields. Rules that aren't understood don't count.
     pub(super) fn may_deny(&self, packet: Packet<'_>) -> bool {
-        let applies = |one: &Decision| {
-            one.matches(packet).unwrap_or(one.outcome != Outcome::Accepted && !one.is_partial)
+        let applies = |decision: &Decision| {
+            decision.matches(packet).unwrap_or(decision.outcome != Outcome::Accepted && !decision.is_partial)
         };
         self.first_outcome(applies) != Outcome::Accepted
     }

@@ -51,36 +51,37 @@ enum Role {
     Unsupported,
 }
 
-fn role(one: &RawExpression) -> Role {
-    match one.name.as_str() {
+fn role(expression: &RawExpression) -> Role {
+    match expression.name.as_str() {
         "counter" | "log" | "last" => Role::Ignored,
         "objref"
             if matches!(
-                one.number(NFTA_OBJREF_IMM_TYPE),
+                expression.number(NFTA_OBJREF_IMM_TYPE),
                 Some(NFT_OBJECT_COUNTER | NFT_OBJECT_CT_HELPER)
             ) =>
         {
             Role::Ignored
         }
         "reject" => Role::Verdict(RawVerdict::Drop),
-        "immediate" => {
-            one.get(NFTA_IMMEDIATE_DATA).and_then(RawVerdict::read).map_or(Role::Condition, Role::Verdict)
-        }
-        "lookup" if one.number(NFTA_LOOKUP_DREG) == Some(NFT_REG_VERDICT) => Role::VerdictMap,
+        "immediate" => expression
+            .get(NFTA_IMMEDIATE_DATA)
+            .and_then(RawVerdict::read)
+            .map_or(Role::Condition, Role::Verdict),
+        "lookup" if expression.number(NFTA_LOOKUP_DREG) == Some(NFT_REG_VERDICT) => Role::VerdictMap,
         "dynset" => Role::Update,
         // Without a destination register, they set their key.
-        "meta" if one.get(NFTA_META_DREG).is_none() => Role::Update,
-        "ct" if one.get(NFTA_CT_DREG).is_none() => Role::Update,
+        "meta" if expression.get(NFTA_META_DREG).is_none() => Role::Update,
+        "ct" if expression.get(NFTA_CT_DREG).is_none() => Role::Update,
         "bitwise" | "byteorder" | "cmp" | "connlimit" | "ct" | "exthdr" | "fib" | "hash" | "limit"
         | "lookup" | "meta" | "numgen" | "osf" | "payload" | "range" | "xfrm" => Role::Condition,
-        "match" => match one.subject().as_str() {
+        "match" => match expression.subject().as_str() {
             "comment" => Role::Ignored,
             "recent" => Role::Update,
             // They need a local socket.
             "cgroup" | "owner" | "socket" => Role::Unsupported,
             _ => Role::Condition,
         },
-        "target" => match one.subject().as_str() {
+        "target" => match expression.subject().as_str() {
             "REJECT" => Role::Verdict(RawVerdict::Drop),
             "CONNMARK" | "MARK" | "SET" => Role::Update,
             "AUDIT" | "CHECKSUM" | "CONNSECMARK" | "DSCP" | "LOG" | "NFLOG" | "SECMARK" | "TCPMSS"
@@ -184,10 +185,13 @@ impl Copier<'_> {
                 return Ok(None);
             }
         }
-        let protocol = rule.conditions.iter().find(|one| one.field == Field::Protocol && !one.is_negated);
-        let protocol = protocol.and_then(|one| u32::try_from(one.ranges.first()?.0).ok());
+        let protocol = rule
+            .conditions
+            .iter()
+            .find(|condition| condition.field == Field::Protocol && !condition.is_negated);
+        let protocol = protocol.and_then(|condition| u32::try_from(condition.ranges.first()?.0).ok());
         let mut copy = RawRule { protocol, expressions: Vec::new(), verdict: None };
-        for (index, (one, role)) in rule.expressions.iter().zip(roles).enumerate() {
+        for (index, (expression, role)) in rule.expressions.iter().zip(roles).enumerate() {
             self.mirror.affects_all_ports |= role == Role::Update;
             match role {
                 Role::Ignored => {}
@@ -201,10 +205,14 @@ impl Copier<'_> {
                     copy.verdict = Some(self.deny(is_explicit || is_whole && rule.is_explicit(true), true));
                     break;
                 }
-                _ if matches!(one.name.as_str(), "lookup" | "dynset") => {
-                    copy.expressions.push(one.with_set(&self.copy_set(rule, one, is_explicit)?));
+                _ if matches!(expression.name.as_str(), "lookup" | "dynset") => {
+                    copy.expressions.push(expression.with_set(&self.copy_set(
+                        rule,
+                        expression,
+                        is_explicit,
+                    )?));
                 }
-                _ => copy.expressions.push(one.clone()),
+                _ => copy.expressions.push(expression.clone()),
             }
         }
         Ok(Some(copy))

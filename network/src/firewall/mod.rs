@@ -33,9 +33,9 @@ use rule::{Action, Rule};
 /// Whether a packet to one of these ports may meet the conditions.
 pub(crate) fn concerns_any(conditions: &[Condition], ports: &Ports) -> bool {
     ports.iter().any(|&(protocol, port)| {
-        conditions.iter().all(|one| match one.field {
-            Field::Protocol => one.matches(protocol.number().into()),
-            Field::Port => one.matches(port.into()),
+        conditions.iter().all(|condition| match condition.field {
+            Field::Protocol => condition.matches(protocol.number().into()),
+            Field::Port => condition.matches(port.into()),
             _ => true,
         })
     })

@@ -290,12 +290,13 @@ impl Decoder<'_> {
         }
         let is_negated = number(data, NFTA_LOOKUP_FLAGS) == Some(NFT_LOOKUP_F_INV);
         if let Loaded::State(_) = self.loaded {
-            self.can_match &= elements.iter().any(|one| native(&one.key) == Some(CT_STATE_NEW)) != is_negated;
+            self.can_match &=
+                elements.iter().any(|element| native(&element.key) == Some(CT_STATE_NEW)) != is_negated;
             return Some(());
         }
         let field = self.key_field(&elements)?;
-        let members = elements.iter().filter(|one| one.is_member);
-        self.require(field, members.map(|one| range_of(field, one, &elements)).collect(), is_negated);
+        let members = elements.iter().filter(|element| element.is_member);
+        self.require(field, members.map(|element| range_of(field, element, &elements)).collect(), is_negated);
         Some(())
     }
 
@@ -384,9 +385,9 @@ impl Decoder<'_> {
 /// In a set of intervals, each lasts until the next key.
 fn range_of(field: Field, element: &RawElement, sorted: &[RawElement]) -> (u128, u128) {
     let first = field.pad(&element.key, 0);
-    if element.key.is_empty() || sorted.iter().all(|one| one.is_member) {
+    if element.key.is_empty() || sorted.iter().all(|other| other.is_member) {
         return (first, field.pad(&element.key, 0xff));
     }
-    let next = sorted.iter().map(|one| field.pad(&one.key, 0)).find(|bound| *bound > first);
+    let next = sorted.iter().map(|other| field.pad(&other.key, 0)).find(|bound| *bound > first);
     (first, next.map_or(field.pad(&[], 0xff), |end| end - 1))
 }

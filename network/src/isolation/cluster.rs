@@ -50,8 +50,10 @@ impl OpenPort {
     }
 
     /// Whether it is an ingress port of another host, at an address that this host has as well.
-    fn is_shadowed(self, own: &BTreeSet<Ipv4Addr>) -> bool {
-        self.gateway != 0 && own.contains(&self.service.address) && !own.contains(&self.gateway.into())
+    fn is_shadowed(self, local_addresses: &BTreeSet<Ipv4Addr>) -> bool {
+        self.gateway != 0
+            && local_addresses.contains(&self.service.address)
+            && !local_addresses.contains(&self.gateway.into())
     }
 }
 
@@ -102,15 +104,15 @@ impl ClusterAddresses {
         self.ports.retain(|team, _| team == ALL_TEAMS || teams.contains(team));
     }
 
-    /// The rules for the containers of some teams, on a host with the addresses `own`.
+    /// The rules for the containers of some teams, on a host with `local_addresses`.
     pub(super) fn rules(
         &self,
         containers: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-        own: &BTreeSet<Ipv4Addr>,
+        local_addresses: &BTreeSet<Ipv4Addr>,
     ) -> IsolationRules {
         let open = |team: &str| {
             let ports = self.ports.get(team).into_iter().flatten();
-            ports.filter(|port| !port.is_shadowed(own)).map(|port| port.service).collect()
+            ports.filter(|port| !port.is_shadowed(local_addresses)).map(|port| port.service).collect()
         };
         let teams = containers.into_iter().map(|(name, containers)| {
             let team = IsolatedTeam { containers, open: open(&name), reaches_outside: self.has_team(&name) };

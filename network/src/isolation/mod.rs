@@ -222,8 +222,8 @@ impl Isolation {
         if teams.is_empty() {
             return Ok(IsolationRules::default());
         }
-        let own = serving::address::own_addresses();
-        let mut rules = lock(&self.state).cluster.rules(teams, &own);
+        let local_addresses = serving::address::own_addresses();
+        let mut rules = lock(&self.state).cluster.rules(teams, &local_addresses);
         rules.block_own_host()?;
         let settings = &self.config.settings;
         rules.ranges.extend(&settings.ranges);
@@ -272,9 +272,10 @@ impl Isolation {
         }
         let cluster = state.cluster.clone();
         drop(state);
-        match cluster == ClusterAddresses::default() {
-            true => self.records.remove(CLUSTER_FILE)?,
-            false => self.records.write(CLUSTER_FILE, &cluster.snapshot().encode_to_vec())?,
+        if cluster == ClusterAddresses::default() {
+            self.records.remove(CLUSTER_FILE)?;
+        } else {
+            self.records.write(CLUSTER_FILE, &cluster.snapshot().encode_to_vec())?;
         }
         *saved = cluster;
         Ok(())
@@ -289,9 +290,10 @@ impl Isolation {
         let held = state.held.clone();
         drop(state);
         let lines: Vec<&str> = held.iter().map(ContainerId::as_str).collect();
-        match held.is_empty() {
-            true => self.records.remove(HELD_FILE)?,
-            false => self.records.write(HELD_FILE, lines.join("\n").as_bytes())?,
+        if held.is_empty() {
+            self.records.remove(HELD_FILE)?;
+        } else {
+            self.records.write(HELD_FILE, lines.join("\n").as_bytes())?;
         }
         lock(&self.state).saved_held = held;
         Ok(())
@@ -359,7 +361,9 @@ mod tests {
             let mut grants = AccessRecord::default();
             grants.version = version;
             grants.restored_at = restored_at;
-            grants.policies.extend(has_policy.then(|| (Path::of("/bank"), Default::default())));
+            if has_policy {
+                grants.policies.insert(Path::of("/bank"), Default::default());
+            }
             let grants = Arc::new(grants);
             state.observe(&grants);
             state.team_of(&grants, &container).is_some()

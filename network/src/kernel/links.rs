@@ -92,13 +92,13 @@ impl Device {
         let attributes = message.get(16..)?;
         let number = |kind| find(attributes, kind).and_then(native).unwrap_or(0);
         let info = find(attributes, 18).unwrap_or_default();
-        let of_port = find(info, 5).unwrap_or_default();
+        let port_info = find(info, 5).unwrap_or_default();
         Some(Self {
             index: native(&message[4..])?,
             is_up: native(&message[8..])? & UP != 0,
             mtu: number(4),
             bridge: number(10),
-            is_forwarding: find(of_port, 1) == Some(&[FORWARDING][..]),
+            is_forwarding: find(port_info, 1) == Some(&[FORWARDING][..]),
             settings: find(info, 2).unwrap_or_default().to_vec(),
         })
     }
@@ -267,7 +267,7 @@ pub(crate) fn addresses(socket: &Netlink) -> Result<Vec<Address>, Errno> {
 
 /// The index of the interface that has an address.
 pub(crate) fn interface_of(socket: &Netlink, address: Ipv4Addr) -> Result<Option<u32>, Errno> {
-    Ok(addresses(socket)?.iter().find(|one| one.address == address).map(|one| one.index))
+    Ok(addresses(socket)?.iter().find(|assigned| assigned.address == address).map(|assigned| assigned.index))
 }
 
 pub(crate) fn remove_address(batch: &mut Batch, address: Address) {

@@ -162,10 +162,10 @@ impl Netlink {
     }
 
     fn new(protocol: Option<rustix::net::Protocol>) -> Result<Self, Errno> {
-        let own = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
-        connect(&own, &SocketAddrNetlink::new(0, 0))?;
-        set_socket_timeout(&own, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
-        Ok(Self(own))
+        let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
+        connect(&socket, &SocketAddrNetlink::new(0, 0))?;
+        set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
+        Ok(Self(socket))
     }
 
     /// Sends requests, and waits until the last one is done. Returns the body of the first object in the responses, if
@@ -336,9 +336,9 @@ fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
 pub(crate) fn attributes(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16_at(rest, 0)?);
-        let one = (u16_at(rest, 2)? & KIND, rest.get(4..length)?);
+        let attribute = (u16_at(rest, 2)? & KIND, rest.get(4..length)?);
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(one)
+        Some(attribute)
     })
 }
 

@@ -75,9 +75,9 @@ pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
             })
         },
     )?;
-    let of_containers = routes.iter().filter(|route| route.protocol == PROTOCOL && !route.is_for_vips());
-    let of_containers: BTreeSet<u32> = of_containers.filter_map(|route| route.device).collect();
-    routes.retain(|route| route.device.is_none_or(|device| !of_containers.contains(&device)));
+    let container_routes = routes.iter().filter(|route| route.protocol == PROTOCOL && !route.is_for_vips());
+    let container_devices: BTreeSet<u32> = container_routes.filter_map(|route| route.device).collect();
+    routes.retain(|route| route.device.is_none_or(|device| !container_devices.contains(&device)));
     Ok(routes)
 }
 
@@ -179,9 +179,10 @@ pub(crate) fn release(socket: &Netlink, range: Subnet, ipv6: bool) -> Result<(),
 
 fn change(socket: &Netlink, kind: u16, flags: u16, range: Subnet, ipv6: bool) -> Result<(), Errno> {
     let first = range.network();
-    let (family, length, to) = match ipv6 {
-        false => (IPV4, range.prefix(), IpAddr::V4(first)),
-        true => (IPV6, 96 + range.prefix(), IpAddr::V6(in_ipv6(first))),
+    let (family, length, to) = if ipv6 {
+        (IPV6, 96 + range.prefix(), IpAddr::V6(in_ipv6(first)))
+    } else {
+        (IPV4, range.prefix(), IpAddr::V4(first))
     };
     // Universe scope.
     let header = [family, length, 0, 0, MAIN, PROTOCOL, 0, UNREACHABLE, 0, 0, 0, 0];

@@ -87,8 +87,10 @@ impl Overlay {
     /// The namespace and address of the relay for published ports, which is started if necessary. Blocks.
     pub(crate) fn open_relay(&self) -> Result<(NetworkNamespace, Ipv4Addr), Error> {
         let id = runtime_id(RELAY);
-        let running = self.bridge.blocking_get(&container_of(RELAY)).filter(|_| self.runtime.has_keeper(&id));
-        let veth = running.map_or_else(|| self.start_container(RELAY), |running| Ok(running.network))?;
+        let veth = match self.bridge.blocking_get(&container_of(RELAY)) {
+            Some(running) if self.runtime.has_keeper(&id) => running.network,
+            _ => self.start_container(RELAY)?,
+        };
         Ok((self.runtime.network_namespace(&id).context("can't open its namespace")?, veth.address))
     }
 
@@ -189,9 +191,9 @@ impl Overlay {
         let id = runtime_id(network.vni);
         let known = self.bridge.blocking_get(&container_of(network.vni));
         devices.exists = true;
-        let veth = match known.filter(|_| self.runtime.has_keeper(&id)) {
-            Some(running) => running.network,
-            None => {
+        let veth = match known {
+            Some(running) if self.runtime.has_keeper(&id) => running.network,
+            _ => {
                 // An open namespace would keep the devices of a former container.
                 devices.open = None;
                 self.start_container(network.vni)?

@@ -199,22 +199,27 @@ impl Overlay {
             return Err(Error::Unavailable(why.to_owned()));
         }
         let mut changes = self.changes.subscribe();
-        for one in wanted {
-            let chosen = one.address.as_deref().map(str::trim).filter(|address| !address.is_empty());
+        for interface in wanted {
+            let chosen = interface.address.as_deref().map(str::trim).filter(|address| !address.is_empty());
             let chosen = chosen.map(|address| {
                 address.parse().map_err(|_| {
                     Error::Invalid(format!("'{}' is not a valid IPv4 address", address.escape_default()))
                 })
             });
-            lock(&self.addresses).ipam.request(container, &one.network, chosen.transpose()?.or(one.usual));
+            lock(&self.addresses).ipam.request(
+                container,
+                &interface.network,
+                chosen.transpose()?.or(interface.usual),
+            );
         }
         let patience = tokio::time::Instant::now() + USUAL_ADDRESS_TIMEOUT;
         let deadline = patience + LEASE_TIMEOUT.saturating_sub(USUAL_ADDRESS_TIMEOUT);
         loop {
             let is_patient = tokio::time::Instant::now() < patience;
             if !is_patient {
-                let flexible = wanted.iter().filter(|one| one.address.is_none());
-                flexible.for_each(|one| lock(&self.addresses).ipam.waive(container, &one.network));
+                let flexible = wanted.iter().filter(|interface| interface.address.is_none());
+                flexible
+                    .for_each(|interface| lock(&self.addresses).ipam.waive(container, &interface.network));
             }
             let leases = lock(&self.addresses).ipam.assign_addresses(container);
             self.report_needs();
@@ -298,12 +303,13 @@ impl Overlay {
         }
         let last = addresses.last.clone();
         drop(addresses);
-        let saved = match last.networks.is_empty() {
-            false => self.records.write(ASSIGNMENTS, &last.encode_to_vec()),
-            true => self.records.remove(ASSIGNMENTS).map(|()| {
+        let saved = if last.networks.is_empty() {
+            self.records.remove(ASSIGNMENTS).map(|()| {
                 self.connections.remove_empty();
                 self.records.remove_empty();
-            }),
+            })
+        } else {
+            self.records.write(ASSIGNMENTS, &last.encode_to_vec())
         };
         saved.inspect_err(|_| lock(&self.addresses).is_saved = false)
     }

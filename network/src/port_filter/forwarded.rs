@@ -11,7 +11,7 @@ use crate::ports::{PortMapping, Protocol};
 
 /// Rewrites a forward chain for packets that still have the host's port. Denials without a port are left to the chain.
 pub(super) fn before_nat(chain: &[Decision], targets: &[PortMapping]) -> Vec<Decision> {
-    let names_port = |one: &Condition| one.field == Field::Port && !one.is_negated;
+    let names_port = |condition: &Condition| condition.field == Field::Port && !condition.is_negated;
     chain
         .iter()
         .filter(|decision| match decision.outcome {

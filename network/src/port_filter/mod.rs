@@ -129,8 +129,9 @@ impl PortFilter {
     /// The mapped ports behind ingress, VIPs and published ports.
     pub(crate) fn backends(&self) -> Ports {
         let state = lock(&self.state);
-        let of_container = |ports: &ContainerPorts| &(&ports.internal | &ports.unpublished) - &ports.local;
-        state.containers.values().flat_map(of_container).collect()
+        let container_backends =
+            |ports: &ContainerPorts| &(&ports.internal | &ports.unpublished) - &ports.local;
+        state.containers.values().flat_map(container_backends).collect()
     }
 
     pub(crate) fn containers(&self) -> Vec<ContainerId> {

@@ -98,7 +98,7 @@ impl Tables {
             }
             for chain in firewall::forward_decisions(filter)? {
                 let chain = forwarded::before_nat(&chain, targets);
-                if chain.iter().any(|one| one.is_partial && one.outcome == Outcome::Denied) {
+                if chain.iter().any(|decision| decision.is_partial && decision.outcome == Outcome::Denied) {
                     flaws.push("a forward rule denies a container's port under conditions that can't be applied in overlay networks".to_owned());
                 }
                 denials.extend(rules.select(chain));
@@ -156,8 +156,10 @@ impl Tables {
 impl Rules {
     /// The fully understood decisions of a chain, up to its last explicit denial of a mapped port.
     fn select(&self, mut decisions: Vec<Decision>) -> Option<Vec<Decision>> {
-        decisions.retain(|one| !one.is_partial && firewall::concerns_any(&one.conditions, &self.mapped));
-        let last = decisions.iter().rposition(|one| one.outcome == Outcome::Denied)?;
+        decisions.retain(|decision| {
+            !decision.is_partial && firewall::concerns_any(&decision.conditions, &self.mapped)
+        });
+        let last = decisions.iter().rposition(|decision| decision.outcome == Outcome::Denied)?;
         decisions.truncate(last + 1);
         Some(decisions)
     }
@@ -225,7 +227,11 @@ fn copy(all: &mut Transaction<'_>, chain: &str, decision: &Decision) {
         Outcome::Denied => Verdict::Drop,
         Outcome::DeniedByDefault => Verdict::Goto(BY_DEFAULT),
     };
-    let choices = decision.conditions.iter().filter(|one| !one.is_negated).map(|one| one.ranges.len());
+    let choices = decision
+        .conditions
+        .iter()
+        .filter(|condition| !condition.is_negated)
+        .map(|condition| condition.ranges.len());
     for mut combination in 0..choices.fold(1, usize::saturating_mul).min(MAX_COMBINATIONS) {
         all.rule(chain, |rule| {
             for Condition { field, ranges, is_negated } in &decision.conditions {

@@ -70,7 +70,7 @@ impl Request<'_> {
     pub(crate) fn check(&self, is_cni_network: impl Fn(&str) -> bool) -> Result<(), Error> {
         let mode = self.mode();
         let unisolated = match &mode {
-            Mode::Named(wanted) if wanted.iter().any(|one| is_cni_network(&one.network)) => {
+            Mode::Named(wanted) if wanted.iter().any(|interface| is_cni_network(&interface.network)) => {
                 Some("The container joins a CNI network, where it can't be isolated from the cluster")
             }
             Mode::Bridge if self.has_executor => {
@@ -133,7 +133,7 @@ impl Mode {
     /// which networks exist.
     fn check(&self) -> Result<(), String> {
         let Mode::Named(wanted) = self else { return Ok(()) };
-        let names = wanted.iter().map(|one| &one.network);
+        let names = wanted.iter().map(|interface| &interface.network);
         let cni = names.filter(|name| !name.is_empty() && *name != BUILT_IN_NETWORK).cloned().collect();
         let checked = model::networks::check(wanted, &Networks { cni, ..Networks::default() });
         checked.map_err(|why| format!("The task's network request is invalid: {why}"))
@@ -198,8 +198,8 @@ mod tests {
         for wanted in [Mode::Host, Mode::None, Mode::Bridge, named("web")] {
             assert_eq!(wanted.check(), Ok(()));
         }
-        let both = |one: Mode, other: Mode| match (one, other) {
-            (Mode::Named(one), Mode::Named(other)) => Mode::Named([one, other].concat()),
+        let both = |first: Mode, second: Mode| match (first, second) {
+            (Mode::Named(first), Mode::Named(second)) => Mode::Named([first, second].concat()),
             _ => Mode::Host,
         };
         for (wanted, words) in [

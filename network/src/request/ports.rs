@@ -27,19 +27,19 @@ pub(super) fn wanted_ports(
     let same = |pair: &&[PortMapping]| {
         (pair[0].protocol, pair[0].host_port) == (pair[1].protocol, pair[1].host_port)
     };
-    if let Some([one, other]) = ports.windows(2).find(same) {
+    if let Some([first, second]) = ports.windows(2).find(same) {
         return Err(format!(
             "The task maps port {} of its host to two ports of its container, {} and {}",
-            one.host_port, one.container_port, other.container_port
+            first.host_port, first.container_port, second.container_port
         ));
     }
-    let own = resources.ports();
+    let allocated = resources.ports();
     let is_own =
-        |port: &&PortMapping| own.contains(&Ranges::one(port.host_port.into(), port.host_port.into()));
+        |port: &&PortMapping| allocated.contains(&Ranges::one(port.host_port.into(), port.host_port.into()));
     match ports.iter().find(|port| !is_own(port)) {
         None => Ok(ports),
         Some(port) => Err(format!(
-            "The task maps port {} of its host, which is not among its resources: it has the ports {own}",
+            "The task maps port {} of its host, which is not among its resources: it has the ports {allocated}",
             port.host_port
         )),
     }

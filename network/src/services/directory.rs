@@ -82,10 +82,11 @@ fn common_interface<'a>(
 
 /// The address that all instances of a service name, or all that run if there are any.
 fn named_address(member: &Member, instances: &[(&ServiceInstance, Ipv4Addr)]) -> Option<Ipv4Addr> {
-    let has_running = instances.iter().any(|(one, _)| status(one) != EndpointStatus::Down);
-    let deciding = instances.iter().filter(|(one, _)| !has_running || status(one) != EndpointStatus::Down);
-    let mut all =
-        deciding.map(|(one, _)| common_interface(member, one).map_or(0, |common| common.named_address));
+    let has_running = instances.iter().any(|(instance, _)| status(instance) != EndpointStatus::Down);
+    let deciding =
+        instances.iter().filter(|(instance, _)| !has_running || status(instance) != EndpointStatus::Down);
+    let mut all = deciding
+        .map(|(instance, _)| common_interface(member, instance).map_or(0, |common| common.named_address));
     let first = all.next()?;
     (first != 0 && all.all(|other| other == first)).then(|| Ipv4Addr::from_bits(first))
 }
@@ -96,13 +97,15 @@ fn status(instance: &ServiceInstance) -> EndpointStatus {
 
 /// The instances that get new connections: the best-rated ones, even if none is healthy.
 fn serving<'a, T: Copy>(all: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceInstance, T)> {
-    let best = all.iter().map(|(one, _)| status(one)).min().filter(|best| *best != EndpointStatus::Down);
-    all.iter().copied().filter(|(one, _)| Some(status(one)) == best).collect()
+    let best =
+        all.iter().map(|(instance, _)| status(instance)).min().filter(|best| *best != EndpointStatus::Down);
+    all.iter().copied().filter(|(instance, _)| Some(status(instance)) == best).collect()
 }
 
 impl Directory {
     pub(super) fn from_snapshot(snapshot: link::Services) -> Directory {
-        let instances = snapshot.instances.into_iter().map(|one| (one.id.clone(), one)).collect();
+        let instances =
+            snapshot.instances.into_iter().map(|instance| (instance.id.clone(), instance)).collect();
         Directory { instances, ..Directory::default() }
     }
 
@@ -112,8 +115,8 @@ impl Directory {
 
     /// A copy with the instances that have published ports.
     pub(super) fn with_ports(&self) -> Directory {
-        let instances = self.instances().filter(|one| !one.ports.is_empty());
-        let instances = instances.map(|one| (one.id.clone(), one.clone())).collect();
+        let instances = self.instances().filter(|instance| !instance.ports.is_empty());
+        let instances = instances.map(|instance| (instance.id.clone(), instance.clone())).collect();
         Directory { instances, warming: self.warming.clone(), stopped: BTreeMap::new() }
     }
 
@@ -126,17 +129,19 @@ impl Directory {
     pub(super) fn is_held_for(&self, port: TransportAddress, path: &str) -> bool {
         use EndpointStatus::{Draining, Silent, Unreachable};
         let wanted = Publication { port: port.port, address: Some(port.address) };
-        let overlaps = |one: &link::ServicePort| {
-            one.port == u32::from(port.port)
-                && one.udp == (port.protocol == Protocol::Udp)
-                && wanted.overlaps(Publication { address: one.address.map(Ipv4Addr::from_bits), ..wanted })
+        let overlaps = |published: &link::ServicePort| {
+            published.port == u32::from(port.port)
+                && published.udp == (port.protocol == Protocol::Udp)
+                && wanted
+                    .overlaps(Publication { address: published.address.map(Ipv4Addr::from_bits), ..wanted })
         };
         let stack = path.trim_start_matches('/').rsplit_once('/').map(|(stack, _)| stack);
-        let yields = |one: &ServiceInstance| {
-            one.path == path
-                || stack == Some(one.stack.as_str()) && matches!(status(one), Draining | Silent | Unreachable)
+        let yields = |instance: &ServiceInstance| {
+            instance.path == path
+                || stack == Some(instance.stack.as_str())
+                    && matches!(status(instance), Draining | Silent | Unreachable)
         };
-        let mut holders = self.instances().filter(|one| one.ports.iter().any(overlaps)).peekable();
+        let mut holders = self.instances().filter(|instance| instance.ports.iter().any(overlaps)).peekable();
         holders.peek().is_some() && holders.all(yields)
     }
 
@@ -175,12 +180,12 @@ impl Directory {
 
     pub(super) fn backends<T: Copy + Ord>(&self, all: &[(&ServiceInstance, T)]) -> Backends<T> {
         let mut best = serving(all);
-        if best.iter().any(|(one, _)| !self.warming.contains_key(&one.id)) {
-            best.retain(|(one, _)| !self.warming.contains_key(&one.id));
+        if best.iter().any(|(instance, _)| !self.warming.contains_key(&instance.id)) {
+            best.retain(|(instance, _)| !self.warming.contains_key(&instance.id));
         }
-        let reached = all
-            .iter()
-            .filter(|(one, _)| !matches!(status(one), EndpointStatus::Down | EndpointStatus::Unreachable));
+        let reached = all.iter().filter(|(instance, _)| {
+            !matches!(status(instance), EndpointStatus::Down | EndpointStatus::Unreachable)
+        });
         Backends {
             serving: best.iter().map(|(_, receiver)| *receiver).collect(),
             connected: reached.chain(&best).map(|(_, receiver)| *receiver).collect(),
@@ -200,9 +205,10 @@ impl Directory {
                 services.entry((!is_own, instance.path.as_str())).or_default().push((instance, address));
             }
         }
-        let running = services.values().flatten().filter(|(one, _)| status(one) != EndpointStatus::Down);
+        let running =
+            services.values().flatten().filter(|(instance, _)| status(instance) != EndpointStatus::Down);
         let holders: BTreeMap<Ipv4Addr, &str> =
-            running.map(|(one, address)| (*address, one.path.as_str())).collect();
+            running.map(|(instance, address)| (*address, instance.path.as_str())).collect();
         // The own stack comes first, so that no other one can take an address from it.
         let mut taken = BTreeSet::new();
         let visible = services.into_iter().filter_map(|((_, path), instances)| {
@@ -219,14 +225,18 @@ impl Directory {
 
     /// The name of the service that has an address, or whose instance has it.
     pub(super) fn find_name(&self, member: &Member, address: Ipv4Addr) -> Option<String> {
-        let has = |one: &ServiceInstance| {
-            let mut own = one.interfaces.iter().filter(|it| member.networks.contains_key(&it.network));
-            status(one) != EndpointStatus::Down && own.any(|it| it.address == address.to_bits())
+        let has = |instance: &ServiceInstance| {
+            let mut shared = instance
+                .interfaces
+                .iter()
+                .filter(|interface| member.networks.contains_key(&interface.network));
+            status(instance) != EndpointStatus::Down
+                && shared.any(|interface| interface.address == address.to_bits())
         };
         let visible = self.visible_to(member);
         let service = visible.iter().find(|service| {
             [Some(service.address), service.named].contains(&Some(address))
-                || service.instances.iter().any(|(one, _)| has(one))
+                || service.instances.iter().any(|(instance, _)| has(instance))
         })?;
         service.instances.first()?.0.names.first().cloned()
     }
@@ -236,16 +246,22 @@ impl Directory {
         let visible = self.visible_to(member);
         let find = |name: &str, lists_instances: bool| {
             let distance = |service: &Visible<'_>| {
-                let named =
-                    service.instances.iter().filter(|(one, _)| one.names.iter().any(|own| own == name));
-                named.map(|(one, _)| (one.stack != member.stack, status(one) == EndpointStatus::Down)).min()
+                let named = service
+                    .instances
+                    .iter()
+                    .filter(|(instance, _)| instance.names.iter().any(|alias| alias == name));
+                named
+                    .map(|(instance, _)| {
+                        (instance.stack != member.stack, status(instance) == EndpointStatus::Down)
+                    })
+                    .min()
             };
             let nearest = visible.iter().filter_map(distance).min()?;
             let mut addresses = Vec::new();
             for service in visible.iter().filter(|service| distance(service) == Some(nearest)) {
                 let serving = serving(&service.instances);
                 let deciding = if serving.is_empty() { &service.instances } else { &serving };
-                if lists_instances || deciding.iter().any(|(one, _)| one.is_round_robin) {
+                if lists_instances || deciding.iter().any(|(instance, _)| instance.is_round_robin) {
                     addresses.extend(serving.iter().map(|(_, address)| *address));
                 } else {
                     addresses.push(service.named.unwrap_or(service.address));
@@ -322,7 +338,7 @@ mod tests {
         ] {
             directory.apply(message(vec![instance(number, "/shop/web", &["team"], status)]), now);
             let serving = directory.backends(&directory.visible_to(&member())[0].instances).serving;
-            assert_eq!(serving.iter().map(|one| one.octets()[3]).collect::<Vec<_>>(), expected);
+            assert_eq!(serving.iter().map(|address| address.octets()[3]).collect::<Vec<_>>(), expected);
             now += WARM_UP;
             directory.expire(now);
         }
@@ -339,9 +355,9 @@ mod tests {
         use EndpointStatus::{Down, Ready, Unreachable};
         let usual = Ipv4Addr::new(10, 0, 0, 1);
         let sole = |number, status| {
-            let mut one = instance(number, "/shop/web", &["team"], status);
-            one.interfaces[0].named_address = usual.to_bits();
-            one
+            let mut sole_instance = instance(number, "/shop/web", &["team"], status);
+            sole_instance.interfaces[0].named_address = usual.to_bits();
+            sole_instance
         };
         let seen = |instances| {
             let directory = Directory::from_snapshot(message(instances));

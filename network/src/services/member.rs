@@ -53,8 +53,10 @@ impl Member {
     pub(crate) fn of(request: &Request<'_>, resolv_conf: &str) -> Option<(Member, String)> {
         let stack = stack_of(request.labels, request.info)?;
         let mut parameters = Parameters::default();
-        for one in request.info?.docker.as_ref()?.parameters.iter().filter(|one| one.key.contains("dns")) {
-            parameters.add(&one.key, &one.value).ok()?;
+        for parameter in
+            request.info?.docker.as_ref()?.parameters.iter().filter(|parameter| parameter.key.contains("dns"))
+        {
+            parameters.add(&parameter.key, &parameter.value).ok()?;
         }
         let values = |keyword: &str| -> Vec<String> {
             let lines = resolv_conf.lines().filter_map(|line| line.strip_prefix(keyword));
@@ -85,7 +87,7 @@ impl Member {
         let member = Member {
             stack: stack.to_owned(),
             networks: networks
-                .map(|(index, one)| (one.network, is_external_network(request.labels, index)))
+                .map(|(index, interface)| (interface.network, is_external_network(request.labels, index)))
                 .collect(),
             upstreams: if names.servers.is_empty() { cluster_servers.clone() } else { names.servers },
             cluster_servers,
@@ -134,11 +136,11 @@ impl OpenMember {
     /// Writes what has changed, or what the container has removed.
     pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
         let visible = directory.visible_to(&self.member);
-        let addresses = visible
-            .iter()
-            .flat_map(|one| [one.address].into_iter().chain(one.moved()).map(move |address| (address, one)));
+        let addresses = visible.iter().flat_map(|service| {
+            [service.address].into_iter().chain(service.moved()).map(move |address| (address, service))
+        });
         let mut wanted: Addresses =
-            addresses.map(|(address, one)| (address, directory.backends(&one.instances))).collect();
+            addresses.map(|(address, service)| (address, directory.backends(&service.instances))).collect();
         wanted.retain(|_, backends| !backends.serving.is_empty());
         let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
         if exists && self.written.as_ref() == Some(&wanted) {
@@ -171,9 +173,9 @@ impl OpenMember {
         }
         all.commit(&self.filter)?;
         let keeps_all = |before: Addresses| {
-            before
-                .iter()
-                .all(|(address, old)| old.connected.iter().all(|one| leads_to(&wanted, *address, *one)))
+            before.iter().all(|(address, old)| {
+                old.connected.iter().all(|backend| leads_to(&wanted, *address, *backend))
+            })
         };
         let has_lost = exists && (!changed.is_empty() || !before.is_some_and(keeps_all));
         let stale = has_lost.then(|| StaleConnections {

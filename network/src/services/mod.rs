@@ -64,7 +64,10 @@ struct State {
 
 /// Sends a command. A resolver that doesn't take it is killed, and the next one gets everything.
 fn tell(resolver: &mut Option<Resolver>, command: &Command, descriptors: &[BorrowedFd<'_>]) {
-    resolver.take_if(|one| one.send(command, descriptors).is_err()).into_iter().for_each(Resolver::kill);
+    resolver
+        .take_if(|process| process.send(command, descriptors).is_err())
+        .into_iter()
+        .for_each(Resolver::kill);
 }
 
 fn introduce(resolver: &mut Option<Resolver>, container: &ContainerId, open: &OpenMember) {
@@ -208,7 +211,10 @@ impl Services {
     fn maintain_resolver(&self, networks: &Networks, state: &mut State) -> Result<(), Error> {
         let State { members, resolver: process, is_recovered, .. } = state;
         let log = self.runtime_dir.join(resolver::LOG);
-        process.take_if(|one| members.is_empty() || !one.is_running()).into_iter().for_each(Resolver::kill);
+        process
+            .take_if(|resolver| members.is_empty() || !resolver.is_running())
+            .into_iter()
+            .for_each(Resolver::kill);
         if members.is_empty() {
             if *is_recovered {
                 // This stops the resolver of an earlier agent process, if there is one.
@@ -243,7 +249,9 @@ impl Services {
     pub(crate) fn shut_down(&self, networks: &Networks, has_tasks: bool) {
         let publisher = lock(&self.publisher).take();
         let mut outcome = self.maintain_resolver(networks, &mut lock(&self.state));
-        if let Some(mut publisher) = publisher.filter(|_| !has_tasks) {
+        if let Some(mut publisher) = publisher
+            && !has_tasks
+        {
             outcome = outcome
                 .and(publisher.withdraw(networks))
                 .and(RecordDir::new(self.runtime_dir.clone()).remove(INSTANCES));

@@ -88,7 +88,7 @@ impl PortTable {
         let Some((before, _)) = &self.written else { return };
         for (port, backends) in routes.iter_mut().filter(|(_, backends)| backends.serving.is_empty()) {
             let last = before.get(port).into_iter().flat_map(|before| &before.serving);
-            backends.serving = last.filter(|one| backends.connected.contains(one)).copied().collect();
+            backends.serving = last.filter(|backend| backends.connected.contains(backend)).copied().collect();
         }
     }
 
@@ -166,11 +166,11 @@ mod tests {
     fn relay_keeps_its_last_receivers_as_long_as_they_run() {
         on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
-            let own = Ipv4Addr::new(192, 0, 2, 1);
+            let local_address = Ipv4Addr::new(192, 0, 2, 1);
             let mut batch = Batch::default();
-            links::add_address(&mut batch, links::LOOPBACK, own.into());
+            links::add_address(&mut batch, links::LOOPBACK, local_address.into());
             Netlink::route().unwrap().request(batch).unwrap();
-            let [first, second] = [8001, 8002].map(|port| SocketAddrV4::new(own, port));
+            let [first, second] = [8001, 8002].map(|port| SocketAddrV4::new(local_address, port));
             let _listener = TcpListener::bind(first).unwrap();
             let port =
                 TransportAddress { address: Ipv4Addr::UNSPECIFIED, protocol: Protocol::Tcp, port: 3000 };
@@ -182,7 +182,7 @@ mod tests {
                         connected: connected.iter().copied().collect(),
                     };
                     table.write(&filter, [(port, backends)].into()).unwrap();
-                    TcpStream::connect((own, port.port)).is_ok()
+                    TcpStream::connect((local_address, port.port)).is_ok()
                 };
                 assert!(is_open(&[first], &[first]));
                 assert_eq!(is_open(&[], &[first, second]), is_relay);
@@ -199,7 +199,7 @@ mod tests {
             let mut table =
                 PortTable { written: Some((routes.clone(), None)), ..PortTable::new("test", false) };
             table.write(&filter, routes).unwrap();
-            assert!(TcpStream::connect((own, port.port)).is_ok());
+            assert!(TcpStream::connect((local_address, port.port)).is_ok());
         });
     }
 }

@@ -42,13 +42,20 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
     let mut all = Wanted::new();
     for instance in directory.instances() {
         let address = Ipv4Addr::from_bits(instance.host);
-        for one in instance.ports.iter().filter(|one| one.address.is_none() || host.is_here(address)) {
-            let (Ok(port), Ok(mapped)) = (u16::try_from(one.port), u16::try_from(one.host_port)) else {
+        for published in &instance.ports {
+            if published.address.is_some() && !host.is_here(address) {
+                continue;
+            }
+            let (Ok(port), Ok(mapped)) = (u16::try_from(published.port), u16::try_from(published.host_port))
+            else {
                 continue;
             };
-            let protocol = if one.udp { Protocol::Udp } else { Protocol::Tcp };
-            let service =
-                TransportAddress { address: Ipv4Addr::from_bits(one.address.unwrap_or(0)), protocol, port };
+            let protocol = if published.udp { Protocol::Udp } else { Protocol::Tcp };
+            let service = TransportAddress {
+                address: Ipv4Addr::from_bits(published.address.unwrap_or(0)),
+                protocol,
+                port,
+            };
             all.entry(service).or_default().push((instance, SocketAddrV4::new(address, mapped)));
         }
     }
@@ -58,8 +65,9 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
 /// The container ports to which a published port leads.
 fn targets(port: TransportAddress, wanted: &Wanted<'_>) -> Vec<PortMapping> {
     let all = wanted.get(&port).into_iter().flatten().flat_map(|(instance, _)| &instance.ports);
-    all.filter(|one| one.port == u32::from(port.port) && one.udp == (port.protocol == Protocol::Udp))
-        .map(|one| u16::try_from(one.container_port).unwrap_or(port.port))
+    let is_udp = port.protocol == Protocol::Udp;
+    all.filter(|published| published.port == u32::from(port.port) && published.udp == is_udp)
+        .map(|published| u16::try_from(published.container_port).unwrap_or(port.port))
         .map(|container_port| PortMapping { protocol: port.protocol, host_port: port.port, container_port })
         .collect()
 }
@@ -184,8 +192,9 @@ fn problem(port: TransportAddress, path: &str, error: &io::Error) -> Problem {
 pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Result<PortReport, Error> {
     let parse = |text: &str| {
         let (published, name) = text.trim().split_once('/')?;
-        let protocol =
-            [Protocol::Tcp, Protocol::Udp].into_iter().find(|one| name.eq_ignore_ascii_case(one.as_str()))?;
+        let protocol = [Protocol::Tcp, Protocol::Udp]
+            .into_iter()
+            .find(|protocol| name.eq_ignore_ascii_case(protocol.as_str()))?;
         let socket = Publication::parse(published)?.socket();
         Some(TransportAddress { address: *socket.ip(), protocol, port: socket.port() })
     };
@@ -194,11 +203,14 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
     let mut needed = Vec::new();
     for (index, text) in list.split_terminator(',').enumerate() {
         let (wanted, path) = text.split_once('@').unwrap_or((text, ""));
-        let service = parse(wanted).filter(|_| index < MAX_CHECKED_PORTS).ok_or_else(|| {
-            Error::Invalid(format!(
-                "Expecting up to {MAX_CHECKED_PORTS} ports such as 80/tcp in 'ports', separated by commas"
-            ))
-        })?;
+        let service = match parse(wanted) {
+            Some(service) if index < MAX_CHECKED_PORTS => service,
+            _ => {
+                return Err(Error::Invalid(format!(
+                    "Expecting up to {MAX_CHECKED_PORTS} ports such as 80/tcp in 'ports', separated by commas"
+                )));
+            }
+        };
         let TransportAddress { address, protocol, port } = service;
         // VXLAN binds its port only with the first overlay network.
         let is_vxlan = protocol == Protocol::Udp && port == config.settings.vxlan_port;
@@ -222,7 +234,9 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
     let obstacles = firewall::closed_ports(config.address, &needed);
     for (name, outcome) in obstacles.iter().flat_map(|obstacle| &obstacle.ports) {
         report.closed.push(name.clone());
-        report.denied.extend((*outcome == Outcome::Denied).then(|| name.clone()));
+        if *outcome == Outcome::Denied {
+            report.denied.push(name.clone());
+        }
     }
     report.remedies = obstacles.iter().map(Obstacle::remedy).collect();
     Ok(report)

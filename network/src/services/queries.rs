@@ -130,22 +130,24 @@ impl Client {
                 // Fails if the client is gone.
                 Some(response) => _ = self.udp.send_to(&response, sender),
                 None => {
-                    self.spawn(move |own| own.udp.send_to(&own.forward(question)?, sender).ok().map(drop));
+                    self.spawn(move |client| {
+                        client.udp.send_to(&client.forward(question)?, sender).ok().map(drop)
+                    });
                 }
             }
         }
         if let Ok((stream, _)) = self.tcp.accept() {
-            self.spawn(move |own| own.serve_connection(&stream));
+            self.spawn(move |client| client.serve_connection(&stream));
         }
     }
 
     /// Runs work on a new thread in the container's namespace. After a failure the client times out.
     fn spawn(self: &Arc<Self>, work: impl FnOnce(&Client) -> Option<()> + Send + 'static) {
         if Arc::strong_count(self) <= MAX_OPEN {
-            let own = self.clone();
+            let client = self.clone();
             let _ = thread::Builder::new().spawn(move || {
-                move_into_link_name_space(own.namespace.as_fd(), Some(LinkNameSpaceType::Network)).ok()?;
-                work(&own)
+                move_into_link_name_space(client.namespace.as_fd(), Some(LinkNameSpaceType::Network)).ok()?;
+                work(&client)
             });
         }
     }

@@ -142,7 +142,7 @@ fn wait(clients: &BTreeMap<String, Arc<Client>>) -> io::Result<Vec<Arc<Client>>>
     let ready = clients
         .values()
         .zip(polled.chunks(2))
-        .filter(|(_, own)| own.iter().any(|one| !one.revents().is_empty()));
+        .filter(|(_, sockets)| sockets.iter().any(|socket| !socket.revents().is_empty()));
     Ok(ready.map(|(client, _)| client.clone()).collect())
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct HostPorts {
     /// The addresses of all interfaces.
     addresses: BTreeSet<Ipv4Addr>,
     /// Another address by which other hosts name this one.
-    own: Option<Ipv4Addr>,
+    advertised_address: Option<Ipv4Addr>,
     /// The address and port to which a port leads, by its key in nftables.
     mapped: BTreeMap<Vec<u8>, SocketAddrV4>,
 }
@@ -28,10 +28,10 @@ impl HostPorts {
     pub(crate) fn read(
         filter: &Netlink,
         socket: &Netlink,
-        own: Option<Ipv4Addr>,
+        advertised_address: Option<Ipv4Addr>,
         published: &[PublishedPorts],
     ) -> Result<Self, Errno> {
-        let addresses = links::addresses(socket)?.iter().map(|one| one.address).collect();
+        let addresses = links::addresses(socket)?.iter().map(|assigned| assigned.address).collect();
         let mut mapped = BTreeMap::new();
         for table in nftables::tables(filter, INET)? {
             if table.starts_with(nat::TABLES) {
@@ -45,7 +45,7 @@ impl HostPorts {
                 (key, SocketAddrV4::new(*address, port.container_port))
             }));
         }
-        Ok(Self { addresses, own, mapped })
+        Ok(Self { addresses, advertised_address, mapped })
     }
 
     /// Whether an interface of this host has the address.
@@ -55,20 +55,23 @@ impl HostPorts {
 
     /// The addresses at which this host reaches instances.
     pub(super) fn locate_all(&self, protocol: Protocol, instances: &Instances) -> Instances {
-        let locate =
-            |all: &BTreeSet<SocketAddrV4>| all.iter().map(|one| self.locate(protocol, *one)).collect();
+        let locate = |all: &BTreeSet<SocketAddrV4>| {
+            all.iter().map(|instance| self.locate(protocol, *instance)).collect()
+        };
         Instances { backends: locate(&instances.backends), draining: locate(&instances.draining) }
     }
 
     /// Whether other hosts mean this one by the address.
     pub(crate) fn is_here(&self, address: Ipv4Addr) -> bool {
-        self.is_of_interface(address) || self.own == Some(address)
+        self.is_of_interface(address) || self.advertised_address == Some(address)
     }
 
     pub(crate) fn locate(&self, protocol: Protocol, instance: SocketAddrV4) -> SocketAddrV4 {
-        let is_here = self.is_here(*instance.ip());
+        if !self.is_here(*instance.ip()) {
+            return instance;
+        }
         let key = nftables::port_key(protocol, instance.port());
-        self.mapped.get(&key[..]).copied().filter(|_| is_here).unwrap_or(instance)
+        self.mapped.get(&key[..]).copied().unwrap_or(instance)
     }
 }
 

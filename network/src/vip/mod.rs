@@ -110,25 +110,25 @@ fn read(message: link::VirtualAddresses) -> VipChanges {
     VipChanges { range, is_complete: message.complete, services: services.collect() }
 }
 
-fn read_service(one: &link::VirtualAddress) -> Result<(TransportAddress, Option<Instances>), String> {
-    let address: Ipv4Addr = one.address.parse().map_err(|_| "agents support IPv4 only".to_owned())?;
+fn read_service(vip: &link::VirtualAddress) -> Result<(TransportAddress, Option<Instances>), String> {
+    let address: Ipv4Addr = vip.address.parse().map_err(|_| "agents support IPv4 only".to_owned())?;
     if address.is_link_local() || address.is_multicast() || address.is_broadcast() || address.is_unspecified()
     {
         return Err(
             "it is reserved for other purposes; choose another one in the labels of the app".to_owned()
         );
     }
-    let protocol = match one.protocol.as_str() {
+    let protocol = match vip.protocol.as_str() {
         "tcp" => Protocol::Tcp,
         "udp" => Protocol::Udp,
         other => return Err(format!("agents don't support the protocol '{other}'")),
     };
-    let port = u16::try_from(one.port).map_err(|_| "ports are 1 to 65535".to_owned())?;
+    let port = u16::try_from(vip.port).map_err(|_| "ports are 1 to 65535".to_owned())?;
     let service = TransportAddress { address, protocol, port };
-    if one.removed {
+    if vip.removed {
         return Ok((service, None));
     }
-    let instances = Instances { backends: instances(&one.backends), draining: instances(&one.draining) };
+    let instances = Instances { backends: instances(&vip.backends), draining: instances(&vip.draining) };
     Ok((service, Some(instances)))
 }
 

@@ -25,7 +25,9 @@ pub(crate) struct Expressions<'l, 'b>(pub(super) &'l mut Attributes<'b>);
 
 impl Expressions<'_, '_> {
     pub(super) fn push(&mut self, name: &str, data: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
-        self.0.nest(NFTA_LIST_ELEM, |one| _ = one.text(NFTA_EXPR_NAME, name).nest(NFTA_EXPR_DATA, data));
+        self.0.nest(NFTA_LIST_ELEM, |element| {
+            element.text(NFTA_EXPR_NAME, name).nest(NFTA_EXPR_DATA, data);
+        });
         self
     }
 
@@ -113,7 +115,7 @@ impl Expressions<'_, '_> {
         let first = field.bytes(range.0);
         let last = field.bytes(range.1);
         if first == last || matches!(field, Field::Interface | Field::OutputInterface) {
-            let common = first.iter().zip(&last).take_while(|(one, other)| one == other).count();
+            let common = first.iter().zip(&last).take_while(|(byte, other)| byte == other).count();
             return self.compare(is_negated, &first[..common.max(1)]);
         }
         let operator = if is_negated { NFT_RANGE_NEQ } else { NFT_RANGE_EQ };

@@ -216,7 +216,7 @@ fn write_description(to: &mut Attributes<'_>, description: &[u8]) {
     if let Some(fields) = find(description, NFTA_SET_DESC_CONCAT) {
         to.nest(NFTA_SET_DESC_CONCAT, |list| {
             for (kind, field) in attributes(fields) {
-                list.nest(kind, |one| _ = one.header(field));
+                list.nest(kind, |entry| _ = entry.header(field));
             }
         });
     }
@@ -239,7 +239,9 @@ impl Transaction<'_> {
             self.message(NFT_MSG_NEWSETELEM, CREATE, |to| {
                 to.text(NFTA_SET_ELEM_LIST_SET, name).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
                     for element in part {
-                        list.nest(NFTA_LIST_ELEM, |one| element.write(one, set.flags & NFT_SET_TIMEOUT != 0));
+                        list.nest(NFTA_LIST_ELEM, |entry| {
+                            element.write(entry, set.flags & NFT_SET_TIMEOUT != 0);
+                        });
                     }
                 });
             });
@@ -255,9 +257,9 @@ impl Transaction<'_> {
             }
             to.text(NFTA_RULE_CHAIN, chain).nest(NFTA_RULE_EXPRESSIONS, |list| {
                 let mut list = Expressions(list);
-                for one in &rule.expressions {
-                    list.push(&one.name, |data| {
-                        for (kind, value) in &one.attributes {
+                for expression in &rule.expressions {
+                    list.push(&expression.name, |data| {
+                        for (kind, value) in &expression.attributes {
                             data.bytes(*kind, value);
                         }
                     });

@@ -139,7 +139,8 @@ impl Ipam {
     pub(super) fn waive(&mut self, container: &ContainerId, network: &str) {
         let Some(network) = self.networks.get_mut(network) else { return };
         let Some(&Claim::Waits(Some(address))) = network.containers.get(container) else { return };
-        if network.is_in_use(address) || network.refusals.iter().any(|one| one.address == address.to_string())
+        if network.is_in_use(address)
+            || network.refusals.iter().any(|refusal| refusal.address == address.to_string())
         {
             network.containers.insert(container.clone(), Claim::Waits(None));
         }
@@ -191,7 +192,7 @@ impl Ipam {
 
     /// Whether tasks mean a CNI network by this name: one that the agent's configuration has, and no operator created.
     pub(super) fn is_cni_network(&self, name: &str) -> bool {
-        self.cni_networks.iter().any(|own| own == name) && !self.created.contains(name)
+        self.cni_networks.iter().any(|cni_name| cni_name == name) && !self.created.contains(name)
     }
 
     /// The next message to the master, if the needs have changed and the last message was answered.
@@ -275,8 +276,8 @@ impl Ipam {
 
     /// The networks that have devices on this host.
     pub(super) fn networks(&self, now: Instant) -> impl Iterator<Item = &OverlayNetwork> {
-        let own = self.networks.values().filter(move |network| network.is_on_host(now));
-        own.filter_map(|network| network.settings.as_ref())
+        let on_host = self.networks.values().filter(move |network| network.is_on_host(now));
+        on_host.filter_map(|network| network.settings.as_ref())
     }
 }
 
@@ -362,12 +363,12 @@ impl Network {
 
     fn need(&self, name: &str) -> link::NetworkNeed {
         let known: BTreeSet<Ipv4Addr> = self.addresses().collect();
-        let (own, chosen): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
+        let (in_blocks, chosen): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
             known.into_iter().partition(|address| self.is_in_block(*address));
         let any = self.containers.values().filter(|claim| **claim == Claim::Waits(None)).count();
         link::NetworkNeed {
             network: name.to_owned(),
-            addresses: u32::try_from(own.len() + any).unwrap_or(u32::MAX),
+            addresses: u32::try_from(in_blocks.len() + any).unwrap_or(u32::MAX),
             chosen: chosen.iter().map(ToString::to_string).collect(),
         }
     }
@@ -379,7 +380,10 @@ impl Network {
             Claim::Has(address) => return Some(Lease { network, address }),
             Claim::Waits(Some(chosen)) => {
                 let is_own = self.is_in_block(chosen) || self.chosen.contains(&chosen);
-                Some(chosen).filter(|_| is_own && !self.is_in_use(chosen))?
+                if !is_own || self.is_in_use(chosen) {
+                    return None;
+                }
+                chosen
             }
             Claim::Waits(None) => {
                 let free = self.next_free()?;
@@ -410,8 +414,8 @@ impl Network {
         }
         let wanted = chosen.map(|address| address.to_string()).unwrap_or_default();
         let refusals = || self.refusals.iter();
-        let own = refusals().find(|refusal| refusal.address == wanted);
-        match own.or_else(|| refusals().find(|refusal| refusal.address.is_empty())) {
+        let specific = refusals().find(|refusal| refusal.address == wanted);
+        match specific.or_else(|| refusals().find(|refusal| refusal.address.is_empty())) {
             Some(refusal) => refusal.reason.clone(),
             None => format!(
                 "the master has not assigned an address of {name} in time; if this repeats, look at the master's log, and \

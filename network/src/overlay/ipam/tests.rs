@@ -38,10 +38,10 @@ impl Agent {
     fn needs(&mut self) -> Option<String> {
         let needs = self.networks.next_needs(self.now)?;
         assert_eq!(needs.endpoint, "192.0.2.1:4789");
-        let one = |need: &link::NetworkNeed| {
+        let describe = |need: &link::NetworkNeed| {
             format!("{}:{} {}", need.network, need.addresses, need.chosen.join(" ")).trim().to_owned()
         };
-        Some(needs.networks.iter().map(one).collect::<Vec<_>>().join(", "))
+        Some(needs.networks.iter().map(describe).collect::<Vec<_>>().join(", "))
     }
 
     /// Answers the last message.

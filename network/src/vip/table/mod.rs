@@ -68,7 +68,7 @@ pub(crate) struct VipTable {
     /// Name of the nftables table.
     pub(crate) name: String,
     /// The address at which other hosts reach instances on this one.
-    own: Option<Ipv4Addr>,
+    advertised_address: Option<Ipv4Addr>,
     /// Services as others name their instances; none before the first changes.
     wanted: Option<(Option<Subnet>, Services)>,
     written: Written,
@@ -90,12 +90,12 @@ enum Written {
 }
 
 impl VipTable {
-    /// Takes over the table of an earlier process with the same `name`, which no other agent of the host may use. `own` is
-    /// the address at which other hosts reach instances on this one.
-    pub(crate) fn new(name: &str, own: Option<Ipv4Addr>) -> Self {
+    /// Takes over the table of an earlier process with the same `name`, which no other agent of the host may use.
+    /// `advertised_address` is the address at which other hosts reach instances on this one.
+    pub(crate) fn new(name: &str, advertised_address: Option<Ipv4Addr>) -> Self {
         Self {
             name: format!("{TABLES}{name}"),
-            own,
+            advertised_address,
             wanted: None,
             written: Written::Unknown,
             stale: BTreeSet::new(),
@@ -128,15 +128,17 @@ impl VipTable {
     /// After [`Error::VipRangeInUse`] containers can reach VIPs. The next call tries again.
     pub(crate) fn maintain(&mut self, published: &[PublishedPorts]) -> Result<(), Error> {
         let Some((range, services)) = &self.wanted else { return Ok(()) };
-        let Some(range) = range.filter(|_| !services.is_empty()) else {
-            return if self.written == Written::Nothing { Ok(()) } else { self.remove_all() };
+        let range = match *range {
+            Some(range) if !services.is_empty() => range,
+            _ if self.written == Written::Nothing => return Ok(()),
+            _ => return self.remove_all(),
         };
         if matches!(&self.written, Written::Table { range: before, .. } if *before != range) {
             self.remove_all()?;
         }
         let filter = filter_socket()?;
         let socket = route_socket()?;
-        let ports = HostPorts::read(&filter, &socket, self.own, published)
+        let ports = HostPorts::read(&filter, &socket, self.advertised_address, published)
             .map_err(Error::of("read the mapped ports of this host"))?;
         let services = self.wanted.iter().flat_map(|(_, services)| services);
         let services: Services =
@@ -145,7 +147,7 @@ impl VipTable {
         let containers = published.iter().map(|ports| ports.address).collect();
         rules::set_cni_containers(&filter, &self.name, &containers).map_err(Error::of_nftables)?;
         self.drop_stale_connections(&filter).map_err(Error::of("drop connections to former instances"))?;
-        let source = self.own.filter(|own| ports.is_of_interface(*own));
+        let source = self.advertised_address.filter(|address| ports.is_of_interface(*address));
         self.restore_route(&socket, range, source)
     }
 

@@ -110,10 +110,10 @@ fn forged_frames_do_not_bypass_isolation() {
 fn isolated_containers_of_the_bridge_network_reach_no_address_of_their_host() {
     testkit::require_programs(&["nft", "unshare"]);
     on_another_host(|| {
-        let own = NetworkNamespace::current().unwrap();
-        let beyond = add_uplink(&own);
+        let host_namespace = NetworkNamespace::current().unwrap();
+        let beyond = add_uplink(&host_namespace);
         let mut host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
-        ip(&own, "route add default via 198.51.100.2");
+        ip(&host_namespace, "route add default via 198.51.100.2");
         host.maintain([]).unwrap();
         let network = VethNetwork { ipv6: true, ..host.veth(None, |_| false, Vec::new()).unwrap() };
         let container = NetworkNamespace::create().unwrap();
@@ -142,7 +142,7 @@ fn isolated_containers_of_the_bridge_network_reach_no_address_of_their_host() {
         host.isolate(rules.clone()).unwrap();
         assert_eq!(attempts(2), [false; 3]);
         assert!(arrives(&container, "0.0.0.0", OUTSIDE, &beyond, 50));
-        assert_ruleset_loads(&own);
+        assert_ruleset_loads(&host_namespace);
 
         rules.teams.values_mut().for_each(|team| team.reaches_outside = false);
         host.isolate(rules).unwrap();
