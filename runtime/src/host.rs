@@ -120,7 +120,7 @@ fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missin
         other => format!("cgroups/{},", other.as_str()),
     };
     let others: String =
-        wanted.controllers.iter().filter(|one| !lacking.contains(one)).map(isolator).collect();
+        wanted.controllers.iter().filter(|controller| !lacking.contains(controller)).map(isolator).collect();
     let missing = lacking.into_iter().map(|controller| {
         let name = controller.as_str();
         Missing::new(
@@ -237,7 +237,7 @@ mod tests {
         put("sys/user/max_user_namespaces", "0\n");
         put("pressure/memory", "");
         let absent = absent_features(dir.path());
-        assert!(matches!(&absent[..], [one] if one.contains("max_user_namespaces")), "{absent:?}");
+        assert!(matches!(&absent[..], [feature] if feature.contains("max_user_namespaces")), "{absent:?}");
         put("sys/user/max_user_namespaces", "96365\n");
         assert!(absent_features(dir.path()).is_empty());
     }

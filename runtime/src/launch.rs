@@ -87,8 +87,8 @@ impl Runtime {
         for path in [&config.runtime_dir, &config.containers()] {
             private_dir(path).map_err(|source| directory(path, source))?;
         }
-        let own = config.executable.as_path();
-        let executable = hold_executable(own).map_err(|source| directory(own, source))?;
+        let program = config.executable.as_path();
+        let executable = hold_executable(program).map_err(|source| directory(program, source))?;
         Ok(Self { config, host, executable, zygote: Mutex::new(None), requests: Mutex::new(()) })
     }
 

@@ -15,7 +15,7 @@ impl Runtime {
         let (layout, root) = (&self.host.layout, &self.config.cgroups_root);
         let id = ContainerId::new(NAME).expect("the name is a plain word");
         let mut only = isolation.clone();
-        only.controllers.retain(|one| limits.needed_controllers().contains(one));
+        only.controllers.retain(|controller| limits.needed_controllers().contains(controller));
         // An interrupted test may have left it behind.
         Cgroups::open(layout, root, &id)?.remove(Duration::ZERO)?;
         Cgroups::create(layout, root, &id, limits, &only, &[])?.remove(Duration::ZERO)

@@ -138,7 +138,10 @@ fn receive(runtime: &OwnedFd) -> io::Result<Option<Option<KeeperFds<OwnedFd>>>> 
     if length == 0 {
         return Ok(None);
     }
-    Ok(Some(fds.try_into().ok().filter(|_| !flags.contains(ReturnFlags::CTRUNC))))
+    if flags.contains(ReturnFlags::CTRUNC) {
+        return Ok(Some(None));
+    }
+    Ok(Some(fds.try_into().ok()))
 }
 
 #[cfg(test)]

@@ -28,9 +28,9 @@ impl Cgroups {
     pub fn join(&self) -> Result<(), Error> {
         for mount in &self.layout.v1 {
             // Usually the cgroup or at least its parent is there, and a cpuset is filled from the start.
-            let own = mount.path.join(&self.root).join(&self.id);
-            let enter = || files::write(&own.join(V1_THREADS), SELF_PID);
-            if enter().or_else(|_| files::make(&own).and_then(|_| enter())).is_ok() {
+            let cgroup = mount.path.join(&self.root).join(&self.id);
+            let enter = || files::write(&cgroup.join(V1_THREADS), SELF_PID);
+            if enter().or_else(|_| files::make(&cgroup).and_then(|_| enter())).is_ok() {
                 continue;
             }
             let mut at = mount.path.clone();
@@ -47,13 +47,16 @@ impl Cgroups {
 
 /// Copies the settings of a new cpuset from its parent. Concurrent callers write the same values.
 pub(super) fn inherit_cpuset(path: &Path, cpuset: bool) -> Result<(), Error> {
-    let Some(parent) = path.parent().filter(|_| cpuset) else { return Ok(()) };
+    if !cpuset {
+        return Ok(());
+    }
+    let Some(parent) = path.parent() else { return Ok(()) };
     for name in CPUSET {
         if files::read(&path.join(name))?.trim().is_empty() {
             files::write(&path.join(name), files::read(&parent.join(name))?.trim())?;
         }
     }
-    // With this the kernel fills the cpusets below. Without it they take the same way.
+    // This flag makes the kernel fill new child cpusets. If the write fails, this function fills them instead.
     let _ = files::write(&path.join("cgroup.clone_children"), "1");
     Ok(())
 }

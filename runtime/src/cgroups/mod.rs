@@ -179,7 +179,8 @@ impl Cgroups {
     fn make_v2(&self, controllers: &BTreeSet<Controller>) -> Result<(), Error> {
         let offered = self.layout.v2_controllers()?;
         let names = controllers.iter().map(|controller| controller.as_str());
-        let wanted: Vec<&str> = names.filter(|name| offered.iter().any(|one| one == name)).collect();
+        let wanted: Vec<&str> =
+            names.filter(|name| offered.iter().any(|available| available == name)).collect();
         let mut at = self.layout.unified.clone();
         enable(&at, &wanted)?;
         for part in &self.root {
@@ -193,7 +194,8 @@ impl Cgroups {
 
     fn make_hybrid(&self, needed: &BTreeSet<Controller>) -> Result<(), Error> {
         // `join` creates the others. The freezer lists the container's processes in case tracking fails.
-        let names = needed.iter().flat_map(|one| layout::v1_names(*one)).copied().chain(["freezer"]);
+        let names =
+            needed.iter().flat_map(|controller| layout::v1_names(*controller)).copied().chain(["freezer"]);
         let v1 = self.layout.v1_mounts(names);
         for mount in std::iter::once(self.layout.unified.as_path()).chain(v1) {
             let cpuset = self.layout.v1_mount("cpuset") == Some(mount);
@@ -203,9 +205,9 @@ impl Cgroups {
                 files::make(&at)?;
                 join::inherit_cpuset(&at, cpuset)?;
             }
-            let own = at.join(&self.id);
-            make_own(&own)?;
-            join::inherit_cpuset(&own, cpuset)?;
+            let cgroup = at.join(&self.id);
+            make_own(&cgroup)?;
+            join::inherit_cpuset(&cgroup, cpuset)?;
         }
         Ok(())
     }
@@ -241,7 +243,7 @@ impl Cgroups {
 /// The controllers without which a container with these limits must not run.
 fn needed(limits: &Limits, controllers: &BTreeSet<Controller>) -> BTreeSet<Controller> {
     let wanted = REQUIRED_CONTROLLERS.into_iter().chain(limits.needed_controllers());
-    wanted.filter(|one| controllers.contains(one)).collect()
+    wanted.filter(|controller| controllers.contains(controller)).collect()
 }
 
 /// Checks the cgroups root: a relative path of plain names.
@@ -262,7 +264,9 @@ fn make_own(path: &Path) -> Result<(), Error> {
 fn enable(path: &Path, wanted: &[&str]) -> Result<(), Error> {
     let control = path.join("cgroup.subtree_control");
     let enabled = files::read(&control)?;
-    for name in wanted.iter().filter(|name| !enabled.split_whitespace().any(|one| one == **name)) {
+    for name in
+        wanted.iter().filter(|name| !enabled.split_whitespace().any(|controller| controller == **name))
+    {
         files::write(&control, &format!("+{name}")).map_err(|error| match error {
             Error::Write { source, .. } => {
                 Error::Enable { controller: (*name).to_owned(), path: path.to_owned(), source }

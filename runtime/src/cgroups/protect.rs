@@ -15,13 +15,13 @@ impl Layout {
             return Ok(());
         }
         let root = relative(root)?;
-        let own = self.unified.join(&root);
+        let root_cgroup = self.unified.join(&root);
         // The first container creates it.
-        if !own.exists() {
+        if !root_cgroup.exists() {
             return Ok(());
         }
-        let sum = requested(&own)?;
-        set(&own, |_| sum)?;
+        let sum = requested(&root_cgroup)?;
+        set(&root_cgroup, |_| sum)?;
         // Cgroups of other programs may be there too, and keep their share.
         let around = root.ancestors().skip(1).filter(|path| !path.as_os_str().is_empty());
         around.map(|path| self.unified.join(path)).try_for_each(|path| set(&path, |now| now.max(sum)))

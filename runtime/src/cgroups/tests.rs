@@ -364,9 +364,9 @@ fn kernel_enforces_the_v2_device_program() {
     let bare = Isolation { controllers: [Controller::Devices].into(), ..Isolation::default() };
     let id = ContainerId::new("c1").unwrap();
     let cgroups = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &bare, &[]).unwrap();
-    let own = cgroups.v2_path();
-    assert_eq!(cgroups.shown_dirs(false), [("", own.clone())]);
-    assert_eq!(cgroups.shown_dirs(true), [("", own.join("leaf"))]);
+    let cgroup = cgroups.v2_path();
+    assert_eq!(cgroups.shown_dirs(false), [("", cgroup.clone())]);
+    assert_eq!(cgroups.shown_dirs(true), [("", cgroup.join("leaf"))]);
     assert_eq!(devices_seen(&cgroups, directory.path()), SEEN);
     // A nested cgroup doesn't escape the policy.
     fs::create_dir(cgroups.v2_path().join("leaf/below")).unwrap();

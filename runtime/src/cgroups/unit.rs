@@ -44,14 +44,14 @@ impl Layout {
 
 /// The cgroup of the calling process, relative to each hierarchy's root.
 pub fn own_cgroup() -> Result<String, Error> {
-    let own = files::read(Path::new("/proc/self/cgroup"))?;
-    Ok(own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned())
+    let memberships = files::read(Path::new("/proc/self/cgroup"))?;
+    Ok(memberships.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned())
 }
 
 /// Sends SIGTERM to each keeper, which stops its container, and waits for them to exit.
 fn stop_containers(root: &Path) -> Result<(), Error> {
-    let own = std::process::id().cast_signed();
-    let mut signalled = BTreeSet::from([own]);
+    let own_pid = std::process::id().cast_signed();
+    let mut signalled = BTreeSet::from([own_pid]);
     let start = Instant::now();
     loop {
         let keepers = files::processes(&root.join(KEEPERS))?;
@@ -59,7 +59,7 @@ fn stop_containers(root: &Path) -> Result<(), Error> {
             // The keeper may have exited meanwhile.
             let _ = Pid::from_raw(*keeper).map(|pid| kill_process(pid, Signal::TERM));
         }
-        let others = keepers.iter().any(|keeper| *keeper != own);
+        let others = keepers.iter().any(|keeper| *keeper != own_pid);
         signalled.extend(keepers);
         if !others {
             let left = containers(root)?;

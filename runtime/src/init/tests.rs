@@ -393,9 +393,10 @@ fn program_is_looked_up_in_path() {
     file(directory.path(), "two/tool", &script("two"), 0o755);
     file(directory.path(), "here", &script("here"), 0o755);
     file(directory.path(), "one/barred", &script("barred"), 0o644);
-    let (one, two) = (directory.path().join("one"), directory.path().join("two"));
-    let path = format!("PATH=/no/such:/etc/passwd:{}:{}", one.display(), two.display());
-    let long = format!("PATH=/{}:{}", "x".repeat(5000), two.display());
+    let first_dir = directory.path().join("one");
+    let second_dir = directory.path().join("two");
+    let path = format!("PATH=/no/such:/etc/passwd:{}:{}", first_dir.display(), second_dir.display());
+    let long = format!("PATH=/{}:{}", "x".repeat(5000), second_dir.display());
 
     let run = |env: &[&str], program: &str| {
         let setup = Setup { env, directory: directory.path(), ..Setup::default() };

@@ -31,11 +31,11 @@ pub(crate) fn sets(spec: &ContainerSpec) -> Result<Option<LinuxCapabilities>, Fa
 }
 
 fn in_oci(all: &BTreeSet<Capability>) -> Result<HashSet<Oci>, Failure> {
-    let one = |capability: &Capability| {
+    let convert = |capability: &Capability| {
         let name = capability.to_string();
         let name = name.strip_prefix("CAP_").unwrap_or(&name);
         name.parse::<Oci>()
             .map_err(|_| Failure::refused(Stage::Prepare, format!("the capability {name} is unknown")))
     };
-    all.iter().map(one).collect()
+    all.iter().map(convert).collect()
 }

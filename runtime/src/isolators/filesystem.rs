@@ -49,7 +49,7 @@ pub(crate) const CONTAINER_ENTRIES: [&str; 6] = ["console", "fd", "mqueue", "ptm
 
 /// Whether a path is one of these names in `/dev`.
 pub(crate) fn is_in_dev<const N: usize>(path: &Path, names: [&str; N]) -> bool {
-    path.strip_prefix("/dev").is_ok_and(|name| names.iter().any(|one| name == Path::new(one)))
+    path.strip_prefix("/dev").is_ok_and(|name| names.iter().any(|candidate| name == Path::new(candidate)))
 }
 
 /// The group of terminals, with the same id on every distribution.
@@ -122,7 +122,10 @@ pub(crate) fn protected(spec: &ContainerSpec, runtime_dir: &Path) -> (Vec<String
 /// Refuses a sandbox path that one of the [`filesystems`] would cover, or that is invalid. Without an image the sandbox
 /// appears at its host path.
 pub(crate) fn check_sandbox(spec: &ContainerSpec) -> Result<(), Failure> {
-    let Some(sandbox) = spec.sandbox.as_ref().filter(|_| spec.rootfs.is_image()) else { return Ok(()) };
+    if !spec.rootfs.is_image() {
+        return Ok(());
+    }
+    let Some(sandbox) = &spec.sandbox else { return Ok(()) };
     let target = &sandbox.target;
     let taken = ["/proc", "/sys", "/dev"].iter().any(|taken| lies_in(target, Path::new(taken)));
     let above = target.components().any(|part| part == Component::ParentDir);
@@ -143,15 +146,15 @@ mod tests {
     use crate::spec::{ContainerId, IdRange, Rootfs};
 
     fn shown(spec: &ContainerSpec) -> Vec<String> {
-        let one = |one: Filesystem| {
+        let describe = |filesystem: Filesystem| {
             let options: Vec<_> =
-                one.options.iter().map(|(name, value)| format!(" {name}={value}")).collect();
-            let writable = if one.forbidden.contains(RDONLY) { "" } else { " rw" };
-            assert!(one.forbidden.contains(NOSUID | NOEXEC));
-            assert_eq!(one.forbidden.contains(NODEV), !["dev", "dev/pts"].contains(&one.at));
-            format!("{} {}{}{writable}", one.at, one.kind, options.concat())
+                filesystem.options.iter().map(|(name, value)| format!(" {name}={value}")).collect();
+            let writable = if filesystem.forbidden.contains(RDONLY) { "" } else { " rw" };
+            assert!(filesystem.forbidden.contains(NOSUID | NOEXEC));
+            assert_eq!(filesystem.forbidden.contains(NODEV), !["dev", "dev/pts"].contains(&filesystem.at));
+            format!("{} {}{}{writable}", filesystem.at, filesystem.kind, options.concat())
         };
-        filesystems(spec).into_iter().map(one).collect()
+        filesystems(spec).into_iter().map(describe).collect()
     }
 
     /// Without an image, the command could find files of other containers there.

@@ -13,5 +13,5 @@ pub(crate) fn own(spec: &ContainerSpec) -> CloneFlags {
         (CloneFlags::CLONE_NEWNET, isolation.network != Network::Host),
         (CloneFlags::CLONE_NEWUTS, isolation.uts),
     ];
-    all.into_iter().filter(|(_, own)| *own).map(|(kind, _)| kind).collect()
+    all.into_iter().filter(|(_, is_isolated)| *is_isolated).map(|(kind, _)| kind).collect()
 }

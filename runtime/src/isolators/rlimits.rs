@@ -48,15 +48,15 @@ pub(crate) struct ParsedRlimit {
 pub(crate) fn wanted(spec: &ContainerSpec, open_files: Option<u64>) -> Result<Vec<ParsedRlimit>, Failure> {
     let mut all: Vec<ParsedRlimit> = Vec::new();
     for limit in &spec.rlimits {
-        let one = parse_rlimit(limit)?;
-        if all.iter().any(|other| other.resource == one.resource) {
-            return Err(refused(format!("the resource limit {} is given twice", one.name)));
+        let parsed = parse_rlimit(limit)?;
+        if all.iter().any(|other| other.resource == parsed.resource) {
+            return Err(refused(format!("the resource limit {} is given twice", parsed.name)));
         }
-        all.push(one);
+        all.push(parsed);
     }
-    if !all.iter().any(|one| one.resource == Resource::Nofile) {
+    if !all.iter().any(|parsed| parsed.resource == Resource::Nofile) {
         // Raising a hard limit needs a privilege that the keeper may lack.
-        let hard = open_files.map_or(OPEN_FILES.1, |own| OPEN_FILES.1.min(own));
+        let hard = open_files.map_or(OPEN_FILES.1, |inherited| OPEN_FILES.1.min(inherited));
         let limit = Rlimit { current: Some(OPEN_FILES.0.min(hard)), maximum: Some(hard) };
         all.push(ParsedRlimit { resource: Resource::Nofile, name: "RLIMIT_NOFILE", limit });
     }
@@ -82,11 +82,12 @@ fn parse_rlimit(limit: &spec::Rlimit) -> Result<ParsedRlimit, Failure> {
 pub(crate) fn raise(spec: &ContainerSpec) -> Result<Vec<ParsedRlimit>, Failure> {
     let all = wanted(spec, getrlimit(Resource::Nofile).maximum)?;
     let unlimited = |limit: Option<u64>| limit.unwrap_or(u64::MAX);
-    for one in &all {
-        let own = getrlimit(one.resource);
-        if unlimited(one.limit.maximum) > unlimited(own.maximum) {
-            let higher = Rlimit { current: own.current, maximum: one.limit.maximum };
-            setrlimit(one.resource, higher).map_err(|errno| not_taken(one, own.maximum, errno))?;
+    for parsed in &all {
+        let inherited = getrlimit(parsed.resource);
+        if unlimited(parsed.limit.maximum) > unlimited(inherited.maximum) {
+            let higher = Rlimit { current: inherited.current, maximum: parsed.limit.maximum };
+            setrlimit(parsed.resource, higher)
+                .map_err(|errno| not_taken(parsed, inherited.maximum, errno))?;
         }
     }
     Ok(all)
@@ -101,15 +102,15 @@ pub fn check_rlimits(all: &[spec::Rlimit]) -> Result<(), Failure> {
     let nr_open =
         std::fs::read_to_string("/proc/sys/fs/nr_open").ok().and_then(|text| text.trim().parse().ok());
     for limit in all {
-        let one = parse_rlimit(limit)?;
-        let own = getrlimit(one.resource).maximum;
-        let most = match one.resource {
-            _ if !may_raise => own,
+        let parsed = parse_rlimit(limit)?;
+        let inherited = getrlimit(parsed.resource).maximum;
+        let most = match parsed.resource {
+            _ if !may_raise => inherited,
             Resource::Nofile => nr_open,
             _ => None,
         };
         if most.is_some_and(|most| limit.hard > most) {
-            return Err(not_taken(&one, own, rustix::io::Errno::PERM));
+            return Err(not_taken(&parsed, inherited, rustix::io::Errno::PERM));
         }
     }
     Ok(())
@@ -117,21 +118,21 @@ pub fn check_rlimits(all: &[spec::Rlimit]) -> Result<(), Failure> {
 
 /// Sets the limits of the calling process, whose hard limits [`raise`] has raised before.
 pub(crate) fn set(all: &[ParsedRlimit]) -> io::Result<()> {
-    all.iter().try_for_each(|one| Ok(setrlimit(one.resource, one.limit)?))
+    all.iter().try_for_each(|parsed| Ok(setrlimit(parsed.resource, parsed.limit)?))
 }
 
 /// The failure for a limit that the kernel refused.
-fn not_taken(one: &ParsedRlimit, own: Option<u64>, errno: rustix::io::Errno) -> Failure {
+fn not_taken(parsed: &ParsedRlimit, inherited: Option<u64>, errno: rustix::io::Errno) -> Failure {
     let number = |value: Option<u64>| value.map_or_else(|| "unlimited".to_owned(), |value| value.to_string());
     let hint =
-        if one.resource == Resource::Nofile { ", and the sysctl fs.nr_open is the maximum" } else { "" };
+        if parsed.resource == Resource::Nofile { ", and the sysctl fs.nr_open is the maximum" } else { "" };
     refused(format!(
         "the kernel refused the resource limit {} (soft {}, hard {}): {errno}; more than the agent's own {} needs \
          CAP_SYS_RESOURCE{hint}",
-        one.name,
-        number(one.limit.current),
-        number(one.limit.maximum),
-        number(own)
+        parsed.name,
+        number(parsed.limit.current),
+        number(parsed.limit.maximum),
+        number(inherited)
     ))
 }
 
@@ -160,7 +161,7 @@ mod tests {
         let all: Vec<_> = NAMES.iter().map(|(name, _)| (*name, 1, u64::MAX)).collect();
         let got = parse(&all).unwrap();
         assert_eq!(got.len(), 16);
-        assert!(got.iter().all(|one| one.limit == Rlimit { current: Some(1), maximum: None }));
+        assert!(got.iter().all(|parsed| parsed.limit == Rlimit { current: Some(1), maximum: None }));
         let default = parse(&[]).unwrap();
         assert_eq!(default[0].limit, Rlimit { current: Some(1024), maximum: Some(20_000) });
     }

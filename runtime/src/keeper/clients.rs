@@ -141,7 +141,8 @@ impl Clients {
     pub(crate) fn release(&mut self, index: usize) -> Option<UnixStream> {
         let client = self.clients.get_mut(index)?;
         client.flush();
-        let stream = client.stream.try_clone().ok().filter(|_| client.backlog.is_empty() && !client.broken);
+        let is_flushed = client.backlog.is_empty() && !client.broken;
+        let stream = if is_flushed { client.stream.try_clone().ok() } else { None };
         client.broken = true;
         stream
     }

@@ -60,7 +60,7 @@ pub(super) fn spawn(
     };
     drop((theirs, report_end));
     let runs_commands = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
-    let errors = ends.stderr.filter(|_| runs_commands);
+    let errors = if runs_commands { ends.stderr } else { None };
     ours.set_nonblocking(true).or_failure(Stage::Prepare, "failed to create a socket")?;
     Ok(StartingContainer { notify_socket, first, stream: ours, report, outputs, input, errors })
 }

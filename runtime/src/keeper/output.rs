@@ -240,7 +240,8 @@ impl OutputFile {
             return self.append(bytes);
         }
         // A segment ends with a whole line if possible, so that the oldest one starts with a whole line.
-        let newline = bytes.iter().position(|byte| *byte == b'\n').filter(|_| self.segments.is_some());
+        let newline =
+            if self.segments.is_some() { bytes.iter().position(|byte| *byte == b'\n') } else { None };
         let (line_end, rest) = bytes.split_at(newline.map_or(0, |at| at + 1));
         // Rotation frees space, so it follows even a failed write.
         let appended = self.append(line_end);
@@ -354,9 +355,10 @@ mod tests {
                 .map(|entry| {
                     let entry = entry.unwrap();
                     let name = entry.file_name().into_string().unwrap();
-                    let letter = match entry.file_type().unwrap().is_file() {
-                        true => fs::read(entry.path()).unwrap().first().map_or('_', |byte| char::from(*byte)),
-                        false => '-',
+                    let letter = if entry.file_type().unwrap().is_file() {
+                        fs::read(entry.path()).unwrap().first().map_or('_', |byte| char::from(*byte))
+                    } else {
+                        '-'
                     };
                     format!("{name}={letter}")
                 })

@@ -35,7 +35,7 @@ fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
 
 fn misplaced_file(path: &Path) -> Option<&'static str> {
     let is_own = CONTAINER_ENTRIES.iter().any(|name| lies_in(path, &Path::new("/dev").join(name)))
-        || ["/proc", "/sys"].iter().any(|own| lies_in(path, Path::new(own)))
+        || ["/proc", "/sys"].iter().any(|mount_point| lies_in(path, Path::new(mount_point)))
         || lies_in(Path::new("/dev"), path);
     if !path.is_absolute() || climbs(path) {
         Some("the path must be absolute and without ..")

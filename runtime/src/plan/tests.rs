@@ -126,7 +126,7 @@ fn shown(given: &[(&str, &str)], has_terminal: bool) -> Vec<String> {
     let identity = ExecUser { home: "/var/www".into(), ..ExecUser::default() };
     let given = given.iter().map(|(name, value)| variable(name, value)).collect();
     let all = environment(given, &identity, has_terminal);
-    all.iter().map(|one| String::from_utf8_lossy(one).into_owned()).collect()
+    all.iter().map(|entry| String::from_utf8_lossy(entry).into_owned()).collect()
 }
 
 #[test]
@@ -139,9 +139,9 @@ fn the_environment_has_a_path_and_a_home() {
 
 #[test]
 fn requested_variables_override_those_of_the_container() {
-    let own = [("PATH", "/bin"), ("HOME", "/root"), ("HOMEPAGE", "x")];
+    let container_variables = [("PATH", "/bin"), ("HOME", "/root"), ("HOMEPAGE", "x")];
     let over = [("HOME", "/srv"), ("NEW", "a=b"), ("NEW", "c")];
-    let all = [own.as_slice(), over.as_slice()].concat();
+    let all = [container_variables.as_slice(), over.as_slice()].concat();
     assert_eq!(shown(&all, false), ["PATH=/bin", "HOMEPAGE=x", "HOME=/srv", "NEW=c"]);
 }
 
@@ -176,7 +176,7 @@ fn k15_plans_have_no_labels_annotations_or_hooks() {
     }
     let dressed: ContainerSpec = serde_json::from_value(value).unwrap();
     assert_eq!(dressed, plain);
-    let (one, other) = (planned(&plain), planned(&dressed));
-    assert_eq!(one, other);
-    assert!(one.annotations().is_none() && one.hooks().is_none());
+    let plain_plan = planned(&plain);
+    assert_eq!(plain_plan, planned(&dressed));
+    assert!(plain_plan.annotations().is_none() && plain_plan.hooks().is_none());
 }

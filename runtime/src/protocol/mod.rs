@@ -231,8 +231,10 @@ pub fn encode<M: Serialize>(message: &M) -> Result<Vec<u8>, ProtocolError> {
     let mut frame = vec![0; 4];
     serde_json::to_writer(&mut frame, message).map_err(ProtocolError::Malformed)?;
     let length = frame.len() - 4;
-    let head = u32::try_from(length).ok().filter(|_| length <= MAX_FRAME);
-    let head = head.ok_or(ProtocolError::TooLong(length))?;
+    let head = match u32::try_from(length) {
+        Ok(head) if length <= MAX_FRAME => head,
+        _ => return Err(ProtocolError::TooLong(length)),
+    };
     frame[..4].copy_from_slice(&head.to_be_bytes());
     Ok(frame)
 }

@@ -275,12 +275,12 @@ fn show_sandbox(
 
 /// The container's devices, and the host's if it may see them, without those that a volume covers.
 fn hosts_devices(spec: &ContainerSpec) -> Result<Vec<DeviceNode>, Failure> {
-    let own = &spec.device_edits.nodes;
+    let requested = &spec.device_edits.nodes;
     let mut devices = if spec.exposes_host { devices::list(Path::new("/dev"))? } else { Vec::new() };
     let covered = spec.volumes.iter().map(|volume| spec.volume_path(volume));
-    let covered: Vec<PathBuf> = covered.chain(own.iter().map(|device| device.path.clone())).collect();
+    let covered: Vec<PathBuf> = covered.chain(requested.iter().map(|device| device.path.clone())).collect();
     devices.retain(|device| !covered.iter().any(|path| lies_in(&device.path, path)));
-    devices.extend(own.iter().map(DeviceNode::from));
+    devices.extend(requested.iter().map(DeviceNode::from));
     Ok(devices)
 }
 

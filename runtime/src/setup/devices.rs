@@ -79,7 +79,7 @@ fn collect(directory: &Path, shown: &Path, devices: &mut Vec<DeviceNode>) -> io:
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let (path, shown) = (entry.path(), shown.join(entry.file_name()));
-        if CONTAINER_ENTRIES.iter().any(|own| shown == Path::new("/dev").join(own)) {
+        if CONTAINER_ENTRIES.iter().any(|name| shown == Path::new("/dev").join(name)) {
             continue;
         }
         match entry.metadata() {
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(fs::read_link(dir.path().join("dev/kcore")).unwrap(), Path::new("/proc/kcore"));
         assert!(dir.path().join("dev/stdout").is_file());
         let mut names: Vec<_> =
-            fs::read_dir(dir.path().join("dev")).unwrap().map(|one| one.unwrap().file_name()).collect();
+            fs::read_dir(dir.path().join("dev")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
         assert_eq!(names.len(), DEVICES.len() + LINKS.len() + 1, "{names:?}");
         let failure = find_null(root.as_fd()).unwrap_err();

@@ -37,10 +37,10 @@ impl<'a> Top<'a> {
     /// mounted over `/dev` or a part of it would receive the devices. `/dev/shm` is allowed, as many images have the
     /// link `/run/shm` to it.
     pub(crate) fn check(&self, found: &Path) -> Result<(), Obstacle> {
-        let covered = self.covered.iter().find(|covered| found.starts_with(covered));
-        covered
-            .filter(|_| !found.starts_with("dev/shm"))
-            .map_or(Ok(()), |covered| Err(Obstacle::Covered(covered)))
+        match self.covered.iter().find(|covered| found.starts_with(covered)) {
+            Some(covered) if !found.starts_with("dev/shm") => Err(Obstacle::Covered(covered)),
+            _ => Ok(()),
+        }
     }
 }
 

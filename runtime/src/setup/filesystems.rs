@@ -56,11 +56,12 @@ pub(super) fn mount(
     output: Option<&OwnedFd>,
     memory: Option<&OwnedFd>,
 ) -> Result<(), Failure> {
-    for one in filesystems(spec) {
-        let options: Vec<_> = one.options.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let mounted = mounts.filesystem(one.kind, &options, one.forbidden);
-        let attached = mounted.and_then(|mount| attach(mounts, mount.as_fd(), root, one.at));
-        attached.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{}", one.at))?;
+    for filesystem in filesystems(spec) {
+        let options: Vec<_> =
+            filesystem.options.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let mounted = mounts.filesystem(filesystem.kind, &options, filesystem.forbidden);
+        let attached = mounted.and_then(|mount| attach(mounts, mount.as_fd(), root, filesystem.at));
+        attached.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{}", filesystem.at))?;
     }
     let shared = match memory {
         Some(memory) => attach(mounts, memory.as_fd(), root, SHM),

@@ -121,10 +121,10 @@ impl Joiner<'_> {
     /// The user that the command runs as. The container's own user is the one found at the start, even if the files
     /// inside have changed.
     fn identity(&self) -> Result<ExecUser, Failure> {
-        let RunningContainer { pid, spec, identity: own, .. } = self.container;
+        let RunningContainer { pid, spec, identity: container_user, .. } = self.container;
         let forbidden = &self.request.forbidden_users;
         let Some(wanted) = self.request.user.as_deref() else {
-            return user::permit(own.clone(), None, forbidden);
+            return user::permit(container_user.clone(), None, forbidden);
         };
         let open = |path: &str| {
             File::open(path).or_failure(Stage::Build, "can't open the container's root filesystem")
@@ -136,11 +136,12 @@ impl Joiner<'_> {
         let groups = user::resolve_groups(root.as_fd(), host.as_ref().map(AsFd::as_fd), &spec.extra_groups)?;
         let identity = user::add_groups(identity, groups, forbidden)?;
         userns::check(spec.user_namespace, &identity)?;
-        if own.uid != 0 && (identity.uid, identity.gid) != (own.uid, own.gid) {
+        if container_user.uid != 0 && (identity.uid, identity.gid) != (container_user.uid, container_user.gid)
+        {
             let message = format!(
                 "the container's own command runs as user {}, so exec can't run as {wanted:?}: choosing a \
                  user requires a container that runs as root",
-                own.uid
+                container_user.uid
             );
             return Err(Failure::new(Stage::Prepare, FailureKind::User, message));
         }
@@ -161,27 +162,35 @@ impl Joiner<'_> {
     /// The environment of the container's own command, overridden by the requested variables.
     fn environment(&self, identity: &ExecUser, has_terminal: bool) -> Result<Vec<Vec<u8>>, Failure> {
         let spec = &self.container.spec;
-        let own: Vec<Vec<u8>> = if spec.own_init {
+        let inherited: Vec<Vec<u8>> = if spec.own_init {
             spec.env.iter().map(|(name, value)| plan::variable(name, value)).collect()
         } else {
-            let own = std::fs::read(format!("/proc/{}/environ", self.container.pid));
-            let own =
-                own.or_failure(Stage::Build, "can't read the environment of the container's command")?;
-            own.split(|byte| *byte == 0).filter(|variable| !variable.is_empty()).map(<[u8]>::to_vec).collect()
+            let environ = std::fs::read(format!("/proc/{}/environ", self.container.pid));
+            let environ =
+                environ.or_failure(Stage::Build, "can't read the environment of the container's command")?;
+            environ
+                .split(|byte| *byte == 0)
+                .filter(|variable| !variable.is_empty())
+                .map(<[u8]>::to_vec)
+                .collect()
         };
         let home = self.request.user.as_ref().map(|_| plan::variable("HOME", &identity.home));
         let requested = self.request.env.iter().map(|(name, value)| plan::variable(name, value));
-        Ok(plan::environment(own.into_iter().chain(home).chain(requested).collect(), identity, has_terminal))
+        Ok(plan::environment(
+            inherited.into_iter().chain(home).chain(requested).collect(),
+            identity,
+            has_terminal,
+        ))
     }
 }
 
 /// Joins all namespaces at once, through PID 1's descriptor. The cgroup namespace is a new one, whose root is the
 /// command's own cgroup: so it sees the same view of cgroups as the container's command.
 fn join_namespaces(container: &RunningContainer) -> io::Result<()> {
-    let own = namespaces::own(&container.spec);
-    let mut others = (own - CloneFlags::CLONE_NEWCGROUP) | CloneFlags::CLONE_NEWNS;
+    let isolated = namespaces::own(&container.spec);
+    let mut others = (isolated - CloneFlags::CLONE_NEWCGROUP) | CloneFlags::CLONE_NEWNS;
     others.set(CloneFlags::CLONE_NEWUSER, container.spec.user_namespace.is_some());
     others.set(CloneFlags::CLONE_NEWPID, container.spec.isolation.pid);
     setns(&container.pidfd, others)?;
-    linux::create_namespaces(own & CloneFlags::CLONE_NEWCGROUP)
+    linux::create_namespaces(isolated & CloneFlags::CLONE_NEWCGROUP)
 }

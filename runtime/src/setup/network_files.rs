@@ -43,10 +43,11 @@ pub(crate) fn bind(
         .get("kernel.domainname")
         .map_or_else(|| name.clone(), |domain| format!("{name}.{domain} {name}"));
     // A host may lack these files.
-    let of_host = |path: &str| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+    let read_host_file =
+        |path: &str| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
     let (resolv_conf, hosts) = match &spec.isolation.network {
         Network::Attached(network) => (network.resolv_conf.clone(), hosts(&network.addresses, &names)),
-        Network::Host => (of_host("/etc/resolv.conf"), of_host("/etc/hosts")),
+        Network::Host => (read_host_file("/etc/resolv.conf"), read_host_file("/etc/hosts")),
         Network::None | Network::Container(_) => (String::new(), hosts(&[], &name)),
     };
     let files = [
@@ -96,8 +97,10 @@ fn bind_one(
 
 /// Host name of the container; without a UTS namespace of its own that of the host.
 fn host_name(spec: &ContainerSpec) -> String {
-    let own = spec.hostname.clone().filter(|_| spec.isolation.uts);
-    own.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned())
+    match &spec.hostname {
+        Some(name) if spec.isolation.uts => name.clone(),
+        _ => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+    }
 }
 
 fn hosts(addresses: &[IpAddr], name: &str) -> String {

@@ -91,12 +91,12 @@ impl Parent {
     fn open(first: &FirstProcess, config: &RuntimeConfig, spec: &mut ContainerSpec) -> io::Result<Self> {
         let pid = Pid::from_raw(first.pid).ok_or(Errno::SRCH)?;
         let process = pidfd_open(pid, PidfdFlags::empty())?;
-        let own = own_namespaces(first.pid)?;
+        let isolated = own_namespaces(first.pid)?;
         // Last: until the process was open, its pid could be reused.
         if !is_first_process(first, config)? {
             return Err(Errno::SRCH.into());
         }
-        let kinds = choose(spec, &first.container, own);
+        let kinds = choose(spec, &first.container, isolated);
         Ok(Self { container: first.container.clone(), process, kinds })
     }
 
@@ -137,12 +137,12 @@ impl Parent {
 
 /// The kinds of namespaces of a process that aren't the host's, which this process has.
 fn own_namespaces(pid: i32) -> io::Result<CloneFlags> {
-    let mut own = CloneFlags::empty();
+    let mut isolated = CloneFlags::empty();
     for (kind, name) in KINDS {
         let theirs = fs::read_link(format!("/proc/{pid}/ns/{name}"))?;
-        own.set(kind, theirs != fs::read_link(format!("/proc/self/ns/{name}"))?);
+        isolated.set(kind, theirs != fs::read_link(format!("/proc/self/ns/{name}"))?);
     }
-    Ok(own)
+    Ok(isolated)
 }
 
 /// Whether a pid belongs to the first process of a container: to a child of the container's keeper.
@@ -154,24 +154,24 @@ fn is_first_process(first: &FirstProcess, config: &RuntimeConfig) -> io::Result<
     Ok(is_keeper && parent == Some(first.keeper.to_string().as_str()))
 }
 
-/// Chooses the kinds of namespaces to join among a parent's `own` ones. For the others the spec gets the host's.
-fn choose(spec: &mut ContainerSpec, parent: &ContainerId, own: CloneFlags) -> CloneFlags {
+/// Chooses which of a parent's `isolated` namespaces to join. For the other kinds the spec gets the host's.
+fn choose(spec: &mut ContainerSpec, parent: &ContainerId, isolated: CloneFlags) -> CloneFlags {
     let mut kinds = CloneFlags::empty();
     if spec.isolation.network.parent() == Some(parent) {
         kinds.insert(CloneFlags::CLONE_NEWNET);
         kinds.set(CloneFlags::CLONE_NEWUTS, spec.isolation.uts);
-        if !own.contains(CloneFlags::CLONE_NEWNET) {
+        if !isolated.contains(CloneFlags::CLONE_NEWNET) {
             spec.isolation.network = Network::Host;
         }
     }
     if spec.shares_ipc_with.as_ref() == Some(parent) {
         kinds.insert(CloneFlags::CLONE_NEWIPC);
-        spec.isolation.ipc = own.contains(CloneFlags::CLONE_NEWIPC);
+        spec.isolation.ipc = isolated.contains(CloneFlags::CLONE_NEWIPC);
         if !spec.isolation.ipc {
             spec.shares_ipc_with = None;
         }
     }
-    kinds & own
+    kinds & isolated
 }
 
 /// Whether something is mounted on this file.

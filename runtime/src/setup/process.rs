@@ -201,10 +201,10 @@ impl ContainerProcess {
     /// Changes to the working directory. access(2) checks without the capabilities that are dropped when the command
     /// starts.
     fn enter_dir(&self) -> Result<(), Failure> {
-        let own = self.cwd.as_path();
+        let configured = self.cwd.as_path();
         let is_closed = matches!(self.role, Role::Joined { may_start_in_root: true })
-            && access(own, Access::EXEC_OK).is_err();
-        let cwd = if is_closed { Path::new("/") } else { own };
+            && access(configured, Access::EXEC_OK).is_err();
+        let cwd = if is_closed { Path::new("/") } else { configured };
         plan::check_cwd(cwd).and_then(|()| program::enter(cwd))
     }
 

@@ -141,7 +141,7 @@ impl RootfsMounter<'_> {
         lower: &[PathBuf],
         users: &UserNamespace,
     ) -> Result<Vec<PathBuf>, Failure> {
-        let one = |(number, layer): (usize, &PathBuf)| {
+        let mount_layer = |(number, layer): (usize, &PathBuf)| {
             let at = scratch.layers.join(number.to_string());
             let what = format_args!("can't mount the layer {}", layer.display());
             let failed = |error: io::Error| Failure::host(Stage::Rootfs, what, &error);
@@ -151,7 +151,7 @@ impl RootfsMounter<'_> {
             attach(self.mounts, &mount, &at).map_err(failed)?;
             Ok(at)
         };
-        lower.iter().enumerate().map(one).collect()
+        lower.iter().enumerate().map(mount_layer).collect()
     }
 }
 

@@ -117,13 +117,17 @@ impl VolumeMounter<'_> {
         let is_around = |volume: &ReadyVolume| has_network_files(volume) || sandbox_in(volume).is_some();
         let (around, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_around);
         around.iter().try_for_each(|volume| self.attach(volume))?;
-        for volume in around.iter().filter(|_| is_image) {
-            self.as_root(|| {
-                if has_network_files(volume) {
-                    network_files::add_mount_points(volume.mount.as_fd());
-                }
-                sandbox_in(volume).map(|sandbox| super::sandbox::directory(self.root, sandbox)).transpose()
-            })?;
+        if is_image {
+            for volume in &around {
+                self.as_root(|| {
+                    if has_network_files(volume) {
+                        network_files::add_mount_points(volume.mount.as_fd());
+                    }
+                    sandbox_in(volume)
+                        .map(|sandbox| super::sandbox::directory(self.root, sandbox))
+                        .transpose()
+                })?;
+            }
         }
         mount_own()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;

@@ -103,7 +103,7 @@ impl IdRange {
     /// Maps an id inside to the host's; `None` when it is outside of the range.
     #[must_use]
     pub fn on_host(self, inside: u32) -> Option<u32> {
-        (inside < self.length).then(|| self.base.checked_add(inside)).flatten()
+        if inside < self.length { self.base.checked_add(inside) } else { None }
     }
 
     /// Whether the range is valid: not empty, without the host's system users, and without the reserved last id.

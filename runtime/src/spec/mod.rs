@@ -314,7 +314,10 @@ impl ContainerSpec {
 
     /// The id with which files of the container's root are stored in the sandbox and in volumes.
     pub(crate) fn root_on_disk(&self) -> u32 {
-        self.user_namespace.filter(|_| self.remaps_root).map_or(0, |ids| ids.base)
+        match self.user_namespace {
+            Some(ids) if self.remaps_root => ids.base,
+            _ => 0,
+        }
     }
 
     /// The containers whose network or IPC this one uses.

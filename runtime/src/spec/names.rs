@@ -52,8 +52,8 @@ impl NameResolution {
 
     /// Applies the changes to the content of a `hosts` file.
     pub(crate) fn hosts(&self, original: &str) -> String {
-        let own = self.hosts.iter().map(|HostEntry { address, name }| format!("{address}\t{name}"));
-        original.lines().map(str::to_owned).chain(own).map(|line| line + "\n").collect()
+        let added = self.hosts.iter().map(|HostEntry { address, name }| format!("{address}\t{name}"));
+        original.lines().map(str::to_owned).chain(added).map(|line| line + "\n").collect()
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
             |domain: &str| NameResolution { search: vec![domain.to_owned()], ..Default::default() };
         assert_eq!(NameResolution::default().resolv_conf(original), original);
         assert_eq!(with_search("b").resolv_conf(original), "nameserver 10.0.0.1\noptions edns0\nsearch b\n");
-        let own = NameResolution { servers: vec![[10, 0, 0, 2].into()], ..with_search(".") };
-        assert_eq!(own.resolv_conf(original), "options edns0\nnameserver 10.0.0.2\n");
+        let resolution = NameResolution { servers: vec![[10, 0, 0, 2].into()], ..with_search(".") };
+        assert_eq!(resolution.resolv_conf(original), "options edns0\nnameserver 10.0.0.2\n");
     }
 }

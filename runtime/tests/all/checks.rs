@@ -103,13 +103,13 @@ fn a_check_that_times_out_is_killed_and_fails() {
     let check = Check { timeout: Some(OFTEN), ..often(command("trap '' TERM; sleep 1000 & sleep 1000")) };
     spec.health_check = Some(HealthCheck { check, grace: Duration::ZERO, max_failures: u32::MAX });
     let mut keeper = world.start(&spec);
-    let of_command = world.processes().len();
+    let command_processes = world.processes().len();
     let latest = wait_until(&mut keeper, |results| {
         matches!(results.health, Some(Health::Unhealthy { failures: 3, .. }))
     });
     let Some(Health::Unhealthy { why, .. }) = latest.health else { panic!("{:?}", latest.health) };
     assert_eq!(why, "timed out after 100ms");
-    eventually("those of before have ended", || world.processes().len() <= of_command + 4);
+    eventually("those of before have ended", || world.processes().len() <= command_processes + 4);
     world.kill(keeper, Some(0));
 }
 

@@ -24,8 +24,8 @@ fn exit_codes_and_signals_are_reported() {
 fn an_image_without_etc_has_name_resolution() {
     let world = world();
     fs::remove_dir_all(world.path("busybox/etc")).unwrap();
-    let of_host = ["/etc/resolv.conf", "/etc/hosts"].map(|file| fs::read_to_string(file).unwrap());
-    assert_eq!(world.output("bare", "cat /etc/resolv.conf /etc/hosts"), of_host.concat());
+    let host_files = ["/etc/resolv.conf", "/etc/hosts"].map(|file| fs::read_to_string(file).unwrap());
+    assert_eq!(world.output("bare", "cat /etc/resolv.conf /etc/hosts"), host_files.concat());
 }
 
 /// The command may end before the keeper has read the report of its start.
@@ -224,9 +224,9 @@ fn runtime_directory_is_hidden_from_imageless_commands() {
     spec.argv.push(world.config.runtime_dir.display().to_string());
     spec.rootfs = Rootfs::Host;
     // Files beside the sandbox are hidden anyway.
-    let own = world.path("own/sandbox");
-    fs::create_dir_all(&own).unwrap();
-    spec.sandbox.as_mut().unwrap().source = own;
+    let sandbox = world.path("own/sandbox");
+    fs::create_dir_all(&sandbox).unwrap();
+    spec.sandbox.as_mut().unwrap().source = sandbox;
     assert_eq!(world.run(&spec).status, Exit::Code(0));
     assert_eq!(world.stdout("hidden"), "");
 }

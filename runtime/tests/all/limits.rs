@@ -207,10 +207,10 @@ fn resource_limits_match_the_spec() {
 fn a_hard_limit_above_the_agents_own_is_set_or_refused() {
     let world = world();
     for (name, resource, row, ..) in RESOURCES {
-        let Some(own) = getrlimit(resource).maximum else { continue };
+        let Some(inherited) = getrlimit(resource).maximum else { continue };
         let id = name.replace('_', "-");
         let mut spec = world.script(&id, "cat /proc/self/limits");
-        spec.rlimits = vec![rlimit(name, 0, own + 1)];
+        spec.rlimits = vec![rlimit(name, 0, inherited + 1)];
         if name == "RLIMIT_NOFILE" {
             spec.rlimits[0].soft = 10;
         }
@@ -219,7 +219,7 @@ fn a_hard_limit_above_the_agents_own_is_set_or_refused() {
             Ok(_) => {
                 let text = world.stdout(&id);
                 let line = text.lines().find(|line| line.starts_with(row)).unwrap();
-                assert!(line.contains(&(own + 1).to_string()), "{line}");
+                assert!(line.contains(&(inherited + 1).to_string()), "{line}");
             }
             Err(error) => {
                 let text = error.to_string();
@@ -292,11 +292,11 @@ fn disk_throughput_is_limited_and_counted() {
     assert!(begin.elapsed().as_millis() > 800, "{:?}: {}", begin.elapsed(), world.stdout("disk"));
     let usage = usage(&mut keeper);
     let devices = usage.io.clone().unwrap();
-    let disk = devices.iter().find(|one| (one.major, one.minor) == (major, minor)).unwrap();
+    let disk = devices.iter().find(|device| (device.major, device.minor) == (major, minor)).unwrap();
     assert!(disk.bytes.write >= Some(3 << 20) && disk.operations.write > Some(0), "{usage:?}");
     // Meanwhile the kernel may have written the output back, too.
     let read = world.runtime.statistics(&spec.id).unwrap().io.unwrap();
-    let again = read.iter().find(|one| (one.major, one.minor) == (major, minor)).unwrap();
+    let again = read.iter().find(|device| (device.major, device.minor) == (major, minor)).unwrap();
     assert!(
         again.bytes.write >= disk.bytes.write && again.operations.write >= disk.operations.write,
         "{read:?}"
@@ -396,7 +396,7 @@ fn statistics_are_complete_with_and_without_the_keeper() {
             assert!(figure.is_some(), "{name} by {by}: {all:?}");
         }
         assert_eq!((all.processes, all.threads), (Some(4), Some(4)), "{by}: {all:?}");
-        let stalled = all.psi_memory.is_some_and(|one| one.some.total_us > 0);
+        let stalled = all.psi_memory.is_some_and(|pressure| pressure.some.total_us > 0);
         assert!(stalled || !std::path::Path::new("/proc/pressure/memory").exists(), "{by}: {all:?}");
         assert!(all.psi_cpu.is_some() == all.psi_io.is_some(), "{by}: {all:?}");
     }

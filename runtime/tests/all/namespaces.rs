@@ -175,9 +175,12 @@ fn sharing_the_ipc_namespace_shares_shared_memory() {
         assert_eq!(world.run(&spec).status, Exit::Code(0), "{}", world.stderr(id));
         world.stdout(id)
     };
-    let (own, shared) = (run("own", false), run("shared", true));
+    let (private, shared) = (run("own", false), run("shared", true));
     fs::remove_file(&name).unwrap();
     let ours = fs::read_link("/proc/self/ns/ipc").unwrap().display().to_string();
-    assert!(!own.contains(&ours) && !own.contains("ours") && own.ends_with("\n2048\n"), "{own}");
+    assert!(
+        !private.contains(&ours) && !private.contains("ours") && private.ends_with("\n2048\n"),
+        "{private}"
+    );
     assert!(shared.starts_with(&format!("{ours}\nours\n")), "{shared}");
 }

@@ -64,9 +64,9 @@ fn k04_starting_processes_cannot_be_entered_by_neighbours() {
 }
 
 /// Gives a container a root filesystem with busybox that it shares with another one; both can change it.
-fn share_rootfs(world: &World, spec: &mut ContainerSpec, own: &str) {
+fn share_rootfs(world: &World, spec: &mut ContainerSpec, sandbox_target: &str) {
     spec.rootfs = Rootfs::Directory(world.path("busybox"));
-    spec.sandbox.as_mut().unwrap().target = own.into();
+    spec.sandbox.as_mut().unwrap().target = sandbox_target.into();
 }
 
 #[test]

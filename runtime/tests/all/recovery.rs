@@ -43,7 +43,7 @@ fn a_container_outlives_its_caller_and_is_found_again() {
     assert!(world.runtime.connect(&spec.id).is_err());
     let found = world.runtime.recover();
     assert!(
-        matches!(&found[..], [one] if matches!(&one.state, ContainerState::Ended(ContainerOutcome::Exited(r)) if *r == record))
+        matches!(&found[..], [container] if matches!(&container.state, ContainerState::Ended(ContainerOutcome::Exited(r)) if *r == record))
     );
     world.clean_up(last, &spec.id);
     assert!(world.runtime.recover().is_empty());
@@ -76,7 +76,9 @@ fn killed_keeper_is_reported_as_lost_and_cleaned_up() {
     eventually("the trap is set", || world.stdout("lost") == "ready\n");
     kill_process(pid, Signal::KILL).unwrap();
     assert!(keeper.wait_exit().is_err());
-    assert!(matches!(&world.runtime.recover()[..], [one] if matches!(one.state, ContainerState::Lost)));
+    assert!(
+        matches!(&world.runtime.recover()[..], [container] if matches!(container.state, ContainerState::Lost))
+    );
     assert!(!world.processes().is_empty());
     world.runtime.cleanup(&spec.id).unwrap();
     world.assert_gone();

@@ -152,8 +152,8 @@ fn k11_exec_has_the_containers_restrictions() {
         spec.env.push(("OWN".into(), "a b".into()));
         change(&mut spec);
         let keeper = world.start(&spec);
-        let own = || fs::read_to_string(world.sandbox(id).join("status")).unwrap_or_default();
-        eventually("it has looked", || own().contains("Max open files"));
+        let command_status = || fs::read_to_string(world.sandbox(id).join("status")).unwrap_or_default();
+        eventually("it has looked", || command_status().contains("Max open files"));
         let (text, exit) = output(&world, &spec, script(PRINT_STATUS));
         // Each shell lists its variables in a different order.
         let sorted = |text: String| {
@@ -161,7 +161,12 @@ fn k11_exec_has_the_containers_restrictions() {
             lines.sort();
             lines
         };
-        assert_eq!((sorted(text), exit), (sorted(own()), Exit::Code(0)), "{id}: {}", world.log(&spec.id));
+        assert_eq!(
+            (sorted(text), exit),
+            (sorted(command_status()), Exit::Code(0)),
+            "{id}: {}",
+            world.log(&spec.id)
+        );
         world.kill(keeper, Some(0));
     }
 }
@@ -346,9 +351,9 @@ fn k22_sessions_leak_nothing() {
     eventually("they are gone", || open_descriptors(pid) <= open + 4);
     let after = resident_kilobytes(pid);
     assert!(after < kilobytes + 256, "{kilobytes} KB before, {after} KB after");
-    let own = world.cgroups().into_iter().next().unwrap();
+    let cgroup = world.cgroups().into_iter().next().unwrap();
     let joined = || {
-        fs::read_dir(&own)
+        fs::read_dir(&cgroup)
             .unwrap()
             .flatten()
             .filter(|entry| entry.file_name().to_string_lossy().starts_with("joined-"))

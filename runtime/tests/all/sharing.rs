@@ -77,14 +77,14 @@ fn a_container_without_a_command_lasts_until_it_is_killed() {
 #[ignore = "needs root"]
 fn containers_in_one_network_reach_each_other_but_not_the_hosts_loopback() {
     let world = world();
-    let of_host = TcpListener::bind("127.0.0.1:0").unwrap();
+    let host_listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let pod = parent(&world, "pod");
     let shared = world.start(&pod);
     let server = world.start(&child(&world, "server", &pod, "echo hello | nc -l -p 4242; true"));
     let script = "for i in 1 2 3 4 5 6 7 8 9; do sleep 1 | nc 127.0.0.1 4242 && break; done
         nc -w 2 127.0.0.1 $0 </dev/null 2>/dev/null && echo 'the host'; ls /sys/class/net";
     let mut client = child(&world, "client", &pod, script);
-    client.argv.push(of_host.local_addr().unwrap().port().to_string());
+    client.argv.push(host_listener.local_addr().unwrap().port().to_string());
     assert_eq!(output(&world, &client), "hello\nlo\n");
     finish(&world, server);
     world.kill(shared, None);
@@ -157,9 +157,13 @@ fn shared_memory_belongs_to_the_ipc_namespace() {
     let shared = world.start(&open);
     let script = "for n in ipc net; do readlink /proc/self/ns/$n; done; cat /etc/hosts 2>/dev/null; true";
     let spec = child(&world, "guest", &open, script);
-    let of_host = |name: &str| fs::read_link(format!("/proc/self/ns/{name}")).unwrap().display().to_string();
+    let host_namespace =
+        |name: &str| fs::read_link(format!("/proc/self/ns/{name}")).unwrap().display().to_string();
     let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
-    assert_eq!(output(&world, &spec), format!("{}\n{}\n{hosts}", of_host("ipc"), of_host("net")));
+    assert_eq!(
+        output(&world, &spec),
+        format!("{}\n{}\n{hosts}", host_namespace("ipc"), host_namespace("net"))
+    );
     world.kill(shared, Some(0));
 }
 

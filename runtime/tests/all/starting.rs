@@ -33,7 +33,7 @@ fn caller_crash_during_launch_leaves_no_partial_container() {
         caller.kill().unwrap();
         caller.wait().unwrap();
         let found = world.runtime.recover();
-        match found.into_iter().next().map(|one| one.state) {
+        match found.into_iter().next().map(|container| container.state) {
             None => kinds[0] += 1,
             Some(ContainerState::Lost) => panic!("step {step}: a keeper ended with its caller"),
             Some(ContainerState::NeverStarted) => {
@@ -186,8 +186,8 @@ fn keepers_survive_their_caller_but_the_zygote_does_not() {
         name != "tepui-zygote\n"
     });
     let found = world.runtime.recover();
-    let [one] = &found[..] else { panic!("{found:?}") };
-    assert!(matches!(one.state, ContainerState::Running(_)), "{one:?}");
+    let [container] = &found[..] else { panic!("{found:?}") };
+    assert!(matches!(container.state, ContainerState::Running(_)), "{container:?}");
     world.kill(world.connect(&spec.id), Some(0));
 }
 

@@ -144,9 +144,11 @@ impl Writer<'_> {
         let wanted = self.limits.memory_limit_bytes.map(|bytes| bytes.max(MIN_MEMORY));
         let Some(bytes) = self.value(wanted) else { return Ok(()) };
         // Without this the container would swap instead of reaching its limit. v1 limits the sum of memory and swap.
-        let limit_swap = || match self.has_file("memory.swap.max", "memory.memsw.limit_in_bytes") {
-            true => memory.set_memswap_limit(if self.is_v2 && bytes != NO_LIMIT { 0 } else { bytes }),
-            false => Ok(()),
+        let limit_swap = || {
+            if !self.has_file("memory.swap.max", "memory.memsw.limit_in_bytes") {
+                return Ok(());
+            }
+            memory.set_memswap_limit(if self.is_v2 && bytes != NO_LIMIT { 0 } else { bytes })
         };
         // That sum can't be below the memory limit, so it is raised first, and lowered from "no limit" last.
         match self.mode {
@@ -189,9 +191,10 @@ impl Writer<'_> {
     fn write_io_weight(&self, weight: u16) -> Result<(), Error> {
         // BFQ and v1 accept 1 to 1000, with the same default of 100.
         let clamped = weight.clamp(1, 1000).to_string();
-        let weights = match self.is_v2 {
-            true => [("io.weight", &format!("default {weight}")), ("io.bfq.weight", &clamped)],
-            false => [("blkio.bfq.weight", &clamped), ("blkio.weight", &clamped)],
+        let weights = if self.is_v2 {
+            [("io.weight", &format!("default {weight}")), ("io.bfq.weight", &clamped)]
+        } else {
+            [("blkio.bfq.weight", &clamped), ("blkio.weight", &clamped)]
         };
         let is_missing = |written: &Result<(), Error>| matches!(written, Err(Error::Write { source, .. }) if files::is_gone(source));
         match weights.map(|(name, value)| files::write(&self.dir.join(name), value)) {

@@ -139,7 +139,8 @@ fn await_exec(report: i32, errors: i32, task: i32) {
 /// Waits for signals until the task's own process has exited, and reaps orphans that exit meanwhile. When the keeper stops
 /// the container, it waits for all other processes as well, which have received SIGTERM and may shut down.
 fn supervise(report: i32, task: i32) -> ! {
-    let (own, keeper) = (sys::getpid(), sys::getppid());
+    let init_pid = sys::getpid();
+    let keeper = sys::getppid();
     let (mut ended, mut ends_all) = (None, false);
     loop {
         // Also before the first wait: the task may have exited before SIGCHLD was blocked.
@@ -159,7 +160,7 @@ fn supervise(report: i32, task: i32) -> ! {
         }
         match sys::wait_signal() {
             Some(signal) if signal.number == sys::END_ALL && signal.sender == keeper => ends_all = true,
-            Some(signal) if ended.is_none() && is_for_the_task(&signal, own) => {
+            Some(signal) if ended.is_none() && is_for_the_task(&signal, init_pid) => {
                 sys::kill(task, signal.number)
             }
             _ => {}
@@ -183,14 +184,14 @@ fn reap(task: i32, mut ended: Option<i32>) -> (Option<i32>, bool) {
 
 /// Whether to forward a signal. Signals that the kernel sends to a whole process group (a terminal's keys) have reached
 /// the task already; a hangup only reaches the session's leader, the init. SIGPIPE is caused by the init's own writes.
-fn is_for_the_task(signal: &SignalInfo, own: i32) -> bool {
+fn is_for_the_task(signal: &SignalInfo, init_pid: i32) -> bool {
     if signal.number == sys::SIGCHLD {
         return false;
     }
     if signal.code == sys::SI_KERNEL {
         return signal.number == sys::SIGHUP;
     }
-    signal.sender != own
+    signal.sender != init_pid
 }
 
 /// Converts a wait status to an exit code, as shells do: the code itself, or 128 + signal.

@@ -410,11 +410,11 @@ mod memory {
     /// # Safety
     /// As memcmp(3).
     #[unsafe(no_mangle)]
-    unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, length: usize) -> i32 {
+    unsafe extern "C" fn memcmp(first: *const u8, second: *const u8, length: usize) -> i32 {
         let mut at = 0;
         while at < length {
             // SAFETY: both are valid for `length` bytes.
-            let (left, right) = unsafe { (*one.add(at), *other.add(at)) };
+            let (left, right) = unsafe { (*first.add(at), *second.add(at)) };
             if left != right {
                 return i32::from(left) - i32::from(right);
             }
@@ -428,8 +428,8 @@ mod memory {
     /// # Safety
     /// As bcmp(3).
     #[unsafe(no_mangle)]
-    unsafe extern "C" fn bcmp(one: *const u8, other: *const u8, length: usize) -> i32 {
+    unsafe extern "C" fn bcmp(first: *const u8, second: *const u8, length: usize) -> i32 {
         // SAFETY: the caller's promise is the same.
-        unsafe { memcmp(one, other, length) }
+        unsafe { memcmp(first, second, length) }
     }
 }

@@ -78,8 +78,9 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     body.push(instruction(MOVE_CONSTANT, RESULT, 0, 0, 1));
     body.push(instruction(EXIT, 0, 0, 0, 0));
     let length = body.len();
-    for (at, one) in body.iter_mut().enumerate().filter(|(_, one)| one.code == JUMP_IF_NOT_EQUAL) {
-        one.offset = i16::try_from(length - at - 1).expect("a rule is a few instructions long");
+    for (at, jump) in body.iter_mut().enumerate().filter(|(_, candidate)| candidate.code == JUMP_IF_NOT_EQUAL)
+    {
+        jump.offset = i16::try_from(length - at - 1).expect("a rule is a few instructions long");
     }
     body
 }

@@ -13,14 +13,14 @@ fn run(program: &[Instruction], kind: u32, major: u32, minor: u32, access: u32) 
     let mut registers: [Option<u64>; 11] = [None; 11];
     let mut at = 0usize;
     for _ in 0..=program.len() {
-        let one = program[at];
-        let (to, from) = (usize::from(one.registers & 15), usize::from(one.registers >> 4));
-        let constant = i64::from(one.immediate).cast_unsigned();
+        let instruction = program[at];
+        let (to, from) = (usize::from(instruction.registers & 15), usize::from(instruction.registers >> 4));
+        let constant = i64::from(instruction.immediate).cast_unsigned();
         at += 1;
-        match one.code {
+        match instruction.code {
             0x61 => {
-                assert_eq!((from, one.offset % 4), (1, 0), "only the context is read, by words");
-                registers[to] = Some(u64::from(context[usize::try_from(one.offset / 4).unwrap()]));
+                assert_eq!((from, instruction.offset % 4), (1, 0), "only the context is read, by words");
+                registers[to] = Some(u64::from(context[usize::try_from(instruction.offset / 4).unwrap()]));
             }
             0xbf => registers[to] = Some(registers[from].expect("written before read")),
             0xb7 => registers[to] = Some(constant),
@@ -28,7 +28,7 @@ fn run(program: &[Instruction], kind: u32, major: u32, minor: u32, access: u32) 
             0x77 => registers[to] = Some(registers[to].expect("written before read") >> constant),
             0x55 => {
                 if registers[to].expect("written before read") != constant {
-                    at += usize::try_from(one.offset).expect("no jump backwards");
+                    at += usize::try_from(instruction.offset).expect("no jump backwards");
                 }
             }
             0x95 => return registers[0].expect("an answer") == 1,

@@ -160,7 +160,10 @@ impl Assembler {
 
     /// The nearest instruction that returns this verdict.
     fn verdict(&mut self, verdict: u32) -> Label {
-        let known = self.reversed.iter().rposition(|one| one.code == RETURN && one.k == verdict);
+        let known = self
+            .reversed
+            .iter()
+            .rposition(|instruction| instruction.code == RETURN && instruction.k == verdict);
         known.unwrap_or_else(|| self.add(RETURN, verdict, (0, 0)))
     }
 

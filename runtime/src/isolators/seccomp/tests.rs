@@ -257,12 +257,12 @@ mod program {
         let mut word = 0u32;
         let mut at = 0;
         loop {
-            let one = program[at];
+            let instruction = program[at];
             at += 1;
-            let mut go = |holds: bool| at += usize::from(if holds { one.jt } else { one.jf });
-            match one.code {
+            let mut go = |holds: bool| at += usize::from(if holds { instruction.jt } else { instruction.jf });
+            match instruction.code {
                 0x20 => {
-                    word = match one.k {
+                    word = match instruction.k {
                         0 => number,
                         4 => architecture,
                         16 => argument as u32,
@@ -270,11 +270,11 @@ mod program {
                         offset => panic!("reads {offset}"),
                     }
                 }
-                0x05 => at += one.k as usize,
-                0x15 => go(word == one.k),
-                0x45 => go(word & one.k != 0),
-                0x35 => go(word >= one.k),
-                0x06 => return one.k,
+                0x05 => at += instruction.k as usize,
+                0x15 => go(word == instruction.k),
+                0x45 => go(word & instruction.k != 0),
+                0x35 => go(word >= instruction.k),
+                0x06 => return instruction.k,
                 code => panic!("unknown operation {code:#x}"),
             }
         }
@@ -344,12 +344,12 @@ mod program {
         let filter = Filter::new(&Capability::defaults());
         let program = filter.program();
         assert!(program.len() < 350, "{} instructions", program.len());
-        for (at, one) in program.iter().enumerate() {
-            let furthest = match one.code {
-                0x05 => one.k as usize,
-                _ => usize::from(one.jt.max(one.jf)),
+        for (at, instruction) in program.iter().enumerate() {
+            let furthest = match instruction.code {
+                0x05 => instruction.k as usize,
+                _ => usize::from(instruction.jt.max(instruction.jf)),
             };
-            assert!(at + 1 + furthest < program.len() || one.code == 0x06, "{at}");
+            assert!(at + 1 + furthest < program.len() || instruction.code == 0x06, "{at}");
         }
     }
 }

@@ -48,7 +48,9 @@ struct Response {
 pub(super) fn status(mut target: Target) -> Result<u16, String> {
     for _ in 0..=MAX_REDIRECTS {
         let Response { status, location } = send_request(&target)?;
-        let location = location.filter(|_| (300..400).contains(&status));
+        if !(300..400).contains(&status) {
+            return Ok(status);
+        }
         match location.and_then(|location| target.follow(&location)) {
             Some(next) => target = next,
             None => return Ok(status),

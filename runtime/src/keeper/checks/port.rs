@@ -46,13 +46,17 @@ fn with_other_address(
     let outcome = check(address);
     let is_refused =
         || TcpStream::connect(address).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused);
-    match other.filter(|_| outcome.failure.is_some() && is_refused()) {
-        // The usual address is the one to name in a failure.
-        Some(other) => {
-            Some(check((other, address.port()).into())).filter(|at| at.failure.is_none()).unwrap_or(outcome)
+    if let Some(other) = other
+        && outcome.failure.is_some()
+        && is_refused()
+    {
+        let retried = check((other, address.port()).into());
+        if retried.failure.is_none() {
+            return retried;
         }
-        None => outcome,
     }
+    // A failure names the usual address, even if the other one was tried too.
+    outcome
 }
 
 fn check_port(address: SocketAddr) -> Outcome {

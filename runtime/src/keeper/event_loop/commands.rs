@@ -34,7 +34,7 @@ impl EventLoop<'_> {
                     // Its start would block in the frozen cgroup.
                     self.thaw();
                     let is_running = matches!(self.lifecycle.state(), State::Running { .. });
-                    let container = self.container.as_ref().filter(|_| is_running);
+                    let container = if is_running { self.container.as_ref() } else { None };
                     if let Some(caller) = self.clients.release(index) {
                         self.sessions.open(caller, &request, container, self.cgroups);
                     }
@@ -99,11 +99,9 @@ impl EventLoop<'_> {
     }
 
     fn raise_memory_limit(&mut self, bytes: u64) -> Result<(), Failure> {
-        let why = match self
-            .limits
-            .memory_limit_bytes
-            .filter(|_| self.controllers.contains(&Controller::Memory))
-        {
+        let has_controller = self.controllers.contains(&Controller::Memory);
+        let current_limit = if has_controller { self.limits.memory_limit_bytes } else { None };
+        let why = match current_limit {
             None => "the container has no memory limit".to_owned(),
             Some(current) if bytes < current => format!(
                 "the container's memory limit is {} MB, and a lower one could cause an OOM kill; restart its task instead",

@@ -218,8 +218,10 @@ impl<'a> EventLoop<'a> {
         for (at, fd) in self.sessions.sources() {
             watch(Wake::Session(at), fd, PollFlags::IN);
         }
-        for fd in self.checks.sources().filter(|_| self.pause.is_none()) {
-            watch(Wake::Check, fd, PollFlags::IN);
+        if self.pause.is_none() {
+            for fd in self.checks.sources() {
+                watch(Wake::Check, fd, PollFlags::IN);
+            }
         }
         for (source, fd, writing) in self.clients.sources() {
             let room = if writing { PollFlags::OUT } else { PollFlags::empty() };
@@ -290,15 +292,16 @@ impl<'a> EventLoop<'a> {
 
     fn shortage(&self, oom_kills: u64) -> Option<Shortage> {
         if oom_kills > 0 {
-            // If that can't be determined, assume the container's own limit, the usual case.
-            let own = self
-                .limits
-                .memory_limit_bytes
-                .filter(|_| self.cgroups.reached_memory_limit().unwrap_or(true));
-            return Some(own.map_or(Shortage::HostMemory, Shortage::Memory));
+            // If the cause can't be determined, assume the container's own limit, the usual case.
+            if let Some(limit) = self.limits.memory_limit_bytes
+                && self.cgroups.reached_memory_limit().unwrap_or(true)
+            {
+                return Some(Shortage::Memory(limit));
+            }
+            return Some(Shortage::HostMemory);
         }
         let refused = self.cgroups.refused_threads().unwrap_or(0) > 0;
-        self.limits.pids_max.filter(|_| refused).map(Shortage::Threads)
+        if refused { self.limits.pids_max.map(Shortage::Threads) } else { None }
     }
 
     /// Replaces the failure if the start was killed on request, which is not the container's fault.
@@ -441,7 +444,7 @@ impl<'a> EventLoop<'a> {
         }
         let now = self.check_time();
         let is_running = matches!(self.lifecycle.state(), State::Running { .. });
-        let container = self.container.as_ref().filter(|_| is_running);
+        let container = if is_running { self.container.as_ref() } else { None };
         let results = self.checks.step(now, container, self.cgroups);
         let Some(results) = results.cloned() else { return };
         self.unhealthy = results.kills();
@@ -512,8 +515,7 @@ impl<'a> EventLoop<'a> {
             status,
             oom_kills,
             shortage: self.shortage(oom_kills),
-            killed_by_us: why
-                .map(|why| self.kill_reason.filter(|_| why == KillReason::Requested).unwrap_or(why)),
+            killed_by_us: if why == Some(KillReason::Requested) { self.kill_reason.or(why) } else { why },
             forced,
             unhealthy: self.unhealthy,
             pid: self.pid(),

@@ -33,10 +33,10 @@ pub(crate) fn resolve(
     let mut group = read(root, "etc/group").map_err(|error| unreadable(wanted, "/etc/group", &error))?;
     if let Some(host) = host {
         // Unreadable files of the host count as empty.
-        let of_host = |path: &str| read(host, path).unwrap_or_default();
+        let read_host_file = |path: &str| read(host, path).unwrap_or_default();
         let (user_name, group_name) = wanted.split_once(':').unwrap_or((wanted, ""));
-        add_host_entry(&mut passwd, user_name, || of_host("etc/passwd"));
-        add_host_entry(&mut group, group_name, || of_host("etc/group"));
+        add_host_entry(&mut passwd, user_name, || read_host_file("etc/passwd"));
+        add_host_entry(&mut group, group_name, || read_host_file("etc/group"));
     }
     look_up(wanted, &passwd, &group).map_err(|why| refused(wanted, why))
 }
@@ -100,12 +100,12 @@ pub(crate) fn permit(
 
 /// Appends the host's entry of a name if the container has none. Only its name and ids are used, as the other fields
 /// don't apply inside.
-fn add_host_entry(own: &mut String, name: &str, host: impl FnOnce() -> String) {
+fn add_host_entry(entries: &mut String, name: &str, host: impl FnOnce() -> String) {
     let entry =
         |text: &str| text.lines().find(|line| line.split(':').next() == Some(name)).map(str::to_owned);
-    if matches!(NameOrId::parse(name), Ok(NameOrId::Name(_))) && entry(own).is_none() {
+    if matches!(NameOrId::parse(name), Ok(NameOrId::Name(_))) && entry(entries).is_none() {
         let ids = entry(&host()).map(|line| line.split(':').take(4).collect::<Vec<_>>().join(":"));
-        own.extend(ids.into_iter().flat_map(|ids| ["\n".to_owned(), ids]));
+        entries.extend(ids.into_iter().flat_map(|ids| ["\n".to_owned(), ids]));
     }
 }
 
