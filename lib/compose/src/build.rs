@@ -73,7 +73,7 @@ pub struct BuildInputs {
 }
 
 /// Compares two names such as `linux/arm64` and `linux/aarch64/v8`.
-fn is_same_platform(one: &str, other: &str) -> bool {
+fn is_same_platform(left: &str, right: &str) -> bool {
     let canonical = |name: &str| {
         let name = name.trim().to_ascii_lowercase();
         match name.strip_prefix("linux/").unwrap_or(&name) {
@@ -84,7 +84,7 @@ fn is_same_platform(one: &str, other: &str) -> bool {
         }
         .to_owned()
     };
-    canonical(one) == canonical(other)
+    canonical(left) == canonical(right)
 }
 
 /// A directory of the project, or a single file, as one service mounts it.

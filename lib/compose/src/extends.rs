@@ -108,7 +108,9 @@ impl Resolver<'_, '_> {
                 .abandon(referrer.problem(format!("extends: {place} has no service {}", quote(&id.name))));
             return None;
         };
-        if let Some(directory) = id.file.as_deref().and_then(Path::parent).filter(|_| !service.is_null()) {
+        if !service.is_null()
+            && let Some(directory) = id.file.as_deref().and_then(Path::parent)
+        {
             interpolate(&mut service, self.variables, &mut source.report);
             let scope = Scope { directory, variables: self.variables };
             let keys = vec!["services".to_owned(), id.name.clone()];

@@ -24,10 +24,11 @@ pub(crate) fn fill(
     project.secret_files =
         secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect();
     for (name, service) in model.take_map("services") {
-        let own = service.list("profiles");
+        let service_profiles = service.list("profiles");
         let is_selected =
             |profile: &Node| profile.as_str().is_some_and(|profile| profiles.contains(&profile));
-        if own.is_empty() || profiles.contains(&"*") || own.iter().any(is_selected) {
+        if service_profiles.is_empty() || profiles.contains(&"*") || service_profiles.iter().any(is_selected)
+        {
             project.services.insert(name, service);
         } else {
             project.disabled.insert(name);
@@ -54,12 +55,12 @@ fn add_env_files(
 ) {
     let Some(files) = service.remove(files_key) else { return };
     let text = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
-    let own: Variables = service.map(key).filter_map(text).collect();
+    let inline_variables: Variables = service.map(key).filter_map(text).collect();
     let mut read = EnvFiles::default();
     for file in files.items() {
         let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
         if let Some(path) = file.text("path").map(Path::new).filter(|path| !is_optional || path.exists()) {
-            source.env_file(path, file, &[variables, &own], &mut read);
+            source.env_file(path, file, &[variables, &inline_variables], &mut read);
         }
     }
     let entries = service.or_insert(key, Value::Null).make_map();

@@ -81,8 +81,9 @@ pub(crate) fn references<'a>(service: &'a Node, section: &str) -> Vec<(&'a str, 
         .list(section)
         .iter()
         .filter(|mount| section != "volumes" || mount.text("type") == Some("volume"));
-    let of_build = service.find(&["build", section]).into_iter().flat_map(Node::items);
-    let of_build = of_build.filter_map(|item| Some((item.as_str().or(item.text("source"))?, item)));
+    let build_items = service.find(&["build", section]).into_iter().flat_map(Node::items);
+    let build_references =
+        build_items.filter_map(|item| Some((item.as_str().or(item.text("source"))?, item)));
     let mounts = mounts.filter_map(|mount| Some((mount.text("source")?, mount)));
-    service.map(section).chain(mounts).chain(of_build).collect()
+    service.map(section).chain(mounts).chain(build_references).collect()
 }

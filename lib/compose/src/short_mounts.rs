@@ -98,7 +98,9 @@ pub(crate) fn config(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem
 
 pub(crate) fn secret(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     wrap(node, "source");
-    if let Some(source) = node.get("source").and_then(Node::scalar).filter(|_| node.get("target").is_none()) {
+    if node.get("target").is_none()
+        && let Some(source) = node.get("source").and_then(Node::scalar)
+    {
         node.set("target", Value::Text(format!("/run/secrets/{source}")));
     }
     Ok(())

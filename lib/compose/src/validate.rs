@@ -47,12 +47,16 @@ fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
     if ["image", "build", "provider"].iter().all(|key| service.entry(key).is_none()) {
         error(service, "\"image\" is missing or empty".to_owned());
     }
-    if let Some(mode) = service.get("network_mode").filter(|_| service.map("networks").next().is_some()) {
+    if let Some(mode) = service.get("network_mode")
+        && service.map("networks").next().is_some()
+    {
         error(mode, "network_mode and networks are mutually exclusive".to_owned());
     }
     for (key, path) in COUNTERPARTS {
-        if let Some((own, _)) = service.get(key).zip(service.find(path)).filter(|(own, other)| own != other) {
-            error(own, format!("{key} and {} differ; keep only one", path.join(".")));
+        if let Some((value, _)) =
+            service.get(key).zip(service.find(path)).filter(|(value, other)| value != other)
+        {
+            error(value, format!("{key} and {} differ; keep only one", path.join(".")));
         }
     }
     if let Some(replicas) = service.get("scale").or(service.find(&["deploy", "replicas"])) {
@@ -117,7 +121,9 @@ fn check_cycles(services: &Map, report: &mut Report) {
         }
         positions.insert(root, Some(0));
         let mut path = vec![(root.as_str(), service.map("depends_on"))];
-        while let Some((current, dependencies)) = path.last_mut().filter(|_| !report.is_stopped()) {
+        while !report.is_stopped()
+            && let Some((current, dependencies)) = path.last_mut()
+        {
             let Some((name, dependency)) = dependencies.next() else {
                 positions.insert(current, None);
                 path.pop();

@@ -23,12 +23,12 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
     };
     let node = service.node;
     let tmpfs = texts(node, "tmpfs").filter_map(|(text, _)| Some((text.split(':').next()?, true)));
-    let own = node
+    let volume_targets = node
         .list("volumes")
         .iter()
         .filter_map(|mount| Some((mount.text("target")?, !mount.flag("read_only"))));
     let others: Vec<(&str, bool)> =
-        own.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
+        volume_targets.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
     // Docker also puts an anonymous volume inside of a named one, where it hides data and is lost with the project.
     let is_replaced = |path: &Path| {
         others
@@ -43,9 +43,11 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
 }
 
 fn deployed(service: &Service<'_>) -> Vec<String> {
-    let own =
-        service.deployed_volumes().iter().filter(|one| one.external_name().and_then(replica_of).is_some());
-    own.filter_map(|one| one.container_path.get().cloned()).collect()
+    let anonymous_volumes = service
+        .deployed_volumes()
+        .iter()
+        .filter(|volume| volume.external_name().and_then(replica_of).is_some());
+    anonymous_volumes.filter_map(|volume| volume.container_path.get().cloned()).collect()
 }
 
 /// The volumes of an app's first replica.

@@ -79,9 +79,11 @@ pub(super) fn image(service: &Service<'_>) -> String {
         let deployed = earlier.find(|image| image.contains(&path) || is_in(image, &repository));
         return made.or(deployed).unwrap_or_else(|| format!("{repository}:latest"));
     }
-    let deployed = earlier.find(|image| is_in(image, &repository));
+    if context.options.build.pulls {
+        return named;
+    }
     // Docker, too, keeps running what `up --build` has made.
-    let Some(deployed) = deployed.filter(|_| !context.options.build.pulls) else { return named };
+    let Some(deployed) = earlier.find(|image| is_in(image, &repository)) else { return named };
     service.note(
         service.node,
         &format!("it keeps its last build; --build builds it again, and --pull deploys {named}"),
@@ -98,7 +100,10 @@ pub(super) fn read_all(services: &Services<'_>) -> Vec<Build> {
 
 fn read(service: &Service<'_>) -> Option<Build> {
     let context = service.context;
-    let node = service.node.get("build").filter(|_| is_built(context, service.name, service.node))?;
+    let node = service.node.get("build")?;
+    if !is_built(context, service.name, service.node) {
+        return None;
+    }
     for (key, value) in others(node, HANDLED) {
         service.warn(value, &format!("build.{key} has no effect"));
     }
@@ -152,7 +157,9 @@ fn flags(node: &Node) -> Vec<String> {
     for (key, flag) in
         [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")]
     {
-        flags.extend(node.flag(key).then(|| flag.to_owned()));
+        if node.flag(key) {
+            flags.push(flag.to_owned());
+        }
     }
     for (key, flag) in [("entitlements", "--allow"), ("no_cache_filter", "--no-cache-filter")] {
         flags.extend(texts(node, key).map(|(value, _)| format!("{flag}={value}")));

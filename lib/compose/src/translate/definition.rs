@@ -55,8 +55,8 @@ impl<'a> Workload<'a> {
         keys::check(service);
         deploy::check_keys(service);
         let node = service.node;
-        let of_deploy = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
-        let labels: Labels<'a> = node.map("labels").chain(of_deploy).collect();
+        let deploy_labels = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
+        let labels: Labels<'a> = node.map("labels").chain(deploy_labels).collect();
         let network = Network::read(service);
         let replicas = Replicas::read(service);
         let mut workload = Workload {
@@ -88,8 +88,9 @@ impl<'a> Workload<'a> {
     /// Whether it is a single instance that relies on its host, and doesn't choose that itself.
     pub fn uses_host(&self) -> bool {
         let node = self.service.node;
-        let is_to_host =
-            |one: &Parameter| one.key.as_str() == "add-host" && one.value.as_str().ends_with("host-gateway");
+        let is_to_host = |parameter: &Parameter| {
+            parameter.key.as_str() == "add-host" && parameter.value.as_str().ends_with("host-gateway")
+        };
         let uses = self.network == Network::Host
             || self.mounts.has_host_path
             || self.ports.has_loopback()
@@ -98,9 +99,10 @@ impl<'a> Workload<'a> {
     }
 
     pub fn definition(&self, id: &str) -> Definition {
-        let mut definition = match self.service.is_job {
-            true => Definition::Job(Box::new(self.job(id))),
-            false => Definition::App(Box::new(self.app(id))),
+        let mut definition = if self.service.is_job {
+            Definition::Job(Box::new(self.job(id)))
+        } else {
+            Definition::App(Box::new(self.app(id)))
         };
         definition.set_secret_files(&self.mounts.files);
         definition
@@ -178,9 +180,10 @@ impl<'a> Workload<'a> {
             Network::Host | Network::None => "HOST",
         };
         container.set_job_networks(mode, self.network.names());
-        let constraints = self.constraints.iter().filter(|one| deploy::selects_agents(one));
-        let constraints =
-            constraints.map(|one| vec![one[0].clone(), one[1].replace("IS", "EQUALS"), one[2].clone()]);
+        let constraints = self.constraints.iter().filter(|constraint| deploy::selects_agents(constraint));
+        let constraints = constraints.map(|constraint| {
+            vec![constraint[0].clone(), constraint[1].replace("IS", "EQUALS"), constraint[2].clone()]
+        });
         let mut job = JobDefinition {
             name: name.into(),
             group: format!("/{}", self.service.context.stack).into(),
@@ -207,14 +210,15 @@ impl<'a> Workload<'a> {
     }
 
     fn labels(&self) -> Scalars {
-        let own = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
+        let labels = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
         let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
-        let own = own.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
+        let labels = labels.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
         let owners = (!self.mounts.owners.is_empty()).then(|| json!(self.mounts.owners).to_string());
-        let own = own.chain(owners.as_deref().map(|json| (OWNERS_LABEL, json)));
+        let labels = labels.chain(owners.as_deref().map(|json| (OWNERS_LABEL, json)));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         let added = [(PORT_VARIABLES_LABEL, "false"), (LABEL, &self.service.context.stack)];
-        own.chain(network::labels(self))
+        labels
+            .chain(network::labels(self))
             .chain(added)
             .chain(self.service.is_current().then_some((ONE_HOST_LABEL, "true")))
             .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))

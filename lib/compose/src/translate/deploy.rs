@@ -58,8 +58,11 @@ impl Replicas {
 
 /// Whether the deployed app runs on every agent. Unlike scaling, that doesn't outlast its line in the file.
 fn was_global(service: &Service<'_>) -> bool {
-    let deployed = service.deployed().filter(|_| !service.is_legacy());
-    deployed
+    if service.is_legacy() {
+        return false;
+    }
+    service
+        .deployed()
         .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
 }
 

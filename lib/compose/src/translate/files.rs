@@ -180,7 +180,9 @@ impl Reader {
         }
         self.count_entry(target)?;
         let mut entries = fs::read_dir(source)?.peekable();
-        self.empty.extend(entries.peek().is_none().then(|| target.to_owned()));
+        if entries.peek().is_none() {
+            self.empty.insert(target.to_owned());
+        }
         for entry in entries {
             let entry = entry?;
             let mut path = entry.path();

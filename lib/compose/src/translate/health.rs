@@ -16,7 +16,10 @@ const DEFAULT_RETRIES: i64 = 3;
 
 /// The image's HEALTHCHECK. Docker: each key of `healthcheck` overrides one of its settings.
 fn of_image<'a>(service: &Service<'a>) -> Option<&'a ImageHealthcheck> {
-    service.context.options.images.get(service.name).filter(|_| !service.is_legacy())?.healthcheck.as_ref()
+    if service.is_legacy() {
+        return None;
+    }
+    service.context.options.images.get(service.name)?.healthcheck.as_ref()
 }
 
 /// The words of `healthcheck.test`.
@@ -62,15 +65,22 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
         return service.deployed()?.app()?.health_checks.items().first().cloned();
     }
     let check = service.node.get("healthcheck");
-    if let Some(check) = check.filter(|_| own_test(service).is_empty() && is_missing(service)) {
+    if let Some(check) = check
+        && own_test(service).is_empty()
+        && is_missing(service)
+    {
         service.warn(check, "healthcheck has no effect without a test, or a HEALTHCHECK in the image");
     }
     let command = test(service)?;
     let image = of_image(service).cloned().unwrap_or_default();
     // Docker: 0 means the default.
     let time = |key: &str, nanoseconds: u64| {
-        let own = check.and_then(|check| check.get(key)?.duration());
-        own.into_iter().chain([Duration::from_nanos(nanoseconds)]).map(seconds).find(|seconds| *seconds > 0)
+        let configured = check.and_then(|check| check.get(key)?.duration());
+        configured
+            .into_iter()
+            .chain([Duration::from_nanos(nanoseconds)])
+            .map(seconds)
+            .find(|seconds| *seconds > 0)
     };
     let interval = time("interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
     let retries = check.and_then(|check| check.get("retries")?.as_i64());

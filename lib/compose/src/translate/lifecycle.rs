@@ -24,8 +24,8 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
     let update = |key| node.find(&["deploy", "update_config", key]);
     let time = |node: Option<&Node>| node.and_then(Node::duration).map(|time| seconds(time).to_string());
     let action = update("failure_action").and_then(Node::as_str);
-    if let Some(unknown) =
-        update("failure_action").filter(|_| !matches!(action, Some("pause" | "rollback" | "continue")))
+    if let Some(unknown) = update("failure_action")
+        && !matches!(action, Some("pause" | "rollback" | "continue"))
     {
         service.refuse(unknown, "failure_action must be pause, rollback or continue");
     }
@@ -64,9 +64,9 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
 }
 
 fn health_retries(service: &Service<'_>) -> Option<String> {
-    let own =
+    let configured =
         service.node.find(&["healthcheck", "retries"]).and_then(Node::as_i64).filter(|retries| *retries > 0);
-    own.map(|retries| retries.to_string()).or_else(|| {
+    configured.map(|retries| retries.to_string()).or_else(|| {
         let check = service.context.options.images.get(service.name)?.healthcheck.as_ref()?;
         (check.retries > 0).then(|| check.retries.to_string())
     })

@@ -442,16 +442,15 @@ impl Builder<'_> {
     /// replace. Other checkouts lack the keys that git ignores.
     fn has_deployed_content(&self, target: &str) -> bool {
         let Some(deployed) = self.service.deployed() else { return false };
-        let mut volumes = deployed.volumes().iter().filter(|one| !one.secret.is_set());
-        if let Some(volume) = volumes.find(|one| one.container_path.as_str() == target) {
+        let mut volumes = deployed.volumes().iter().filter(|volume| !volume.secret.is_set());
+        if let Some(volume) = volumes.find(|volume| volume.container_path.as_str() == target) {
             return volume.external.get().is_some_and(External::is_file)
                 || packed_repository(volume.image.as_str()).is_some();
         }
         let directory = format!("{target}:mode=");
-        let is_directory = deployed
-            .parameters()
-            .iter()
-            .any(|one| one.key.as_str() == "tmpfs" && one.value.as_str().starts_with(&directory));
+        let is_directory = deployed.parameters().iter().any(|parameter| {
+            parameter.key.as_str() == "tmpfs" && parameter.value.as_str().starts_with(&directory)
+        });
         deployed
             .secret_files()
             .keys()
@@ -461,13 +460,15 @@ impl Builder<'_> {
     /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
     fn keep_deployed_files(&mut self, target: &str) {
         let Some(deployed) = self.service.deployed() else { return };
-        let is_same = |one: &definition::Volume| {
-            self.mounts.volumes.last().is_some_and(|own| {
-                own.external_name() == one.external_name() && own.container_path == one.container_path
+        let is_same = |volume: &definition::Volume| {
+            self.mounts.volumes.last().is_some_and(|last| {
+                last.external_name() == volume.external_name() && last.container_path == volume.container_path
             })
         };
-        let has_volume = deployed.volumes().iter().any(is_same);
-        let Some(about) = deployed.copied_directories().remove(target).filter(|_| has_volume) else { return };
+        if !deployed.volumes().iter().any(is_same) {
+            return;
+        }
+        let Some(about) = deployed.copied_directories().remove(target) else { return };
         let inside = CopiedDirectory { except: &about.except | &below(&self.targets, target), ..about };
         let is_inside = |path: &str| path == target || inside.path_of(target, Path::new(path)).is_some();
         self.mounts.owners.extend(deployed.file_owners().into_iter().filter(|(path, _)| is_inside(path)));
@@ -497,7 +498,8 @@ impl Builder<'_> {
         }
         if TIME_ZONE_FILES.contains(&&*text) {
             // Only some users can see what agents allow, and the others must not undo their result.
-            let is_mounted = self.service.deployed_volumes().iter().any(|one| one.host_path.as_str() == text);
+            let is_mounted =
+                self.service.deployed_volumes().iter().any(|volume| volume.host_path.as_str() == text);
             if !self.service.context.options.time_zone_files && !is_mounted {
                 return;
             }

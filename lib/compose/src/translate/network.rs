@@ -57,7 +57,9 @@ impl Network {
                 }
                 let ipam = network.get("ipam").unwrap_or(network);
                 match subnets::network(context, key) {
-                    Some(Ok(own)) if service.is_current() => with_subnets.push(own.name),
+                    Some(Ok(subnet_network)) if service.is_current() => {
+                        with_subnets.push(subnet_network.name);
+                    }
                     Some(Ok(_)) => service.warn_until_update(ipam, &format!("the subnet of {key}")),
                     Some(Err(why)) => {
                         context.warn(ipam, &format!("network {key}: ipam has no effect: {why}"));
@@ -115,10 +117,12 @@ pub(super) fn static_addresses(
     let mut addresses = BTreeMap::new();
     for (key, attachment) in service.node.map("networks") {
         let Some(node) = attachment.get("ipv4_address").filter(|node| is_set(node)) else { continue };
-        let own = subnets::network(context, key).and_then(Result::ok);
-        let external = context.project.networks.get(key).filter(|one| one.flag("external"));
-        let name =
-            own.as_ref().map(|own| own.name.as_str()).or(external.map(|one| one.text("name").unwrap_or(key)));
+        let subnet_network = subnets::network(context, key).and_then(Result::ok);
+        let external = context.project.networks.get(key).filter(|declared| declared.flag("external"));
+        let name = subnet_network
+            .as_ref()
+            .map(|overlay| overlay.name.as_str())
+            .or(external.map(|declared| declared.text("name").unwrap_or(key)));
         match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
             _ if !service.is_current() => service.warn_until_update(node, "ipv4_address"),
             _ if service.is_job || replicas == Replicas::Global => {
@@ -128,7 +132,8 @@ pub(super) fn static_addresses(
                 node,
                 &format!("ipv4_address has no effect, since the network {key} has no usable subnet"),
             ),
-            Some(name) => match subnets::address(node, own.as_ref().map(|own| own.subnet)) {
+            Some(name) => match subnets::address(node, subnet_network.as_ref().map(|overlay| overlay.subnet))
+            {
                 Ok(address) => drop(addresses.insert(name.to_owned(), address)),
                 Err(why) => service.refuse(node, &why),
             },
@@ -146,13 +151,13 @@ pub(super) fn aliases(service: &Service<'_>) -> BTreeSet<String> {
         node.map("networks").flat_map(|(_, network)| texts(network, "aliases")).map(|(name, _)| name),
     );
     names.extend(&service.link_aliases);
-    let own = app_segment(service.name).replace('.', "-");
+    let default_name = app_segment(service.name).replace('.', "-");
     let is_label = |label: &str| {
         (1..=MAX_HOSTNAME).contains(&label.len())
             && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
     };
     let names = names.into_iter().filter(|name| name.split('.').all(is_label));
-    names.map(str::to_ascii_lowercase).filter(|name| *name != own).collect()
+    names.map(str::to_ascii_lowercase).filter(|name| *name != default_name).collect()
 }
 
 /// Adds the host name and the settings of the resolver.
@@ -192,15 +197,24 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
 /// The labels that affect how the service is found.
 pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> {
     let service = workload.service;
-    let first = workload.network.names().first().filter(|_| !service.is_legacy());
+    if service.is_legacy() {
+        return Vec::new();
+    }
+    let Some(first) = workload.network.names().first() else { return Vec::new() };
     let is_first = |key: &str| {
         let network = service.context.project.networks.get(key).filter(|network| network.flag("external"));
-        network.zip(first).is_some_and(|(network, first)| network.text("name").unwrap_or(key) == first)
+        network.is_some_and(|network| network.text("name").unwrap_or(key) == first)
     };
     let is_external = service.node.map("networks").any(|(key, _)| is_first(key));
     let mode = service.node.find(&["deploy", "endpoint_mode"]).and_then(|mode| mode.as_str());
-    let round_robin = (first.is_some() && mode == Some("dnsrr")).then_some((ENDPOINT_MODE_LABEL, "dnsrr"));
-    round_robin.into_iter().chain(is_external.then_some((EXTERNAL_NETWORK_LABEL, "true"))).collect()
+    let mut labels = Vec::new();
+    if mode == Some("dnsrr") {
+        labels.push((ENDPOINT_MODE_LABEL, "dnsrr"));
+    }
+    if is_external {
+        labels.push((EXTERNAL_NETWORK_LABEL, "true"));
+    }
+    labels
 }
 
 fn add_hostname(service: &Service<'_>, network: &Network, is_named: bool, parameters: &mut Parameters) {
@@ -213,7 +227,9 @@ fn add_hostname(service: &Service<'_>, network: &Network, is_named: bool, parame
         return;
     };
     let name = given.replace('_', "-");
-    if let Some(node) = service.node.get("hostname").filter(|_| name != given) {
+    if name != given
+        && let Some(node) = service.node.get("hostname")
+    {
         service
             .warn(node, &format!("its hostname is {}, since a host name can't contain '_'", quoted(&name)));
     }
@@ -234,7 +250,7 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
         .is_none()
         .then_some(common)
         .into_iter()
-        .chain(with_subnets.map(|own| subnets::definition(&own)));
+        .chain(with_subnets.map(|network| subnets::definition(&network)));
     let object = |network: NetworkDefinition| {
         let id = network.name.text();
         let user = members.iter().find(|workload| workload.network.names().contains(&id))?;
@@ -271,14 +287,14 @@ fn check_isolation(members: &[&Service<'_>]) {
     let mut seen: Vec<(&str, BTreeSet<&str>)> = Vec::new();
     for service in members {
         let Some(networks) = service.node.get("networks") else { continue };
-        let own: BTreeSet<&str> = networks.entries().map(|(name, _)| name).collect();
-        if let Some((other, _)) = seen.iter().find(|(_, theirs)| theirs.is_disjoint(&own)) {
+        let joined: BTreeSet<&str> = networks.entries().map(|(name, _)| name).collect();
+        if let Some((other, _)) = seen.iter().find(|(_, theirs)| theirs.is_disjoint(&joined)) {
             let message =
                 format!("it is not isolated from {other}, since all services of a stack share one network");
             return service.warn(networks, &message);
         }
-        if seen.len() < MAX_COMPARED && seen.iter().all(|(_, theirs)| *theirs != own) {
-            seen.push((service.name, own));
+        if seen.len() < MAX_COMPARED && seen.iter().all(|(_, theirs)| *theirs != joined) {
+            seen.push((service.name, joined));
         }
     }
 }

@@ -99,7 +99,9 @@ fn set_phases(services: &mut Services<'_>) {
                 service.phase = service.phase.max(earliest);
                 service.depth = service.depth.max(depth);
                 *count -= 1;
-                ready.extend((*count == 0).then_some(dependent));
+                if *count == 0 {
+                    ready.push(dependent);
+                }
             }
         }
     }

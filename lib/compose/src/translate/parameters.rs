@@ -72,7 +72,9 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         Some(score) => parameters.add("oom-score-adj", &scalar(score)),
         None => {}
     }
-    if let Some(init) = node.get("init").and_then(Node::as_bool).filter(|_| !service.is_legacy()) {
+    if !service.is_legacy()
+        && let Some(init) = node.get("init").and_then(Node::as_bool)
+    {
         parameters.add("init", &init.to_string());
     }
     add_devices(node, &mut parameters);

@@ -35,12 +35,15 @@ enum Data<'a> {
 }
 
 fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
-    let volumes = workload.mounts.named.iter().map(|volume| Data::Volume(&volume.path));
-    let paths = workload.mounts.shared_host_paths.iter().map(|path| Data::HostPath(path));
-    let is_pinned = workload.is_pinned();
-    let host =
-        (workload.uses_host() && workload.service.is_current()).then_some(Data::Host(workload.service.name));
-    volumes.chain(paths).filter(move |_| is_pinned).chain(host)
+    let mut data = Vec::new();
+    if workload.is_pinned() {
+        data.extend(workload.mounts.named.iter().map(|volume| Data::Volume(&volume.path)));
+        data.extend(workload.mounts.shared_host_paths.iter().map(|path| Data::HostPath(path)));
+    }
+    if workload.uses_host() && workload.service.is_current() {
+        data.push(Data::Host(workload.service.name));
+    }
+    data.into_iter()
 }
 
 fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
@@ -54,18 +57,21 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
         set.cpus += workload.resources.cpus.request * count as f64;
         set.mem += workload.resources.mem.request * count as f64;
         set.gpus += (workload.resources.gpus * count) as f64;
-        set.constraints.extend(workload.constraints.iter().filter(|one| selects_agents(one)).cloned());
+        set.constraints
+            .extend(workload.constraints.iter().filter(|constraint| selects_agents(constraint)).cloned());
         for volume in &workload.mounts.named {
             volumes.entry(&volume.path).or_insert(volume);
         }
-        for (port, _) in workload.ports.fixed().filter(|_| count > 0) {
-            let other = ports.insert(port, service.name).or((count > 1).then_some("its other replicas"));
-            if let Some(other) = other {
-                let message = format!(
-                    "it and {other} need port {port} on the one agent that has their volumes; change the port, or use \
-                     --dynamic_ports"
-                );
-                service.refuse(service.node.get("ports").unwrap_or(service.node), &message);
+        if count > 0 {
+            for (port, _) in workload.ports.fixed() {
+                let other = ports.insert(port, service.name).or((count > 1).then_some("its other replicas"));
+                if let Some(other) = other {
+                    let message = format!(
+                        "it and {other} need port {port} on the one agent that has their volumes; change the port, or \
+                         use --dynamic_ports"
+                    );
+                    service.refuse(service.node.get("ports").unwrap_or(service.node), &message);
+                }
             }
         }
         if let Some(most) = service.node.find(&["deploy", "placement", "max_replicas_per_node"])
@@ -85,7 +91,9 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
 /// Refuses the named volumes of a service that runs on every agent.
 pub(super) fn check_global(workload: &Workload<'_>) {
     let service = workload.service;
-    if let Some(volume) = workload.mounts.named.first().filter(|_| workload.replicas == Replicas::Global) {
+    if workload.replicas == Replicas::Global
+        && let Some(volume) = workload.mounts.named.first()
+    {
         let message = format!(
             "with mode: global it can't mount the volume {}, which is on one agent; use an absolute host path, or :ro \
              for a directory of the project",

@@ -127,7 +127,7 @@ impl Ports {
                 ));
             }
         }
-        let given = port.text("published").filter(|_| !options.dynamic_ports).unwrap_or_default();
+        let given = if options.dynamic_ports { "" } else { port.text("published").unwrap_or_default() };
         let first = given.split('-').next().and_then(|first| first.parse().ok()).unwrap_or(0);
         let published = match (form, first) {
             (Form::HostPort, _) => None,
@@ -162,17 +162,18 @@ impl Ports {
 
     fn add_ingress(&mut self, service: &Service<'_>, labels: &Labels<'_>) {
         // Traefik ignores the case of keys.
-        let own = labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), *value));
-        let own: BTreeMap<String, &Node> = own.filter(|(key, _)| key.starts_with("traefik.")).collect();
-        let enable = own.get("traefik.enable").and_then(|value| value.as_str());
+        let lowercased = labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), *value));
+        let traefik_labels: BTreeMap<String, &Node> =
+            lowercased.filter(|(key, _)| key.starts_with("traefik.")).collect();
+        let enable = traefik_labels.get("traefik.enable").and_then(|value| value.as_str());
         if enable.is_some_and(|value| !value.trim().eq_ignore_ascii_case("true")) {
             return;
         }
         let is_stream = |key: &str| key.starts_with("traefik.tcp.") || key.starts_with("traefik.udp.");
-        if let Some((_, label)) = own.iter().find(|(key, _)| is_stream(key)) {
+        if let Some((_, label)) = traefik_labels.iter().find(|(key, _)| is_stream(key)) {
             service.warn(label, "Traefik's TCP and UDP routers have no effect; publish the port instead");
         }
-        let http = || own.iter().filter(|(key, _)| !is_stream(key));
+        let http = || traefik_labels.iter().filter(|(key, _)| !is_stream(key));
         let Some((_, rule)) = http().find(|(key, _)| key.ends_with(".rule")) else { return };
         let named = http().filter(|(key, _)| key.ends_with(".port"));
         let mut wanted: Vec<u16> =

@@ -32,17 +32,17 @@ impl Resources {
         let number = |path: &[&str], read: fn(&Node) -> Option<f64>| {
             node.find(path).and_then(read).filter(|number| *number > 0.0)
         };
-        let of_deploy = |kind, key, read| number(&["deploy", "resources", kind, key], read);
+        let deploy_resource = |kind, key, read| number(&["deploy", "resources", kind, key], read);
         let cpus = amount(
             service,
-            of_deploy("reservations", "cpus", Node::as_f64),
-            of_deploy("limits", "cpus", Node::as_f64).or(number(&["cpus"], Node::as_f64)),
+            deploy_resource("reservations", "cpus", Node::as_f64),
+            deploy_resource("limits", "cpus", Node::as_f64).or(number(&["cpus"], Node::as_f64)),
             DEFAULT_CPUS,
         );
         let reserved =
-            of_deploy("reservations", "memory", megabytes).or(number(&["mem_reservation"], megabytes));
+            deploy_resource("reservations", "memory", megabytes).or(number(&["mem_reservation"], megabytes));
         let default_limit = service.context.options.default_memory_limit;
-        let limit = of_deploy("limits", "memory", megabytes)
+        let limit = deploy_resource("limits", "memory", megabytes)
             .or(number(&["mem_limit"], megabytes))
             .or(default_limit.map(|limit| limit.max(reserved.unwrap_or_default())));
         Resources { cpus, mem: amount(service, reserved, limit, DEFAULT_MEGABYTES), gpus: gpus(service) }
@@ -87,7 +87,7 @@ fn gpus(service: &Service<'_>) -> i64 {
     };
     for device in reserved_devices(node).iter().filter(|device| device.text("driver") != Some("cdi")) {
         if device.text("driver") == Some("nvidia")
-            || texts(device, "capabilities").any(|(one, _)| one == "gpu")
+            || texts(device, "capabilities").any(|(capability, _)| capability == "gpu")
         {
             requests.push(device);
         } else {

@@ -135,7 +135,8 @@ impl Builder<'_> {
                 users: vec![self.index],
                 location: node.at.clone(),
             });
-            let own_access = own_access.filter(|_| self.service.is_current() && access.mode.is_none());
+            let keeps_access = self.service.is_current() && access.mode.is_none();
+            let own_access = if keeps_access { own_access } else { None };
             let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(if is_executable {
                 0o555
             } else {

@@ -41,7 +41,8 @@ pub(super) fn network(context: &Context<'_>, key: &str) -> Option<Result<NewNetw
     };
     let attachments =
         context.project.services.values().filter_map(|service| service.find(&["networks", key]));
-    let taken = attachments.filter_map(|one| one.text("ipv4_address")?.trim().parse().ok()).collect();
+    let taken =
+        attachments.filter_map(|attachment| attachment.text("ipv4_address")?.trim().parse().ok()).collect();
     let parsed = NewNetwork::parse(&request).map_err(|why| why.to_string());
     Some(parsed.map(|network| NewNetwork { range: largest_gap(network.range, &taken), ..network }))
 }
@@ -52,7 +53,9 @@ fn largest_gap(range: AddressRange, taken: &BTreeSet<Ipv4Addr>) -> AddressRange 
     let mut first = range.first.to_bits();
     let mut gaps = Vec::new();
     for end in ends.chain([range.last.to_bits() + 1]) {
-        gaps.extend((first < end).then(|| AddressRange { first: first.into(), last: (end - 1).into() }));
+        if first < end {
+            gaps.push(AddressRange { first: first.into(), last: (end - 1).into() });
+        }
         first = end + 1;
     }
     gaps.into_iter().max_by_key(|gap| gap.size()).unwrap_or(range)

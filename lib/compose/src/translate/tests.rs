@@ -52,7 +52,10 @@ fn definition(stack: &Stack, id: &str) -> Value {
 
 fn parameters(app: &Value) -> Vec<String> {
     let all = app["container"]["docker"]["parameters"].as_array().unwrap().iter();
-    all.map(|one| format!("{}={}", one["key"].as_str().unwrap(), one["value"].as_str().unwrap())).collect()
+    all.map(|parameter| {
+        format!("{}={}", parameter["key"].as_str().unwrap(), parameter["value"].as_str().unwrap())
+    })
+    .collect()
 }
 
 #[test]
@@ -106,7 +109,8 @@ fn jobs_split_the_stack_into_phases() {
           seed: {image: app, deploy: {mode: replicated-job}, depends_on: {migrate: {condition: service_completed_successfully}}}
           web: {image: app, depends_on: [seed], links: ['db:postgres']}",
     );
-    let order: Vec<_> = stack.objects.iter().map(|one| (one.id.as_str(), one.phase, one.one_shot)).collect();
+    let order: Vec<_> =
+        stack.objects.iter().map(|object| (object.id.as_str(), object.phase, object.one_shot)).collect();
     let expected =
         [("/shop/db", 0, false), ("shop-migrate", 0, true), ("shop-seed", 1, true), ("/shop/web", 2, false)];
     assert_eq!(order[..4], expected);
@@ -132,12 +136,12 @@ fn only_swarm_services_are_killed_when_unhealthy() {
 #[test]
 fn resource_requests_never_exceed_limits() {
     let capped = Options { default_memory_limit: Some(256.0), ..Options::default() };
-    let of_team = Options { limits_are_requests: true, ..Options::default() };
+    let team_options = Options { limits_are_requests: true, ..Options::default() };
     for (keys, options, request, limit) in [
         ("mem_limit: 64m", &capped, 64.0, json!(64.0)),
         ("init: true", &capped, 128.0, json!(256.0)),
         ("mem_reservation: 1g", &capped, 1024.0, json!(1024.0)),
-        ("deploy: {resources: {limits: {memory: 1g}}}", &of_team, 1024.0, Value::Null),
+        ("deploy: {resources: {limits: {memory: 1g}}}", &team_options, 1024.0, Value::Null),
     ] {
         let app =
             Shop::with(&[]).translate(&web(keys), options).unwrap().objects.remove(0).definition.to_json();
@@ -246,7 +250,8 @@ fn services_that_share_data_are_pinned_together() {
         sets.iter().map(|set| set.members.clone()).collect::<Vec<_>>(),
         [vec![0, 1, 2, 3], vec![4], vec![5]]
     );
-    let volumes = sets.iter().flat_map(|set| &set.volumes).map(|one| (one.path.as_str(), one.external));
+    let volumes =
+        sets.iter().flat_map(|set| &set.volumes).map(|volume| (volume.path.as_str(), volume.external));
     assert_eq!(
         volumes.collect::<Vec<_>>(),
         [("/shop/bind.certs", false), ("/shop/one", false), ("/shop/two", true)]
@@ -272,7 +277,7 @@ fn volumes_and_health_check_of_an_image_outlast_a_registry_outage() {
         |options| Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition.to_json();
     let app = translate(Options { images, ..Options::default() });
     let volumes = app["container"]["volumes"].as_array().unwrap().iter();
-    let names: Vec<&str> = volumes.map(|one| one["external"]["name"].as_str().unwrap()).collect();
+    let names: Vec<&str> = volumes.map(|volume| volume["external"]["name"].as_str().unwrap()).collect();
     assert_eq!(names, ["shop/data", "shop/anon.web_own.1", "shop/anon.web_state.1"]);
     let check = &app["healthChecks"][0];
     assert_eq!(
