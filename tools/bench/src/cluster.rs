@@ -11,8 +11,8 @@ use anyhow::{Context, Result, bail, ensure};
 
 /// A binary that was built beside this one.
 pub fn sibling(name: &str) -> Result<PathBuf> {
-    let own = std::env::current_exe().context("finding this program")?;
-    let path = own.with_file_name(name);
+    let this_program = std::env::current_exe().context("finding this program")?;
+    let path = this_program.with_file_name(name);
     ensure!(
         path.exists(),
         "{} is missing; build it with: cargo build --release --workspace --bins",
@@ -76,8 +76,8 @@ impl Process {
 
     /// Processor time of all its threads so far: user time and system time.
     pub fn processor_times(&self) -> Result<[Duration; 2]> {
-        let [own, kernel] = self.times()?;
-        Ok([TICK.saturating_mul(own), TICK.saturating_mul(kernel)])
+        let [user, kernel] = self.times()?;
+        Ok([TICK.saturating_mul(user), TICK.saturating_mul(kernel)])
     }
 
     fn ticks(&self) -> Result<u32> {
@@ -182,7 +182,7 @@ impl Cluster {
 
     /// Like [`Cluster::start`], with additional flags for both.
     pub fn start_with(dir: &Path, flags: &[String]) -> Result<Cluster> {
-        let with = |own: &str| [&[own.to_owned()], flags].concat();
+        let with = |flag: &str| [&[flag.to_owned()], flags].concat();
         Cluster::start_with_flags(
             dir,
             &with("--allocation_interval=50ms"),

@@ -70,16 +70,16 @@ pub fn run(figures: &mut Figures) -> Result<()> {
                 samples.push(measure(&format!("{scheme}://{HOST}:{port}/"), &script)?);
             }
         }
-        let [own, nginx, haproxy] = samples.map(|samples| Load::median(&samples));
-        let text = format!("{:.0} (nginx: {:.0}, haproxy: {:.0})", own.rate, nginx.rate, haproxy.rate);
+        let [tepui, nginx, haproxy] = samples.map(|samples| Load::median(&samples));
+        let text = format!("{:.0} (nginx: {:.0}, haproxy: {:.0})", tepui.rate, nginx.rate, haproxy.rate);
         figures.note(&format!("gateway, {scheme}: requests per second"), &text);
         let latencies = [nginx.latency, haproxy.latency].map(millis);
-        let text = format!("{} (nginx: {}, haproxy: {})", millis(own.latency), latencies[0], latencies[1]);
+        let text = format!("{} (nginx: {}, haproxy: {})", millis(tepui.latency), latencies[0], latencies[1]);
         figures.note("the same: 99th percentile of the latency", &text);
         let better = if nginx.rate > haproxy.rate { nginx } else { haproxy };
-        let rate = own.rate / better.rate;
+        let rate = tepui.rate / better.rate;
         figures.at_least("requests per second: ratio to the better proxy", rate, "", MIN_RATE_RATIO);
-        let latency = own.latency.as_secs_f64() / better.latency.as_secs_f64();
+        let latency = tepui.latency.as_secs_f64() / better.latency.as_secs_f64();
         figures.at_most("99th percentile: ratio to the same proxy", latency, "", MAX_LATENCY_RATIO);
     }
     Ok(())

@@ -46,7 +46,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let mut command = Command::new(sibling("tepui")?);
     command.arg("dns").arg(format!("--master=127.0.0.1:{master}")).arg("--no-external_on");
     command.arg(format!("--port={port}")).arg(format!("--http_port={http}"));
-    let own = Process::start(&mut command, &dir.path().join("dns.log"))?;
+    let name_server = Process::start(&mut command, &dir.path().join("dns.log"))?;
     wait_for_port(http)?;
     let zone = runtime.block_on(zone(http))?;
     let (peer, _unbound) = start_unbound(dir.path(), &zone)?;
@@ -63,7 +63,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let text = format!("{own_rate:.0} (unbound: {peer_rate:.0})");
     figures.note("DNS: queries per second, with 10,000 apps", &text);
     figures.at_least("the same, as a part of unbound's", own_rate / peer_rate, "", 1.15);
-    figures.note("resident memory of the name server", &format!("{:.0} MB", own.resident_mb()?));
+    figures.note("resident memory of the name server", &format!("{:.0} MB", name_server.resident_mb()?));
     Ok(())
 }
 

@@ -303,7 +303,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         return from_agent::Body::Register(register);
     }
     let agent = v1::AgentInfo { id: Some(id.clone()), ..agent };
-    let own = tasks.iter().enumerate().map(|(i, task)| v1::Task {
+    let agent_tasks = tasks.iter().enumerate().map(|(i, task)| v1::Task {
         task_id: task_id(number, i),
         agent_id: id.clone(),
         ..task.clone()
@@ -314,7 +314,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         address,
         capabilities,
         incarnation,
-        tasks: own.collect(),
+        tasks: agent_tasks.collect(),
         frameworks: vec![framework()],
         runs_executors: true,
         enforces_policies: true,

@@ -81,8 +81,8 @@ fn length((from, to): &Span) -> Duration {
 }
 
 /// The times that are in both lists. Each list is in order.
-fn intersect(one: &[Span], other: &[Span]) -> Vec<Span> {
-    let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (a.0.max(b.0), a.1.min(b.1))));
+fn intersect(left: &[Span], right: &[Span]) -> Vec<Span> {
+    let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (a.0.max(b.0), a.1.min(b.1))));
     pairs.filter(|(from, to)| from < to).collect()
 }
 

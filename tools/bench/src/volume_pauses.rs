@@ -77,9 +77,9 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     figures.note("backup of 2 GB: pause", &format!("{}; cp -a: {}", millis(pause), millis(copy)));
     figures.at_most("the same / cp -a", pause.div_duration_f64(copy), "", 0.02);
 
-    let own = json("volume list --json")?["volumes"][0]["agent_id"].clone();
+    let volume_agent = json("volume list --json")?["volumes"][0]["agent_id"].clone();
     let agents = json("agents list --json")?;
-    let other = agents["slaves"].as_array().into_iter().flatten().find(|agent| agent["id"] != own);
+    let other = agents["slaves"].as_array().into_iter().flatten().find(|agent| agent["id"] != volume_agent);
     let other = other.and_then(|agent| agent["id"].as_str()).context("no second agent")?;
     let whole = timed(&mut tepui(&format!("volume move data {other}")))?;
     let times = || find_data(&work_dir).map(|data| read_times(&data)).unwrap_or_default();

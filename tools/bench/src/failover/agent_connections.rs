@@ -179,7 +179,7 @@ async fn run_connection(messages: EncodedMessages, shared: &Shared) -> Result<In
 /// registered.
 async fn receive_messages(
     mut end: ClientEnd<'_>,
-    own: &EncodedMessages,
+    messages: &EncodedMessages,
     all_registered: &Notify,
     shared: &Shared,
 ) -> Result<Infallible> {
@@ -195,12 +195,12 @@ async fn receive_messages(
                 Some(from_master::Body::Registered(_)) => {
                     shared.progress.send(Ok(())).await?;
                     registered += 1;
-                    if registered == own.agents {
+                    if registered == messages.agents {
                         all_registered.notify_one();
                     }
                 }
                 Some(from_master::Body::TellHistory(_)) => {
-                    let number = own.first + usize::try_from((frame.stream - FIRST_STREAM) / 2)?;
+                    let number = messages.first + usize::try_from((frame.stream - FIRST_STREAM) / 2)?;
                     end.send(&data_frames(frame.stream, (shared.history)(number))?).await?;
                 }
                 Some(from_master::Body::Refused(refused)) => {

@@ -64,7 +64,10 @@ impl Masters {
     /// The master that a detector has found as the leader.
     pub fn leader_index(&self, leader: &watch::Receiver<Option<Leader>>) -> Result<usize> {
         let port = leader.borrow().as_ref().map(|leader| leader.address.port);
-        self.ports.iter().position(|own| Some(*own) == port).context("there is no leading master")
+        self.ports
+            .iter()
+            .position(|master_port| Some(*master_port) == port)
+            .context("there is no leading master")
     }
 }
 

@@ -67,10 +67,10 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     figures.at_most("longest iteration of the master's loop meanwhile", longest, " ms", 3.5);
     figures.note("of it on a processor", &format!("{longest_ran:.2} ms"));
     figures.note("/metrics/snapshot afterwards", &millis(snapshot));
-    let [own, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());
-    let text = format!("{own:.2} s of its own, {kernel:.2} s of the kernel's");
+    let [user, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());
+    let text = format!("{user:.2} s of its own, {kernel:.2} s of the kernel's");
     figures.note("processor time of the master for it, all threads", &text);
-    let each = (own + kernel) * 1e6 / AGENTS as f64;
+    let each = (user + kernel) * 1e6 / AGENTS as f64;
     figures.note("the same for each agent", &format!("{each:.0} µs"));
     figures.note("the same load in Mesos' own benchmark", MESOS_RESULT);
     figures.note("size of the agents' messages", &format!("{} MB", bytes >> 20));

@@ -48,7 +48,9 @@ fn run_tasks(scheduler: &mut Scheduler, waits: &mut Vec<Duration>) -> Result<Dur
         if status["state"].as_str().is_some_and(is_terminal) {
             ensure!(status["state"] == "TASK_FINISHED", "a task has failed: {status}");
             finished += 1;
-            ends.extend((launched < TASKS).then(Instant::now));
+            if launched < TASKS {
+                ends.push(Instant::now());
+            }
         }
         while let Some(offer) = scheduler.take_offer() {
             began.get_or_insert_with(Instant::now);

@@ -29,9 +29,9 @@ pub fn in_sandbox(
 ) -> Result<()> {
     if let Some(dir) = std::env::var_os(SANDBOX_DIR) {
         let dir = Path::new(&dir);
-        let mut own = Figures::default();
-        measure(&mut own, dir)?;
-        return Ok(fs::write(dir.join(VERDICTS_FILE), own.to_json()?)?);
+        let mut sandbox_figures = Figures::default();
+        measure(&mut sandbox_figures, dir)?;
+        return Ok(fs::write(dir.join(VERDICTS_FILE), sandbox_figures.to_json()?)?);
     }
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let status = Command::new("bash")

@@ -20,9 +20,9 @@ pub struct Nomad {
 impl Nomad {
     /// The program that `deps.sh` has installed, or else the one on the `PATH`.
     pub fn find() -> Option<PathBuf> {
-        let own = integration::images::target_dir().join("clients/nomad/bin");
+        let installed = integration::images::target_dir().join("clients/nomad/bin");
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let dirs = std::iter::once(own).chain(std::env::split_paths(&path));
+        let dirs = std::iter::once(installed).chain(std::env::split_paths(&path));
         dirs.map(|dir| dir.join("nomad")).find(|program| program.is_file())
     }
 

@@ -31,8 +31,8 @@ pub(crate) fn any(data: &[u8]) {
 
 /// A parsed credential can be used to log in, and a changed secret can't.
 fn credentials(text: &str) {
-    if let Ok(one) = parse_one(text) {
-        assert_login(vec![one.clone()], &one);
+    if let Ok(credential) = parse_one(text) {
+        assert_login(vec![credential.clone()], &credential);
     }
     if let Ok(all) = parse_list(text)
         && let Some(last) = all.last().cloned()
@@ -41,11 +41,11 @@ fn credentials(text: &str) {
     }
 }
 
-fn assert_login(all: Vec<Credential>, one: &Credential) {
-    let basic = one.basic();
+fn assert_login(all: Vec<Credential>, credential: &Credential) {
+    let basic = credential.basic();
     let login = basic.strip_prefix("Basic ").expect("a login is Basic");
     let (principal, secret) = split_login(login).expect("what is written is read");
-    assert_eq!(principal, one.principal());
+    assert_eq!(principal, credential.principal());
     let logins = CredentialStore::new(all).expect("there are random bytes");
     assert!(
         logins.verify_secret(&principal, &secret) && !logins.verify_secret(&principal, &format!("{secret}x"))
