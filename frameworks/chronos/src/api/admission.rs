@@ -174,7 +174,7 @@ fn join_by_default(spec: &mut Spec, network: &str, body: &Value) {
     if container.networks.is_empty() {
         container.networks.push(OverlayNetwork::default());
     }
-    for nameless in container.networks.iter_mut().filter(|one| one.name.is_empty()) {
+    for nameless in container.networks.iter_mut().filter(|overlay| overlay.name.is_empty()) {
         network.clone_into(&mut nameless.name);
     }
 }

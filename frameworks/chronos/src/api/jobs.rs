@@ -125,8 +125,12 @@ impl Api {
     /// Whether a role has a quota limit; `None` if the master doesn't say.
     async fn has_quota(&self, role: &str) -> Option<bool> {
         let answer: Value = self.context.master.get("/roles", MASTER_TIMEOUT).await?;
-        let own = answer["roles"].as_array()?.iter().find(|one| one["name"] == role);
-        Some(own.and_then(|own| own["quota"]["limit"].as_object()).is_some_and(|limits| !limits.is_empty()))
+        let role_entry = answer["roles"].as_array()?.iter().find(|entry| entry["name"] == role);
+        Some(
+            role_entry
+                .and_then(|entry| entry["quota"]["limit"].as_object())
+                .is_some_and(|limits| !limits.is_empty()),
+        )
     }
 }
 
@@ -145,15 +149,12 @@ impl ApiRequest {
     fn arguments(&self, has_line: bool) -> Option<Vec<String>> {
         let each = self.parameters.all("argument");
         let each: Vec<String> =
-            each.map(|one| if has_line { shell_word(one) } else { one.to_owned() }).collect();
+            each.map(|argument| if has_line { shell_word(argument) } else { argument.to_owned() }).collect();
         if !each.is_empty() {
             return Some(each);
         }
         let given = self.parameters.get("arguments").filter(|text| !text.trim().is_empty())?.replace(';', "");
-        Some(match has_line {
-            true => vec![given],
-            false => given.split_whitespace().map(str::to_owned).collect(),
-        })
+        Some(if has_line { vec![given] } else { given.split_whitespace().map(str::to_owned).collect() })
     }
 
     /// `PUT /job/success/{name}`. Chronos: the response says whether the job exists.
@@ -173,7 +174,7 @@ impl ApiRequest {
 
     pub(super) fn show(&self, route: &Route) -> Result<Response, Refusal> {
         let view = self.view();
-        let one = |name: &str, show: fn(&View, &JobName, &JobState) -> Value| {
+        let show_job = |name: &str, show: fn(&View, &JobName, &JobState) -> Value| {
             let known = self.job_name(name)?;
             let job = view.jobs.get(&known).ok_or_else(|| Refusal::unknown_job(name))?;
             Ok(ok(&show(&view, &known, job)))
@@ -190,9 +191,9 @@ impl ApiRequest {
                 let overview = view.overview(self.now, &ListQuery::new(|name| self.parameters.get(name)));
                 Ok(ok(&json!(Jobs { problem: self.leader.problem(), ..overview })))
             }
-            Route::Job(name) => one(name, View::job_json),
-            Route::Stat(name) => one(name, |_, name, job| job.stat_json(name)),
-            Route::History(name) => one(name, View::history_json),
+            Route::Job(name) => show_job(name, View::job_json),
+            Route::Stat(name) => show_job(name, |_, name, job| job.stat_json(name)),
+            Route::History(name) => show_job(name, View::history_json),
             Route::GraphDot => Ok(text(view.graph_dot())),
             Route::GraphCsv => Ok(text(view.graph_csv())),
             Route::Stats(figure) => match Figure::named(figure) {
@@ -225,11 +226,11 @@ impl ApiRequest {
             wanted.as_ref().is_none_or(|wanted| text.to_lowercase().contains(wanted.as_str()))
         };
         let matches = |job: &JobName, state: &JobState| {
-            let (own, line) = (job.as_str(), state.spec.task.command.as_str());
+            let (job_name, line) = (job.as_str(), state.spec.task.command.as_str());
             let is_named = (name.is_some() || command.is_some() || any.is_none())
-                && has(own, &name)
+                && has(job_name, &name)
                 && has(line, &command);
-            is_named || any.is_some() && (has(own, &any) || has(line, &any))
+            is_named || any.is_some() && (has(job_name, &any) || has(line, &any))
         };
         Ok(ok(&list(view, matches, number("offset", 0)?, number("limit", SEARCH_LIMIT)?)))
     }

@@ -36,13 +36,17 @@ impl Admission<'_> {
             let mut allowed = found.iter().filter(|stored| {
                 self.view.jobs.get(*stored).is_some_and(|job| self.may(action, stored, job))
             });
-            allowed.next().filter(|_| allowed.next().is_none())
+            match (allowed.next(), allowed.next()) {
+                (Some(stored), None) => Some(stored),
+                _ => None,
+            }
         };
         let is_visible = self.view.jobs.get(name).is_some_and(|job| self.may(Action::ViewApp, name, job));
-        only(Action::EditApp)
-            .or_else(|| only(Action::ViewApp).filter(|_| !is_visible))
-            .unwrap_or(name)
-            .clone()
+        match only(Action::EditApp) {
+            Some(editable) => editable.clone(),
+            None if is_visible => name.clone(),
+            None => only(Action::ViewApp).unwrap_or(name).clone(),
+        }
     }
 
     /// Returns the name under which a definition is stored, and replaces those of its parents likewise.
@@ -64,8 +68,8 @@ impl Admission<'_> {
         if team.is_root() {
             return name.clone();
         }
-        if let Some(own) = self.find_in(team, name) {
-            return own;
+        if let Some(stored) = self.find_in(team, name) {
+            return stored;
         }
         // Without teams, names stay unique across the cluster.
         if self.grants.team_records.is_empty() {

@@ -44,9 +44,13 @@ impl ApiRequest {
     fn require_edit(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
         let Err(denied) = self.rights.require(EditApp, &object(name, spec)) else { return Ok(()) };
         let mut refusal = ApiError::from(denied);
-        if let Some(own) = editable_paths(&self.rights).first().filter(|_| spec.group.is_empty()) {
-            refusal.message =
-                format!("{}; give the job a group that you may edit, as with --group={own}", refusal.message);
+        if spec.group.is_empty()
+            && let Some(group) = editable_paths(&self.rights).first()
+        {
+            refusal.message = format!(
+                "{}; give the job a group that you may edit, as with --group={group}",
+                refusal.message
+            );
         }
         Err(refusal.into())
     }

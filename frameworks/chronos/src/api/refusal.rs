@@ -62,8 +62,8 @@ impl From<Invalid> for Refusal {
     fn from(invalid: Invalid) -> Refusal {
         let (Invalid::Types(places) | Invalid::Rules(places)) = invalid;
         let details = places.into_iter().map(|(path, errors)| ErrorDetail { path, errors });
-        let fields =
-            details.map(|one| (one.path.trim_start_matches('/').replace('/', "."), one.texts().join("; ")));
+        let fields = details
+            .map(|detail| (detail.path.trim_start_matches('/').replace('/', "."), detail.texts().join("; ")));
         Refusal::of_fields(fields.collect())
     }
 }

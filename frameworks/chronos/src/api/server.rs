@@ -51,7 +51,7 @@ impl Api {
         let route = Route::read(request.uri().path())
             .ok_or_else(|| Refusal::new(404, "there is no endpoint at this path"))?;
         // Every process answers these routes itself, leader or not.
-        let own = match route {
+        let local_response = match route {
             Route::Ping => Some(Ok(text("pong"))),
             Route::Metrics => Some(Ok(ok(&metrics::to_json("3.0.0", &self.gauges())))),
             Route::Prometheus => Some(Ok(metrics::prometheus(&self.gauges()))),
@@ -62,7 +62,7 @@ impl Api {
         if route == Route::Audit {
             return Ok(self.context.permissions.show_audit_log(request).await?);
         }
-        if let Some(response) = own {
+        if let Some(response) = local_response {
             self.context.permissions.admit(subject, check).await?;
             return response;
         }

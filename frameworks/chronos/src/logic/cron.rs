@@ -143,11 +143,11 @@ impl CronLine {
         match (is_right(before), is_right(after)) {
             _ if before == after => [Some(local - before), None],
             // Twice in autumn.
-            (Some(first), Some(second)) => [Some(first), Some(second).filter(|_| self.any_hour)],
+            (Some(first), Some(second)) => [Some(first), self.any_hour.then_some(second)],
             (None, None) if self.any_hour => [None, None],
             // Skipped in spring.
             (None, None) => [Some(self.change(local - after, local - before)), None],
-            (one, other) => [one.or(other), None],
+            (first, second) => [first.or(second), None],
         }
     }
 

@@ -141,7 +141,10 @@ impl Interval {
 
     /// When run `n` is due; `None` after the last run.
     pub(super) fn due(&self, n: u64) -> Option<Time> {
-        self.time(n).filter(|_| self.count.is_none_or(|count| n < count))
+        if self.count.is_some_and(|count| n >= count) {
+            return None;
+        }
+        self.time(n)
     }
 
     /// The due time of run `n`, regardless of the number of runs. It is always counted from the first start: 31 January
@@ -205,7 +208,10 @@ impl Interval {
         if has_same_start && self.wanted == other.wanted {
             return true;
         }
-        let Some(begin) = other.time(0).filter(|_| !other.starts_now) else { return false };
+        if other.starts_now {
+            return false;
+        }
+        let Some(begin) = other.time(0) else { return false };
         let done = self.endless_count(begin).saturating_sub(1);
         self.time(done) == Some(begin) && other.count == self.count.map(|count| count.saturating_sub(done))
     }
@@ -259,8 +265,8 @@ fn read_start(text: &str, zone: Option<Zone>, now: Time) -> Result<(DateTime, Zo
         .or_else(|_| Pieces::parse(&full))
         .map_err(|_| format!("'{text}' is not a valid time; expected one such as 2026-03-01T12:00:00Z"))?;
     let start = pieces.date().to_datetime(pieces.time().unwrap_or_else(Clock::midnight));
-    let own = || pieces.to_numeric_offset().map_or_else(Zone::utc, Zone::fixed);
-    Ok((start, zone.unwrap_or_else(own)))
+    let zone_in_text = || pieces.to_numeric_offset().map_or_else(Zone::utc, Zone::fixed);
+    Ok((start, zone.unwrap_or_else(zone_in_text)))
 }
 
 #[cfg(test)]

@@ -27,7 +27,10 @@ impl JobState {
     /// last run.
     pub fn next_due(&self) -> Option<Time> {
         let Trigger::Schedule(schedule) = &self.spec.trigger else { return None };
-        let next = schedule.next(self.record.next).filter(|_| !self.record.disabled)?;
+        if self.record.disabled {
+            return None;
+        }
+        let next = schedule.next(self.record.next)?;
         schedule.due(next)
     }
 

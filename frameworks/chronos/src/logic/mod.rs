@@ -316,12 +316,12 @@ impl State {
         let just_after = |end: Time| end + Duration::from_millis(1);
         let window_end = (record.next < due).then(|| just_after(job.window_end(record.next)));
         let lost_after = job.spec.lost_after.unwrap_or(self.settings.lost_after);
-        let of_run = |run: &Run| match &run.task {
+        let run_deadline = |run: &Run| match &run.task {
             None if run.not_before > now => Some(run.not_before),
             None => Some(just_after(run.latest_start)),
             Some(task) => Some(self.wakeup_at(*self.unreachable.get(&task.id())? + lost_after)),
         };
-        let all = record.runs.iter().filter_map(of_run).chain(next_due).chain(window_end);
+        let all = record.runs.iter().filter_map(run_deadline).chain(next_due).chain(window_end);
         all.filter(|when| *when > now && *when < Time::NEVER).min()
     }
 

@@ -43,7 +43,10 @@ pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -
     let mut demand = map.demand(&spec.path(name), role, &named_volumes(spec), Terms::single());
     map.exclude(&mut demand, |copy| {
         let agent = Agent::new(AgentId::from(copy.agent_id.as_str()), copy.host.clone());
-        spec.task.constraints.iter().any(|one| is_hostname(one.items()[0]) && !one.allows(&agent))
+        spec.task
+            .constraints
+            .iter()
+            .any(|constraint| is_hostname(constraint.items()[0]) && !constraint.allows(&agent))
     });
     demand
 }
@@ -60,9 +63,8 @@ impl State {
             let mut spec = Spec::clone(&job.spec);
             for constraint in &mut spec.task.constraints {
                 let [field, operator, value] = constraint.items();
-                if let Some(pin) = Constraint::new(field, operator, host)
-                    .ok()
-                    .filter(|_| is_host_pin(field, operator, value))
+                if is_host_pin(field, operator, value)
+                    && let Ok(pin) = Constraint::new(field, operator, host)
                 {
                     *constraint = pin;
                 }

@@ -113,8 +113,9 @@ impl State {
         }
         let demand = super::named_volumes::demand(&self.volumes.map, &offer.role, name, &known.spec);
         let placement = self.volumes.map.place(&demand);
-        let has_volumes =
-            |offer: &Offer| placement.as_ref().is_ok_and(|one| one.allows(offer.agent.id.as_str()));
+        let has_volumes = |offer: &Offer| {
+            placement.as_ref().is_ok_and(|placement| placement.allows(offer.agent.id.as_str()))
+        };
         if !has_volumes(offer) {
             let is_full = placement.is_ok_and(|placement| placement.is_disk_full(offer.agent.id.as_str()));
             self.set_mismatch(name, if is_full { Mismatch::DiskFull } else { Mismatch::Volumes });

@@ -87,8 +87,8 @@ impl Schedule {
     /// Whether `other` means the same schedule, maybe beginning with a later run.
     pub(super) fn is_continued_by(&self, other: &Schedule) -> bool {
         match (self, other) {
-            (Schedule::Interval(own), Schedule::Interval(other)) => own.is_continued_by(other),
-            (own, other) => own == other,
+            (Schedule::Interval(interval), Schedule::Interval(other)) => interval.is_continued_by(other),
+            (schedule, other) => schedule == other,
         }
     }
 

@@ -62,16 +62,18 @@ pub struct Spec {
 impl Spec {
     /// The path of the job with this name, for permissions.
     pub fn path(&self, name: &JobName) -> String {
-        let plain = name.as_str().split_once('.').filter(|_| self.is_qualified);
-        let name = plain.map_or(name.as_str(), |(_, plain)| plain);
+        let name = match name.as_str().split_once('.') {
+            Some((_, plain)) if self.is_qualified => plain,
+            _ => name.as_str(),
+        };
         format!("{}/{name}", self.group)
     }
 
     /// Keeps the schedule of the previous definition if this one continues it. The API shows a schedule from the next run
     /// on, and sending that back doesn't change it.
     pub fn continue_schedule(&mut self, previous: &Spec) {
-        if let (Trigger::Schedule(own), Trigger::Schedule(given)) = (&previous.trigger, &self.trigger)
-            && own.is_continued_by(given)
+        if let (Trigger::Schedule(stored), Trigger::Schedule(given)) = (&previous.trigger, &self.trigger)
+            && stored.is_continued_by(given)
         {
             self.trigger = previous.trigger.clone();
         }
@@ -172,7 +174,7 @@ impl TaskSpec {
     }
 
     pub fn has_entrypoint_option(&self) -> bool {
-        self.container.iter().flat_map(|it| &it.parameters).any(|one| one.key == "entrypoint")
+        self.container.iter().flat_map(|it| &it.parameters).any(|parameter| parameter.key == "entrypoint")
     }
 }
 
@@ -216,8 +218,9 @@ pub struct Container {
 impl Container {
     /// The port mappings in use. Docker: there are none in the host's network.
     pub fn port_mappings(&self) -> impl Iterator<Item = &PortMapping> {
-        let has_own = !self.docker || self.network != NetworkMode::Host;
-        self.networks.iter().filter(move |_| has_own).flat_map(|network| &network.port_mappings)
+        let is_in_host_network = self.docker && self.network == NetworkMode::Host;
+        let networks: &[OverlayNetwork] = if is_in_host_network { &[] } else { &self.networks };
+        networks.iter().flat_map(|network| &network.port_mappings)
     }
 
     /// Chooses the host port for each mapping from the `free` ones; `None` if one isn't available.
@@ -227,7 +230,7 @@ impl Container {
         let mut others = numbers.filter(|port| *port > 0 && !named.contains(port));
         let choose = |mapping: &PortMapping| match mapping.host_port.unwrap_or(0) {
             0 => others.next(),
-            port => Some(port).filter(|_| free.contains(&Ranges::one(port.into(), port.into()))),
+            port => free.contains(&Ranges::one(port.into(), port.into())).then_some(port),
         };
         self.port_mappings().map(choose).collect()
     }
@@ -335,8 +338,8 @@ mod tests {
         use testkit::constraints::{ATTRIBUTES, CASES, HOST};
         let attributes = ATTRIBUTES.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let agent = Agent { attributes, ..Agent::new(AgentId::new("S1"), HOST.to_owned()) };
-        let own = [(["level", "equals", "2.50"], true), (["other", "EQUALS", ""], false)];
-        for ([field, operator, value], expect) in CASES.into_iter().chain(own) {
+        let extra_cases = [(["level", "equals", "2.50"], true), (["other", "EQUALS", ""], false)];
+        for ([field, operator, value], expect) in CASES.into_iter().chain(extra_cases) {
             let constraint = Constraint::new(field, operator, value).unwrap();
             assert_eq!(constraint.allows(&agent), expect, "{constraint:?}");
         }

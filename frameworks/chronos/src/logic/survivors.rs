@@ -74,8 +74,10 @@ impl State {
     }
 
     pub(super) fn adopt_survivors(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) {
-        let own = self.survivors.iter().filter(|(_, survivor)| survivor.job == *name);
-        for (id, survivor) in own.map(|(id, one)| (id.clone(), one.clone())).collect::<Vec<_>>() {
+        let job_survivors = self.survivors.iter().filter(|(_, survivor)| survivor.job == *name);
+        for (id, survivor) in
+            job_survivors.map(|(id, survivor)| (id.clone(), survivor.clone())).collect::<Vec<_>>()
+        {
             let Some(mut job) = self.jobs.get(name).map(|job| JobState::clone(job)) else { return };
             // It may be the retry of a run in the backup.
             let mut run =

@@ -92,7 +92,9 @@ impl State {
         }
         // The last change of the roles may have been lost.
         self.subscribe_roles(out);
-        if let Some(point) = self.restore_point.filter(|_| self.survivors_expected_until.is_none()) {
+        if self.survivors_expected_until.is_none()
+            && let Some(point) = self.restore_point
+        {
             self.survivors_expected_until = Some(now + point.launch_delay(self.epoch));
             self.dirty.extend(self.jobs.keys().cloned());
         }
@@ -166,7 +168,9 @@ impl State {
                 }
             }
         }
-        if let Some(agent) = agent.filter(|_| !acknowledge.is_empty()) {
+        if !acknowledge.is_empty()
+            && let Some(agent) = agent
+        {
             out.push(Effect::Acknowledge { task, agent, uuid: acknowledge });
         }
     }

@@ -53,8 +53,8 @@ impl Zone {
     /// Finds a zone by a name such as `Europe/Berlin`, `UTC`, `+02:00` or `GMT+2`.
     pub fn named(name: &str) -> Result<Zone, String> {
         let name = name.trim();
-        let own = ["GMT", "UTC"].iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name);
-        if let Some(offset) = offset(own) {
+        let offset_text = ["GMT", "UTC"].iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name);
+        if let Some(offset) = offset(offset_text) {
             return Ok(Zone::fixed(offset));
         }
         let expected = "a name such as America/Los_Angeles or UTC";
@@ -102,7 +102,10 @@ impl Zone {
 
     /// Formats a time in this zone, with its offset: `2026-03-29T12:00:00.000+02:00`.
     pub fn format(&self, time: Time) -> String {
-        let Some(local) = self.local(time).filter(|_| !self.is_utc()) else { return time.to_string() };
+        if self.is_utc() {
+            return time.to_string();
+        }
+        let Some(local) = self.local(time) else { return time.to_string() };
         let (seconds, sign) = (self.offset(time), if self.offset(time) < 0 { '-' } else { '+' });
         let offset = seconds.unsigned_abs();
         let (hours, minutes) = (offset / 3600, offset / 60 % 60);

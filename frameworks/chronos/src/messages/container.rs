@@ -24,8 +24,9 @@ pub(super) fn container(
         container.volumes.iter().filter_map(|volume| volume.to_wire(container.force_pull_image)).collect();
     let networks = container.networks.iter();
     if !container.docker {
-        let own = networks.map(|one| network(one, mapped.by_ref().take(one.port_mappings.len()).collect()));
-        return container_info(None, volumes, own.collect());
+        let infos = networks
+            .map(|overlay| network(overlay, mapped.by_ref().take(overlay.port_mappings.len()).collect()));
+        return container_info(None, volumes, infos.collect());
     }
     let docker = DockerSettings {
         network: container.network,
@@ -34,8 +35,12 @@ pub(super) fn container(
         parameters,
     };
     // Mesos: Docker's own networks have no names, even if the job names them.
-    let named = networks.filter(|_| container.network == NetworkMode::Container);
-    container_info(Some(docker), volumes, named.map(|one| network(one, Vec::new())).collect())
+    let infos = if container.network == NetworkMode::Container {
+        networks.map(|overlay| network(overlay, Vec::new())).collect()
+    } else {
+        Vec::new()
+    };
+    container_info(Some(docker), volumes, infos)
 }
 
 fn network(network: &OverlayNetwork, port_mappings: Vec<PortMapping>) -> v1::NetworkInfo {

@@ -18,8 +18,8 @@ const DOWNLOAD_SCHEMES: [&str; 3] = ["http://", "https://", "ftp://"];
 
 pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let task = &launch.spec.task;
-    let own = task.container.as_ref();
-    let parameters = own.into_iter().flat_map(|container| &container.parameters);
+    let job_container = task.container.as_ref();
+    let parameters = job_container.into_iter().flat_map(|container| &container.parameters);
     let (options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
     let line = task.command.trim();
     let is_downloaded = DOWNLOAD_SCHEMES.iter().any(|scheme| line.starts_with(scheme)) && !line.contains(' ');
@@ -35,8 +35,8 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
             id: launch.task.to_string(),
             name: format!("ChronosTask:{}", launch.job),
             command: command(launch, is_downloaded),
-            image: own.map(|container| container.image.clone()).filter(|image| !image.is_empty()),
-            pull: own.is_some_and(|container| container.force_pull_image),
+            image: job_container.map(|container| container.image.clone()).filter(|image| !image.is_empty()),
+            pull: job_container.is_some_and(|container| container.force_pull_image),
             environment: variables(launch, task),
             user: task.user.clone(),
             limits: task.resource_limits.unwrap_or_default().to_wire(),
@@ -45,7 +45,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         },
         uris: download.into_iter().chain(task.fetch.iter().map(Fetch::to_wire)).collect(),
         options,
-        container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
+        container: job_container.map(|spec| container(spec, &launch.resources.ports(), for_agent)),
         labels: task_labels(
             &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
             &launch.spec.path(&launch.job),
@@ -104,7 +104,7 @@ fn command(launch: &Launch, is_downloaded: bool) -> Command {
 /// Variables of the job and of Chronos; the latter take precedence.
 fn variables(launch: &Launch, task: &TaskSpec) -> Vec<(String, String)> {
     let id = launch.task.as_str();
-    let mut own = vec![
+    let mut built_in = vec![
         ("mesos_task_id", id.to_owned()),
         ("MESOS_TASK_ID", id.to_owned()),
         ("CHRONOS_JOB_OWNER", launch.spec.about.owner.clone()),
@@ -116,9 +116,9 @@ fn variables(launch: &Launch, task: &TaskSpec) -> Vec<(String, String)> {
         ("CHRONOS_JOB_RUN_TIME", launch.due.millis().to_string()),
         ("CHRONOS_JOB_RUN_ATTEMPT", launch.attempt.to_string()),
     ];
-    own.retain(|(name, _)| *name != "HOST" || has_port_variables(&launch.spec.about.labels));
-    let is_free = |name: &&String| own.iter().all(|(reserved, _)| reserved != name);
+    built_in.retain(|(name, _)| *name != "HOST" || has_port_variables(&launch.spec.about.labels));
+    let is_free = |name: &&String| built_in.iter().all(|(reserved, _)| reserved != name);
     let given = task.env.iter().filter(|(name, _)| is_free(name));
     let given = given.map(|(name, value)| (name.clone(), value.clone()));
-    given.chain(own.iter().map(|(name, value)| ((*name).to_owned(), value.clone()))).collect()
+    given.chain(built_in.iter().map(|(name, value)| ((*name).to_owned(), value.clone()))).collect()
 }

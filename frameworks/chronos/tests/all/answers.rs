@@ -161,7 +161,15 @@ fn a_dry_run_shows_changes_of_the_definition_but_not_of_progress() {
         let task = chronos::messages::task_info(&launch);
         assert_eq!(model::secrets::FileMode::of_task(&task).collect::<Vec<_>>(), [("a", 0o500)]);
         assert_eq!(task.limits.len(), 1);
-        assert!(task.command.unwrap().environment.unwrap().variables.iter().all(|one| one.name != "HOST"));
+        assert!(
+            task.command
+                .unwrap()
+                .environment
+                .unwrap()
+                .variables
+                .iter()
+                .all(|variable| variable.name != "HOST")
+        );
         chronos.report(&launch.task, TaskState::Finished);
         chronos.fail_over();
         let changes = |body: &Value| {

@@ -176,8 +176,8 @@ fn host_ports_are_mapped_into_containers() {
 
     let (ports, host) = container("DOCKER", "HOST");
     assert_eq!((ports.as_str(), host.docker.unwrap().port_mappings.len()), ("[]", 0));
-    let (_, own) = container("MESOS", "HOST");
-    let mapped: Vec<_> = own.network_infos.iter().map(|info| info.port_mappings[0].host_port).collect();
+    let (_, mesos) = container("MESOS", "HOST");
+    let mapped: Vec<_> = mesos.network_infos.iter().map(|info| info.port_mappings[0].host_port).collect();
     assert_eq!(mapped, [8081, 8080]);
 }
 
@@ -201,7 +201,7 @@ fn volumes_need_no_image() {
 fn exec_and_shell_commands_get_their_arguments() {
     let schedule = "R/2030-01-01T00:00:00Z/P1D";
     let run = |fields: Value, arguments: &[&str]| {
-        let given: Vec<String> = arguments.iter().map(|one| (*one).to_owned()).collect();
+        let given: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         let launch = launch(fields, Some(given).filter(|given| !given.is_empty()));
         let command = task_info(&launch).command.unwrap();
         (command.value.unwrap(), command.arguments, command.uris.len())

@@ -49,7 +49,7 @@ fn jobs_run_in_the_network_and_role_of_their_team() {
         let mut chronos = Scheduler::new();
         assert_eq!(as_member(&chronos, |anna| anna.default_group(&job("report"))).as_deref(), Some("/shop"));
         let subscribes = |effects: &[Effect]| {
-            effects.iter().any(|one| matches!(one, Effect::UseRoles(roles) if *roles == ["*", "shop"]))
+            effects.iter().any(|effect| matches!(effect, Effect::UseRoles(roles) if *roles == ["*", "shop"]))
         };
         assert!(subscribes(&submit(&mut chronos, &with_container(container)).unwrap()));
         let shown = chronos.show("report");
@@ -59,7 +59,9 @@ fn jobs_run_in_the_network_and_role_of_their_team() {
 
         assert!(subscribes(&chronos.fail_over()));
         let effects = chronos.wait(2);
-        assert!(effects.iter().any(|one| matches!(one, Effect::ReviveRoles(roles) if *roles == ["shop"])));
+        assert!(
+            effects.iter().any(|effect| matches!(effect, Effect::ReviveRoles(roles) if *roles == ["shop"]))
+        );
         assert!(chronos.offer().is_empty(), "the role * has no quota");
         let offer = chronos.one_offer("S1", "cpus:1;mem:1000;disk:1000;ports:[8080-8081]");
         let launched =

@@ -105,7 +105,7 @@ impl View {
             return changes;
         };
         spec.continue_schedule(&old.spec);
-        let runs_when_sent = |spec: &Spec| matches!(&spec.trigger, Trigger::Schedule(Schedule::Interval(one)) if one.runs_when_sent());
+        let runs_when_sent = |spec: &Spec| matches!(&spec.trigger, Trigger::Schedule(Schedule::Interval(interval)) if interval.runs_when_sent());
         if runs_when_sent(&spec) && runs_when_sent(&old.spec) {
             // It would run again, but its definition is the same.
             spec.trigger = old.spec.trigger.clone();
@@ -139,7 +139,7 @@ impl View {
             "environmentVariables": env.collect::<Vec<_>>(),
             "fetch": fetch.collect::<Vec<_>>(),
             "uris": task.fetch.iter().map(|file| &file.uri).collect::<Vec<_>>(),
-            "constraints": task.constraints.iter().map(|one| one.items()).collect::<Vec<_>>(),
+            "constraints": task.constraints.iter().map(|constraint| constraint.items()).collect::<Vec<_>>(),
             "maxCompletionTime": seconds,
             // Other executors are not supported.
             "executor": "",

@@ -78,10 +78,12 @@ impl View {
             self.jobs.iter().filter(|(name, job)| is(&query.state, name, job) && has_words(name, job));
         let found: Vec<_> = found.filter(|(_, job)| query.has_stack(job.stack())).collect();
         let mut stacks = BTreeMap::<String, StackCounts>::new();
-        for (name, job) in found.iter().filter(|_| !query.stack.is_empty()) {
-            let counts = stacks.entry(job.stack().to_owned()).or_default();
-            counts.all += 1;
-            counts.attention += usize::from(self.needs_attention(now, name, job));
+        if !query.stack.is_empty() {
+            for (name, job) in &found {
+                let counts = stacks.entry(job.stack().to_owned()).or_default();
+                counts.all += 1;
+                counts.attention += usize::from(self.needs_attention(now, name, job));
+            }
         }
         let (offset, shown) = query.page(&found);
         let next = self.jobs.iter().filter_map(|(name, job)| Some((job.next_due()?, name))).min();

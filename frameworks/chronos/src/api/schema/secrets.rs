@@ -28,7 +28,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
             item.refuse("a secret must have exactly one of 'variable', 'file' and 'pullConfig'");
         } else if secret.variable.as_ref().is_some_and(|name| name.contains('=')) {
             item.refuse_at("/variable", "the name of a variable must not contain '='");
-        } else if secret.pull_config && container.is_none_or(|one| one.image.is_empty()) {
+        } else if secret.pull_config && container.is_none_or(|container| container.image.is_empty()) {
             item.refuse_at("/pullConfig", "needs a container with an image");
         } else if secret.file_mode.is_some() && secret.file.is_none() {
             item.refuse_at("/fileMode", "only a file secret can have a fileMode");
