@@ -116,11 +116,11 @@ impl ServiceConfig {
     /// `webui_url` is the API's address.
     pub fn framework_info(
         &self,
-        own: &Leader,
+        own_address: &Leader,
         id: Option<&FrameworkId>,
         mut roles: BTreeSet<String>,
     ) -> FrameworkInfo {
-        let url = || format!("{}://{}", self.scheme(), own.shown());
+        let url = || format!("{}://{}", self.scheme(), own_address.shown());
         roles.insert(self.role.clone());
         FrameworkInfo {
             id: id.map(Into::into),
@@ -131,7 +131,7 @@ impl ServiceConfig {
             roles: roles.into_iter().collect(),
             principal: self.principal.clone(),
             webui_url: Some(self.webui_url.clone().unwrap_or_else(url)),
-            hostname: Some(own.hostname.clone()),
+            hostname: Some(own_address.hostname.clone()),
             capabilities: capabilities(),
             labels: sdk::launch::labels([(model::volumes::WATCH_LABEL, "*")]),
             ..FrameworkInfo::default()

@@ -85,10 +85,10 @@ impl<L: SchedulerLogic> LoopHandle<L> {
         // All users see this one: the state of their workloads is outdated.
         let remedy = "check that a master leads, and that the scheduler can reach it";
         let subject = Subject::new("scheduler", scheduler);
-        let own = self
+        let connection_problem = self
             .problem()
             .map(|cause| Problem::critical(ProblemKind::SchedulerCutOff, subject, cause, remedy));
-        problems.into_iter().chain(own).collect()
+        problems.into_iter().chain(connection_problem).collect()
     }
 
     pub fn view(&self) -> Arc<L::View> {

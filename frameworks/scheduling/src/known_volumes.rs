@@ -37,19 +37,24 @@ impl KnownVolumes {
 
     /// Anticipates what the master makes of a launch, so that the next one follows it to its agent.
     pub fn assume(&mut self, now: Instant, demand: &Demand, agent: &Agent) {
-        for (path, creates) in demand.mounts.iter().filter(|_| demand.terms.copies.is_some()) {
+        if demand.terms.copies.is_none() {
+            return;
+        }
+        for (path, creates) in &demand.mounts {
             let confirmed = self.map.copies(path).to_vec();
             let mut copies = confirmed.clone();
             let known = demand.copy_on(&copies, agent.id.as_str());
             let Some(index) = known.or(creates.then_some(copies.len())) else { continue };
-            copies.extend(known.is_none().then(|| VolumeRecord {
-                path: path.clone(),
-                agent_id: agent.id.to_string(),
-                host: agent.host.clone(),
-                state: Presence::Creating,
-                origin: Origin::Created,
-                ..VolumeRecord::default()
-            }));
+            if known.is_none() {
+                copies.push(VolumeRecord {
+                    path: path.clone(),
+                    agent_id: agent.id.to_string(),
+                    host: agent.host.clone(),
+                    state: Presence::Creating,
+                    origin: Origin::Created,
+                    ..VolumeRecord::default()
+                });
+            }
             demand.bind(&mut copies, index);
             if copies != confirmed && !self.assumed.contains(path) {
                 self.assumed.insert(path.clone(), Assumption { since: now, confirmed });

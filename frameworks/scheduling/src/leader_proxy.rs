@@ -47,12 +47,12 @@ impl LeaderProxy {
     /// Fails if the leader doesn't respond, or if processes forward the request in a loop.
     pub(crate) async fn forward(
         &self,
-        own: Option<&Leader>,
+        own_address: Option<&Leader>,
         leader: &Leader,
         client: &ConnectionHandle,
         request: Request,
     ) -> Result<Response, ApiError> {
-        let via = via(own);
+        let via = via(own_address);
         if request.headers().get_all(&self.via).iter().any(|passed| *passed == via) {
             return Err(ApiError::new(StatusCode::BAD_GATEWAY, "Detected proxying loop."));
         }
@@ -106,9 +106,9 @@ impl LeaderProxy {
 }
 
 /// Marathon: the protocol's version, and this process's address.
-fn via(own: Option<&Leader>) -> HeaderValue {
-    let own = own.map(|own| own.shown().to_string()).unwrap_or_default();
-    HeaderValue::try_from(format!("1.1 {own}")).unwrap_or(HeaderValue::from_static("1.1"))
+fn via(own_address: Option<&Leader>) -> HeaderValue {
+    let address = own_address.map(|address| address.shown().to_string()).unwrap_or_default();
+    HeaderValue::try_from(format!("1.1 {address}")).unwrap_or(HeaderValue::from_static("1.1"))
 }
 
 fn refusal(error: &HttpError) -> ApiError {

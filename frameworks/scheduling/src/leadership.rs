@@ -30,7 +30,7 @@ pub enum RequestTarget<H> {
 pub struct LeadershipHandle<H> {
     state: watch::Receiver<LeadershipState<H>>,
     leader: watch::Receiver<Option<Leader>>,
-    own: Arc<OnceLock<Leader>>,
+    own_address: Arc<OnceLock<Leader>>,
 }
 
 impl<H: Clone> LeadershipHandle<H> {
@@ -38,17 +38,17 @@ impl<H: Clone> LeadershipHandle<H> {
         state: watch::Receiver<LeadershipState<H>>,
         leader: watch::Receiver<Option<Leader>>,
     ) -> LeadershipHandle<H> {
-        LeadershipHandle { state, leader, own: Arc::new(OnceLock::new()) }
+        LeadershipHandle { state, leader, own_address: Arc::new(OnceLock::new()) }
     }
 
     /// Sets the address of this process, as soon as it is known.
-    pub(crate) fn set_own_address(&self, own: Leader) {
+    pub(crate) fn set_own_address(&self, address: Leader) {
         // Only called once.
-        let _ = self.own.set(own);
+        let _ = self.own_address.set(address);
     }
 
     pub fn own_address(&self) -> Option<&Leader> {
-        self.own.get()
+        self.own_address.get()
     }
 
     pub fn known_leader(&self) -> Option<Leader> {
@@ -72,10 +72,11 @@ impl<H: Clone> LeadershipHandle<H> {
         let (mut state, mut leader) = (self.state.clone(), self.leader.clone());
         let found = async {
             loop {
-                let (own, other) = (state.borrow_and_update().clone(), leader.borrow_and_update().clone());
-                match (own, other) {
+                let (local_state, other) =
+                    (state.borrow_and_update().clone(), leader.borrow_and_update().clone());
+                match (local_state, other) {
                     (LeadershipState::Leading(leader), _) => return Some(RequestTarget::Local(leader)),
-                    (LeadershipState::Standby, Some(other)) if Some(&other) != self.own.get() => {
+                    (LeadershipState::Standby, Some(other)) if Some(&other) != self.own_address.get() => {
                         return Some(RequestTarget::Remote(other));
                     }
                     _ => {}

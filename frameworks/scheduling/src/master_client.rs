@@ -41,6 +41,9 @@ impl MasterClient {
     /// Fetches JSON; `None` unless the request succeeds.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Option<T> {
         let response = self.send(HttpRequest::get(path), timeout).await.ok()?;
-        serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
+        if !response.status.is_success() {
+            return None;
+        }
+        serde_json::from_slice(&response.body).ok()
     }
 }

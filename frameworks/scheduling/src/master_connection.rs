@@ -75,7 +75,10 @@ impl MasterConnection {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);
-            let Some(to) = master.as_ref().filter(|_| self.state.borrow().is_subscribed) else { continue };
+            let Some(to) = &master else { continue };
+            if !self.state.borrow().is_subscribed {
+                continue;
+            }
             let request = HttpRequest { timeout: CHECK_TIMEOUT, ..HttpRequest::get("/health") };
             // Any response counts, even a 401.
             let cause = client.send_request(to, &request).await.err().map(|error| error_chain(&error));

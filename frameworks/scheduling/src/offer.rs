@@ -207,7 +207,8 @@ mod tests {
         let container = v1::ContainerStatus { network_infos: infos, ..Default::default() };
         let status = v1::TaskStatus { container_status: Some(container), ..Default::default() };
         let networks = read_status(&status).networks.into_iter();
-        let networks: Vec<_> = networks.map(|one| (one.network, one.addresses.join(" "))).collect();
+        let networks: Vec<_> =
+            networks.map(|attachment| (attachment.network, attachment.addresses.join(" "))).collect();
         let expected =
             [(Some("blue".to_owned()), "10.0.0.5 fd00::5".to_owned()), (None, "10.1.0.5".to_owned())];
         assert_eq!(networks, expected);

@@ -73,14 +73,14 @@ impl SchedulerProcess {
         let copy = grants.clone();
         let policy = move || copy.current_access_policy().unwrap_or_default();
         let server = HttpServer::start_with_policy(config.http.clone(), router, policy)?;
-        let own = own_address(config, server.address());
-        leadership.set_own_address(own.clone());
+        let local_address = own_address(config, server.address());
+        leadership.set_own_address(local_address.clone());
         tracing::info!(address = %server.address(), master = %config.master, "listening");
         let context = LeaderContext {
             service,
             client: config.client.clone(),
             grants,
-            candidate: candidate(own),
+            candidate: candidate(local_address),
             store: open_store::<S>(config).await?,
             detector,
             contender,
@@ -156,19 +156,22 @@ fn own_address(config: &ServiceConfig, bound: SocketAddr) -> Leader {
 }
 
 /// The entry for the leader election, in the same form as a master's.
-fn candidate(own: Leader) -> CandidateInfo {
-    let Leader { address: HostPort { host, port }, hostname } = &own;
+fn candidate(local_address: Leader) -> CandidateInfo {
+    let Leader { address: HostPort { host, port }, hostname } = &local_address;
     let address = json!({"hostname": hostname, "ip": host, "port": port});
     let info = json!({"address": address, "hostname": hostname, "port": port}).to_string();
-    CandidateInfo { leader: own, info }
+    CandidateInfo { leader: local_address, info }
 }
 
-/// Opens the store of a process without ZooKeeper. Otherwise the records are there.
+/// Opens the store of a process without ZooKeeper. With ZooKeeper, the records are stored there instead.
 async fn open_store<S: Service>(config: &ServiceConfig) -> Result<Option<FileStore>, SchedulerError> {
     if let Some(file) = &config.open_store {
         return Ok(Some(file.share()));
     }
-    let Some(directory) = config.work_dir.clone().filter(|_| config.zk.is_none()) else { return Ok(None) };
+    if config.zk.is_some() {
+        return Ok(None);
+    }
+    let Some(directory) = &config.work_dir else { return Ok(None) };
     let file = directory.join(format!("{}.redb", S::NAME));
     let opened = background::spawn_blocking(move || FileStore::open(&file)).await;
     Ok(Some(opened.map_err(|_| SchedulerError::Stopped("opening of the records"))??))

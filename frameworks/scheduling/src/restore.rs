@@ -38,9 +38,10 @@ impl RestorePoint {
         demand.mounts.keys().find_map(|path| {
             let copies = map.copies(path);
             let is_bound = copies.iter().any(|copy| demand.has_used(copy));
-            let own = copies.iter().filter(|copy| !is_bound || demand.has_used(copy));
-            let mut taken =
-                own.map(|copy| &copy.taken_over_by).filter(|users| !users.contains(&demand.workload));
+            let relevant_copies = copies.iter().filter(|copy| !is_bound || demand.has_used(copy));
+            let mut taken = relevant_copies
+                .map(|copy| &copy.taken_over_by)
+                .filter(|users| !users.contains(&demand.workload));
             Some((path.clone(), taken.find_map(|users| users.first())?.clone()))
         })
     }
@@ -66,8 +67,11 @@ pub struct TaskFacts {
 
 impl TaskFacts {
     pub(crate) fn read(status: &v1::TaskStatus) -> Option<Arc<TaskFacts>> {
-        // The data of a status with an id is an executor's.
-        let data = status.data.as_deref().filter(|_| status.uuid.is_none())?;
+        // In a status with a UUID, the data comes from the executor.
+        if status.uuid.is_some() {
+            return None;
+        }
+        let data = status.data.as_deref()?;
         let facts = link::TaskFacts::decode(data).ok()?;
         let info = facts.agent?;
         Some(Arc::new(TaskFacts {

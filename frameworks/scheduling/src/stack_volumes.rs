@@ -25,7 +25,7 @@ pub async fn require_unowned(
 ) -> Result<(), ApiError> {
     wanted.retain(|volume| !deployed.contains(volume) && !volume.stack_name().is_empty());
     wanted.sort();
-    for volumes in wanted.chunk_by(|one, other| one.directory() == other.directory()) {
+    for volumes in wanted.chunk_by(|volume, other| volume.directory() == other.directory()) {
         let path = format!("/stacks?name={}", encode(volumes[0].stack_name()));
         let Some(StackList { stacks }) = master.get(&path, MASTER_TIMEOUT).await else {
             let why =

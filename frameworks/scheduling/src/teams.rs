@@ -41,8 +41,8 @@ impl LaunchInfo {
         for container in tasks.iter_mut().flat_map(|task| &mut task.container) {
             errors.extend(resolve_network(container, is_listed).err());
         }
-        let of_executor = self.executor.iter().map(|executor| executor.container.as_ref());
-        let containers = of_executor.chain(tasks.iter().map(|task| task.container.as_ref()));
+        let executor_container = self.executor.iter().map(|executor| executor.container.as_ref());
+        let containers = executor_container.chain(tasks.iter().map(|task| task.container.as_ref()));
         if let Some(restrictions) = grants.restrictions_at(path) {
             match &self.executor {
                 Some(executor) => restrictions.check_group(executor, &tasks)?,
@@ -61,8 +61,8 @@ impl LaunchInfo {
 
 /// Requires that the named volumes of a container, including those in Docker's parameters, are for its path.
 fn check_volumes(container: &v1::ContainerInfo, path: &Path) -> Result<(), VolumeError> {
-    let of_parameters = Parameters::of(Some(container)).map(|all| all.run.volumes).unwrap_or_default();
-    let sources = container.volumes.iter().chain(&of_parameters).filter_map(named_source);
+    let parameter_volumes = Parameters::of(Some(container)).map(|all| all.run.volumes).unwrap_or_default();
+    let sources = container.volumes.iter().chain(&parameter_volumes).filter_map(named_source);
     let mut named = sources.filter_map(|source| NamedVolume::from_wire(source).ok());
     named.try_for_each(|volume| volume.path(path.as_str(), "/").map(drop))
 }

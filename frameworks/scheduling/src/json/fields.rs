@@ -318,9 +318,10 @@ impl<'a> Field<'a> {
 
     /// The entries of an object, including those that are `null`.
     pub fn entries(&self) -> Vec<(String, Field<'a>)> {
-        let Some(Value::Object(entries)) = self.value.filter(|_| self.expect_object()) else {
+        if !self.expect_object() {
             return Vec::new();
-        };
+        }
+        let Some(Value::Object(entries)) = self.value else { return Vec::new() };
         entries.iter().map(|(key, value)| (key.clone(), self.at(Some(value), &format!("/{key}")))).collect()
     }
 
