@@ -89,9 +89,8 @@ impl GrantsCopy {
     pub fn restore_record(&self, stored: Arc<AccessRecord>) {
         self.0.send_modify(|state| {
             let is_received = state.last_request == RequestResult::Received;
-            let is_newer = |known: &Arc<AccessRecord>| match is_received {
-                true => is_kept(&stored, known),
-                false => known.version < stored.version,
+            let is_newer = |known: &Arc<AccessRecord>| {
+                if is_received { is_kept(&stored, known) } else { known.version < stored.version }
             };
             if state.grants.as_ref().is_none_or(is_newer) {
                 state.grants = Some(stored);
@@ -222,8 +221,8 @@ fn grants_only(policy: AccessPolicy) -> Policy {
 }
 
 /// Whether the local copy takes precedence over the master's grants. Logs it if so.
-fn is_kept(copy: &AccessRecord, of_master: &AccessRecord) -> bool {
-    let is_kept = copy.overrides(of_master);
+fn is_kept(copy: &AccessRecord, master_record: &AccessRecord) -> bool {
+    let is_kept = copy.overrides(master_record);
     if is_kept {
         tracing::error!(
             "the master has lost its grants and workload policies, so this server keeps its copy. {}",

@@ -154,8 +154,9 @@ impl TaskDescription {
             return;
         }
         let container = container.get_or_insert_with(mesos_container);
-        let own = volumes.iter().map(|one| volume(&one.container, Some(one.host.clone()), one.writable));
-        container.volumes.splice(..0, own);
+        let host_volumes =
+            volumes.iter().map(|mount| volume(&mount.container, Some(mount.host.clone()), mount.writable));
+        container.volumes.splice(..0, host_volumes);
         options.apply(container);
         // Other options have fields of their own in `ContainerInfo`.
         let parameters = options.parameters();
