@@ -47,7 +47,7 @@ impl Needs {
             image: definition.image().to_owned(),
             is_docker: definition.is_docker(),
             privileged: docker.is_some_and(|docker| docker.privileged.get() == Some(&true)),
-            parameters: parameters.map(|one| (one.key.text(), one.value.text())).collect(),
+            parameters: parameters.map(|parameter| (parameter.key.text(), parameter.value.text())).collect(),
             ..Needs::default()
         }
     }

@@ -127,7 +127,10 @@ fn without_quotations(text: &str) -> String {
 /// Normalizes a number for comparisons: at most three decimals. Other texts stay as they are.
 pub fn number_text(text: &str) -> String {
     let starts_as_number = text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.'));
-    let number = text.parse::<f64>().ok().filter(|_| starts_as_number).and_then(model::Milli::from_f64);
+    if !starts_as_number {
+        return text.to_owned();
+    }
+    let number = text.parse::<f64>().ok().and_then(model::Milli::from_f64);
     number.map_or_else(|| text.to_owned(), |number| number.to_string())
 }
 

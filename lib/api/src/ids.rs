@@ -52,7 +52,10 @@ impl PathId {
 
     /// The group that contains it; `None` for the root.
     pub fn parent(&self) -> Option<PathId> {
-        let (parent, _) = self.0.rsplit_once('/').filter(|_| !self.is_root())?;
+        if self.is_root() {
+            return None;
+        }
+        let (parent, _) = self.0.rsplit_once('/')?;
         Some(if parent.is_empty() { PathId::root() } else { PathId(parent.into()) })
     }
 

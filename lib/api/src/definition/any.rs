@@ -39,12 +39,12 @@ pub struct SecretFile {
 
 /// Evaluates an expression for the definition of whichever kind.
 macro_rules! each {
-    ($definition:expr, $one:ident => $value:expr) => {
+    ($definition:expr, $inner:ident => $value:expr) => {
         match $definition {
-            Definition::App($one) => $value,
-            Definition::Pod($one) => $value,
-            Definition::Job($one) => $value,
-            Definition::Network($one) => $value,
+            Definition::App($inner) => $value,
+            Definition::Pod($inner) => $value,
+            Definition::Job($inner) => $value,
+            Definition::Network($inner) => $value,
         }
     };
 }
@@ -65,7 +65,7 @@ impl Definition {
     }
 
     pub fn to_json(&self) -> Value {
-        each!(self, one => one.to_json())
+        each!(self, definition => definition.to_json())
     }
 
     pub fn app(&self) -> Option<&AppDefinition> {
@@ -104,11 +104,11 @@ impl Definition {
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
-        each!(self, one => one.labels.get())?.get(key)?.as_str()
+        each!(self, definition => definition.labels.get())?.get(key)?.as_str()
     }
 
     pub fn labels_mut(&mut self) -> &mut Scalars {
-        each!(self, one => one.labels.edit())
+        each!(self, definition => definition.labels.edit())
     }
 
     pub fn set_label(&mut self, key: &str, value: &str) {
@@ -146,7 +146,10 @@ impl Definition {
             Definition::Job(job) => select([&job.cpus, &job.mem, &job.disk, &Field::Absent]),
             Definition::Pod(pod) => {
                 let all = pod.containers.items().iter().filter_map(|container| container.resources.get());
-                all.filter_map(|one| select([&one.cpus, &one.mem, &one.disk, &one.gpus])).reduce(|a, b| a + b)
+                all.filter_map(|resources| {
+                    select([&resources.cpus, &resources.mem, &resources.disk, &resources.gpus])
+                })
+                .reduce(|a, b| a + b)
             }
             Definition::Network(_) => None,
         }
@@ -197,26 +200,34 @@ impl Definition {
 
     /// The image of an app or a job; empty if it has none.
     pub fn image(&self) -> &str {
-        self.container()
-            .map_or("", |one| one.docker.get().map_or(&one.image, |docker| &docker.image).as_str())
+        self.container().map_or("", |container| {
+            container.docker.get().map_or(&container.image, |docker| &docker.image).as_str()
+        })
     }
 
     /// Whether an app or a job has a container of type DOCKER, which is the default for one with an image.
     pub fn is_docker(&self) -> bool {
-        let is_mesos = self.container().is_some_and(|one| one.kind.as_str().eq_ignore_ascii_case("MESOS"));
+        let is_mesos =
+            self.container().is_some_and(|container| container.kind.as_str().eq_ignore_ascii_case("MESOS"));
         !self.image().is_empty() && !is_mesos
     }
 
     pub fn forces_pull(&self) -> bool {
-        let field = |one: &Container| {
-            one.docker.get().map_or(&one.force_pull_image, |docker| &docker.force_pull_image).get().copied()
+        let field = |container: &Container| {
+            container
+                .docker
+                .get()
+                .map_or(&container.force_pull_image, |docker| &docker.force_pull_image)
+                .get()
+                .copied()
         };
         self.container().and_then(field) == Some(true)
     }
 
     pub fn parameters(&self) -> &[Parameter] {
-        self.container()
-            .map_or(&[], |one| one.docker.get().map_or(&one.parameters, |docker| &docker.parameters).items())
+        self.container().map_or(&[], |container| {
+            container.docker.get().map_or(&container.parameters, |docker| &docker.parameters).items()
+        })
     }
 
     pub fn port_mappings(&self) -> &[Port] {
@@ -250,8 +261,10 @@ impl Definition {
     fn volume_paths(&self, is_wanted: fn(&External) -> bool) -> Vec<String> {
         let path = self.path();
         let home = path.top().unwrap_or_else(PathId::root);
-        let of_pod = self.pod().into_iter().flat_map(|pod| pod.volumes.items()).map(|one| &one.external);
-        let all = self.volumes().iter().map(|one| &one.external).chain(of_pod).filter_map(Field::get);
+        let pod_volumes =
+            self.pod().into_iter().flat_map(|pod| pod.volumes.items()).map(|volume| &volume.external);
+        let all =
+            self.volumes().iter().map(|volume| &volume.external).chain(pod_volumes).filter_map(Field::get);
         let named = all
             .filter(|external| is_wanted(external))
             .filter_map(|external| NamedVolume::at(external.name.as_str(), "/").ok());
@@ -260,9 +273,12 @@ impl Definition {
 
     /// The paths of the host that a workload mounts, each with whether it may write there.
     pub fn host_paths(&self) -> impl Iterator<Item = (&str, bool)> {
-        let of_pod = self.pod().into_iter().flat_map(|pod| pod.volumes.items());
-        let own = self.volumes().iter().map(|one| (one.host_path.as_str(), one.mode.as_str() != "RO"));
-        own.chain(of_pod.map(|one| (one.host.as_str(), true))).filter(|(path, _)| path.starts_with('/'))
+        let pod_volumes = self.pod().into_iter().flat_map(|pod| pod.volumes.items());
+        let mounted_paths =
+            self.volumes().iter().map(|volume| (volume.host_path.as_str(), volume.mode.as_str() != "RO"));
+        mounted_paths
+            .chain(pod_volumes.map(|volume| (volume.host.as_str(), true)))
+            .filter(|(path, _)| path.starts_with('/'))
     }
 
     pub fn written_host_paths(&self) -> impl Iterator<Item = &str> {
@@ -281,21 +297,24 @@ impl Definition {
                 SecretFile { source: source.get()?.clone(), mode: mode.as_str().to_owned() },
             ))
         };
-        let of_job = self.job().into_iter().flat_map(|job| job.secrets.items());
-        let of_app = self.volumes().iter().filter_map(|one| {
-            let secret = self.app()?.secrets.get()?.get(one.secret.get()?)?;
-            file(&one.container_path, &secret.source, &one.file_mode)
+        let job_secrets = self.job().into_iter().flat_map(|job| job.secrets.items());
+        let app_files = self.volumes().iter().filter_map(|volume| {
+            let secret = self.app()?.secrets.get()?.get(volume.secret.get()?)?;
+            file(&volume.container_path, &secret.source, &volume.file_mode)
         });
-        of_job.filter_map(|one| file(&one.file, &one.source, &one.file_mode)).chain(of_app).collect()
+        job_secrets
+            .filter_map(|secret| file(&secret.file, &secret.source, &secret.file_mode))
+            .chain(app_files)
+            .collect()
     }
 
-    /// Replaces those.
+    /// Replaces the secret files of an app or a job.
     pub fn set_secret_files(&mut self, files: &BTreeMap<String, SecretFile>) {
         match self {
             Definition::App(app) => {
                 let volumes = app.container.edit().volumes.edit();
                 let secrets = app.secrets.edit();
-                for old in volumes.extract_if(.., |one| one.secret.is_set()) {
+                for old in volumes.extract_if(.., |volume| volume.secret.is_set()) {
                     secrets.remove(old.secret.as_str());
                 }
                 for (number, (target, file)) in files.iter().enumerate() {
@@ -307,14 +326,14 @@ impl Definition {
             }
             Definition::Job(job) => {
                 let secrets = job.secrets.edit();
-                secrets.retain(|one| one.file.as_str().is_empty());
-                let own = files.iter().map(|(target, file)| JobSecret {
+                secrets.retain(|secret| secret.file.as_str().is_empty());
+                let file_secrets = files.iter().map(|(target, file)| JobSecret {
                     source: file.source.as_str().into(),
                     file: target.as_str().into(),
                     file_mode: Field::non_empty(&file.mode),
                     ..JobSecret::default()
                 });
-                secrets.splice(0..0, own);
+                secrets.splice(0..0, file_secrets);
             }
             Definition::Pod(_) | Definition::Network(_) => {}
         }

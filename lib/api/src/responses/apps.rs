@@ -229,7 +229,7 @@ impl Deployment {
     }
 
     pub fn affects(&self, id: &str) -> bool {
-        self.affected().any(|own| own == id)
+        self.affected().any(|affected| affected == id)
     }
 }
 
