@@ -55,8 +55,13 @@ impl ClusterView {
 
     /// Those of `given` that are not among [`ClusterView::endpoints`].
     pub fn external_addresses(&self, given: &[HostPort], port: u16) -> Vec<ServerAddress> {
-        let own = self.endpoints(port);
-        given.iter().filter(|address| !own.contains(address)).cloned().map(ServerAddress::from).collect()
+        let endpoints = self.endpoints(port);
+        given
+            .iter()
+            .filter(|address| !endpoints.contains(address))
+            .cloned()
+            .map(ServerAddress::from)
+            .collect()
     }
 }
 

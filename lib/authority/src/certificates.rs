@@ -76,7 +76,7 @@ impl Names {
     }
 
     pub fn contains(&self, name: &str) -> bool {
-        self.0.iter().any(|own| own == name)
+        self.0.iter().any(|listed| listed == name)
     }
 }
 
@@ -118,7 +118,10 @@ pub fn random_secret() -> Result<String, CaError> {
 /// The hash of a CA's certificate; none unless the PEM text has exactly one section.
 pub fn fingerprint(pem: &str) -> Option<String> {
     // Other PEM parsers may accept a section that ours skips as invalid.
-    fingerprints(pem).pop().filter(|_| pem.matches("-----BEGIN").count() == 1)
+    if pem.matches("-----BEGIN").count() != 1 {
+        return None;
+    }
+    fingerprints(pem).pop()
 }
 
 /// The hashes of the certificates in a PEM text.

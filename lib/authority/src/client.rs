@@ -91,10 +91,11 @@ impl Servers {
     /// The server that has answered is preferred from then on.
     pub async fn fetch_ca(&mut self, fingerprint: &str) -> Result<String, ClusterError> {
         let client = HttpClient::secured(Some(ClientTls::unverified()?), None);
-        let path = match self.is_standalone {
-            true => STANDALONE_CA_PATH.to_owned(),
-            // During a rotation the cluster has two.
-            false => format!("{CA_PATH}?fingerprint={}", wire::query::encode(fingerprint)),
+        let path = if self.is_standalone {
+            STANDALONE_CA_PATH.to_owned()
+        } else {
+            // During a rotation the cluster has two CAs.
+            format!("{CA_PATH}?fingerprint={}", wire::query::encode(fingerprint))
         };
         let fetch = |to: HostPort| {
             let client = client.clone();
@@ -194,10 +195,10 @@ impl Servers {
     }
 }
 
-fn check_clock(server: &str, own: u64, theirs: Option<u64>) -> Result<(), ClusterError> {
-    match theirs {
-        Some(theirs) if own.abs_diff(theirs) > model::problems::MAX_CLOCK_SKEW => {
-            Err(ClusterError::Clock { server: server.to_owned(), own, theirs })
+fn check_clock(server: &str, local_time: u64, server_time: Option<u64>) -> Result<(), ClusterError> {
+    match server_time {
+        Some(server_time) if local_time.abs_diff(server_time) > model::problems::MAX_CLOCK_SKEW => {
+            Err(ClusterError::Clock { server: server.to_owned(), local_time, server_time })
         }
         _ => Ok(()),
     }
@@ -243,7 +244,8 @@ mod tests {
 
     #[test]
     fn a_skewed_clock_is_reported_with_its_direction() {
-        let check = |own| check_clock("10.0.0.1", own, Some(5000)).map_err(|error| error.to_string());
+        let check =
+            |local_time| check_clock("10.0.0.1", local_time, Some(5000)).map_err(|error| error.to_string());
         assert_eq!(check(5300), Ok(()));
         assert!(check(5301).unwrap_err().contains("is 301 s ahead of that of the server 10.0.0.1"));
         assert!(check(1400).unwrap_err().contains("is 3600 s behind"));

@@ -48,9 +48,9 @@ pub enum ClusterError {
     WrongCa(HostPort),
     #[error(
         "the clock of this host is {} s {} that of the server {server}; synchronize both clocks, for example with NTP",
-        .own.abs_diff(*.theirs), if .own > .theirs { "ahead of" } else { "behind" }
+        .local_time.abs_diff(*.server_time), if .local_time > .server_time { "ahead of" } else { "behind" }
     )]
-    Clock { server: String, own: u64, theirs: u64 },
+    Clock { server: String, local_time: u64, server_time: u64 },
     #[error(
         "the cluster doesn't accept these credentials, which may have expired or been revoked; run `tepui login --join=TOKEN` with a new \
          token from `tepui token create user` (by an admin, or root on a server), or `tepui login` for single sign-on"

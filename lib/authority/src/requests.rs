@@ -86,11 +86,11 @@ impl RenewRequest {
     /// The same proof of identity for another purpose. Unlike a TLS handshake, it still works after a revocation.
     pub fn with_message(dir: &Path, name: &str, message: &str) -> Result<RenewRequest, CaError> {
         let chain = files::read(&dir.join(CERT_FILE)).unwrap_or_default();
-        let own = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
+        let leaf = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
         Ok(RenewRequest {
             name: name.to_owned(),
             signature: HostKey::read(dir)?.sign(message)?,
-            certificate: own.filter(|pem| pem.len() <= MAX_CERTIFICATE).map(str::to_owned),
+            certificate: leaf.filter(|pem| pem.len() <= MAX_CERTIFICATE).map(str::to_owned),
         })
     }
 }

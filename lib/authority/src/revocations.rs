@@ -39,7 +39,7 @@ pub fn follow_removals(dir: PathBuf) -> Result<(), CaError> {
     let mut has_failed = false;
     member::repeat("removals", dir, move |dir| {
         let outcome = member::block_on(dir, refresh(dir));
-        if let Some(error) = outcome.as_ref().err().filter(|_| !has_failed) {
+        if !has_failed && let Err(error) = &outcome {
             tracing::warn!(
                 "failed to fetch the list of removed hosts; the last list stays in force: {}",
                 error_chain(error)
