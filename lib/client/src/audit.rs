@@ -91,7 +91,7 @@ impl AuditServers {
             agents.iter().partition(|agent| agent.state == "active");
         // An agent that has come back with a new id still has its log.
         let is_back = |gone: &Agent| {
-            active.iter().any(|one| one.hostname == gone.hostname && one.address == gone.address)
+            active.iter().any(|agent| agent.hostname == gone.hostname && agent.address == gone.address)
         };
         for agent in absent.into_iter().filter(|agent| !is_back(agent)) {
             results.add(&source_of(agent), Err(SearchFailure::NoAnswer), filter);

@@ -195,8 +195,8 @@ fn message(answer: &HttpResponse) -> String {
         return answer.message();
     }
     let details = error.by_field().into_iter();
-    let details =
-        details.map(|one| format!("{}: {}", one.path.trim_start_matches('/'), one.texts().join(", ")));
+    let details = details
+        .map(|detail| format!("{}: {}", detail.path.trim_start_matches('/'), detail.texts().join(", ")));
     let details: Vec<String> = details.collect();
     if details.is_empty() { error.message } else { details.join("; ") }
 }

@@ -25,8 +25,8 @@ pub(super) async fn wrong_server(http: &HttpClient, address: &HostPort, expected
     if http.gateway().is_some() {
         return None;
     }
-    let own = KINDS.iter().find(|kind| kind.name == expected)?;
-    if status(http, address, own).await? != StatusCode::NOT_FOUND {
+    let expected_kind = KINDS.iter().find(|kind| kind.name == expected)?;
+    if status(http, address, expected_kind).await? != StatusCode::NOT_FOUND {
         return None;
     }
     for kind in KINDS.iter().filter(|kind| kind.name != expected) {
@@ -34,7 +34,7 @@ pub(super) async fn wrong_server(http: &HttpClient, address: &HostPort, expected
             let flag = expected.to_lowercase();
             return Some(format!(
                 "{address} is {} {}, not {} {expected}; give the address of the {expected} with --{flag}",
-                kind.article, kind.name, own.article
+                kind.article, kind.name, expected_kind.article
             ));
         }
     }

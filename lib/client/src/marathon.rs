@@ -177,7 +177,9 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
     match &details[..] {
         [] => message,
         [only] => format!("{message}: {}", visible(only)),
-        all => all.iter().fold(format!("{message}:"), |text, one| format!("{text}\n  {}", visible(one))),
+        all => {
+            all.iter().fold(format!("{message}:"), |text, detail| format!("{text}\n  {}", visible(detail)))
+        }
     }
 }
 

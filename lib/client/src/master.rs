@@ -33,9 +33,13 @@ impl Masters {
 
 /// The reason for an error response. A gateway's own errors are JSON, and the master's are text.
 fn reason(reply: &HttpResponse) -> String {
-    let json = serde_json::from_slice::<Value>(&reply.body).ok().filter(|_| reply.status.is_server_error());
-    let message = json.and_then(|json| Some(json["message"].as_str()?.to_owned()));
-    message.unwrap_or_else(|| reply.message())
+    if reply.status.is_server_error()
+        && let Ok(json) = serde_json::from_slice::<Value>(&reply.body)
+        && let Some(message) = json["message"].as_str()
+    {
+        return message.to_owned();
+    }
+    reply.message()
 }
 
 #[derive(Clone, Debug)]

@@ -27,7 +27,11 @@ pub struct ImagePull {
 impl PendingOperations {
     /// The pull that a task waits for. None before the agent knows the size of the image.
     pub fn pull_of(&self, task: &str) -> Option<ImagePull> {
-        let pull = &self.pending.iter().find(|one| one.operation == "pull" && one.args.task_id == task)?.args;
+        let pull = &self
+            .pending
+            .iter()
+            .find(|pending| pending.operation == "pull" && pending.args.task_id == task)?
+            .args;
         let total = pull.total_bytes.parse::<u64>().ok().filter(|total| *total > 0)?;
         Some(ImagePull { image: visible(&pull.image), done: pull.bytes.parse().ok()?, total })
     }

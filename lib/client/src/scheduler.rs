@@ -57,9 +57,9 @@ impl Rejected {
         }
         details
             .into_iter()
-            .map(|one| Rejected {
-                text: visible(&one.texts().join("; ")),
-                path: one.path,
+            .map(|detail| Rejected {
+                text: visible(&detail.texts().join("; ")),
+                path: detail.path,
                 id: body.id.clone(),
                 code,
             })
@@ -108,7 +108,7 @@ impl SchedulerLocator {
         if let Ok(ensemble @ MasterLocator::Ensemble(_)) = text.parse() {
             return Some(SchedulerLocator::Ensemble(ensemble));
         }
-        let addresses = text.split(',').map(|one| one.trim().parse().ok());
+        let addresses = text.split(',').map(|address| address.trim().parse().ok());
         Some(SchedulerLocator::At(addresses.collect::<Option<_>>()?))
     }
 }

@@ -46,7 +46,7 @@ pub fn ports_of(app: &WithJson<App>, instance: Option<&Instance>) -> Vec<Publish
 
 /// The number of instances, or `all`, that a stopped app had.
 pub fn stopped_count(app: &App) -> Option<&str> {
-    label(app, STOPPED_LABEL).filter(|_| app.instances == 0)
+    if app.instances == 0 { label(app, STOPPED_LABEL) } else { None }
 }
 
 /// The body of the PUT that stops an app; none if it is scaled to 0.

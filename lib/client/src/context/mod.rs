@@ -55,7 +55,7 @@ impl Profile {
 
     fn prefer(&mut self, gateway: HostPort) {
         let is_own = self.view.endpoints(self.port()).contains(&gateway);
-        self.preferred = gateway.host.parse().ok().filter(|_| is_own);
+        self.preferred = if is_own { gateway.host.parse().ok() } else { None };
         let gateway = ServerAddress::from(gateway);
         self.external.sort_by_key(|address| *address != gateway);
     }
