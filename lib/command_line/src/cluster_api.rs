@@ -58,7 +58,9 @@ impl ClusterApi {
                 fingerprint: context.fingerprint().map_err(failed)?,
             });
         }
-        if let Some(source) = remote_address_source(flags).filter(|_| !work_dir.is_given()) {
+        if let Some(source) = remote_address_source(flags)
+            && !work_dir.is_given()
+        {
             print::note(format_args!(
                 "warning: this command doesn't use {source}; looking for a server on this host"
             ));

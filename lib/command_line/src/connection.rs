@@ -164,7 +164,10 @@ impl Connection<'_> {
 
     /// A server on this host may belong to another cluster than the one that the user has named.
     fn local_default_warning(self, flag: &Setting<String>) -> Option<String> {
-        let source = remote_address_source(self.flags).filter(|_| !flag.is_given())?;
+        let source = remote_address_source(self.flags)?;
+        if flag.is_given() {
+            return None;
+        }
         Some(format!(
             "warning: {source} names another host, but --{} is not set; using {}",
             flag.name(),

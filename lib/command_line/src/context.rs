@@ -29,8 +29,9 @@ model::flags! {
 pub fn select(flags: &Flags) -> Result<Option<ClusterContext>, CommandError> {
     let is_named =
         flags.typed::<ContextFlag>().context.trimmed().is_some() || bypassing_address(flags).is_some();
-    let Some(text) = std::env::var_os(TOKEN_VARIABLE).filter(|_| !is_named) else {
-        return select_stored(flags);
+    let text = match std::env::var_os(TOKEN_VARIABLE) {
+        Some(text) if !is_named => text,
+        _ => return select_stored(flags),
     };
     // A pipeline without access to its secret must not fall back to another cluster.
     if text.is_empty() {

@@ -86,16 +86,16 @@ impl Invocation {
             "mesos-dns" => (Some("dns"), None),
             _ => (None, None),
         };
-        let of_dns = name == Some("mesos-dns");
-        let of_execute = name == Some("mesos-execute") && !names_resources(&arguments);
+        let is_mesos_dns = name == Some("mesos-dns");
+        let needs_execute_resources = name == Some("mesos-execute") && !names_resources(&arguments);
         if let Some(command) = command {
             arguments[0] = "tepui".into();
             arguments.insert(1, command.into());
         }
-        if of_execute {
+        if needs_execute_resources {
             arguments.insert(2, EXECUTE_RESOURCES.into());
         }
-        if of_dns {
+        if is_mesos_dns {
             let flags = legacy_arguments::of_mesos_dns(&arguments.split_off(2));
             arguments.extend(flags);
         }
@@ -140,21 +140,22 @@ impl Invocation {
         let command = self.arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
         // Variables of schedulers begin with the scheduler's name, except one for its credentials. Names with CMD
         // come from the start scripts of their packages.
-        let own = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
-        let of_package = match self.legacy {
+        let scheduler_prefix = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
+        let package_variables = match self.legacy {
             Some(Legacy::Marathon) => legacy_arguments::read_variables("/etc/default/marathon")?,
             Some(Legacy::Chronos) => legacy_arguments::read_variables("/etc/default/chronos")?,
             _ => Vec::new(),
         };
         let given = |name: &str| {
             variable_in_any_case(name).or_else(|| {
-                let named = of_package.iter().rfind(|variable| variable.0.eq_ignore_ascii_case(name))?;
+                let named =
+                    package_variables.iter().rfind(|variable| variable.0.eq_ignore_ascii_case(name))?;
                 named.1.as_ref().map(OsString::from)
             })
         };
-        let variable = |name: &str| match (name.strip_prefix("MESOS_"), &own) {
-            (Some(flag), Some(own)) => given(&format!("{own}_{flag}"))
-                .or_else(|| given(&format!("{own}_CMD_{flag}")))
+        let variable = |name: &str| match (name.strip_prefix("MESOS_"), &scheduler_prefix) {
+            (Some(flag), Some(prefix)) => given(&format!("{prefix}_{flag}"))
+                .or_else(|| given(&format!("{prefix}_CMD_{flag}")))
                 .or_else(|| (flag == "HTTP_CREDENTIALS").then(|| given("MESOSPHERE_HTTP_CREDENTIALS"))?),
             _ => variable_in_any_case(name),
         };
@@ -165,7 +166,7 @@ impl Invocation {
         )?;
         logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();
-        for (name, _) in of_package.iter().filter(|(_, value)| value.is_none()) {
+        for (name, _) in package_variables.iter().filter(|(_, value)| value.is_none()) {
             tracing::warn!(
                 "ignoring {name} in /etc/default: its value needs a shell; write the value itself"
             );
@@ -183,7 +184,9 @@ impl Invocation {
         // `login` creates its context. Completion and `context` must not wait for the network.
         if table.takes_context() && command != "login" {
             let mut context = crate::context::select(&flags)?;
-            if let Some(context) = context.as_mut().filter(|_| !["complete", "context"].contains(&command)) {
+            if !["complete", "context"].contains(&command)
+                && let Some(context) = &mut context
+            {
                 let credentials = Connection::new(&flags).given_credentials()?;
                 block_on(async { context.refresh(credentials).await.map_err(failed) })?;
             }

@@ -52,8 +52,9 @@ pub fn start(format: &str, level: Level) -> Result<(), String> {
 fn priority_prefix(level: tracing::Level) -> &'static str {
     // Children inherit the variable even if their output is redirected.
     static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
-        let own = rustix::fs::fstat(io::stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
-        own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+        let stderr_id =
+            rustix::fs::fstat(io::stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
+        stderr_id.is_ok_and(|id| std::env::var("JOURNAL_STREAM") == Ok(id))
     });
     match level {
         _ if !*IS_JOURNAL => "",
@@ -115,15 +116,16 @@ fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
     }
     let mut line = Vec::with_capacity(event.len() + 16);
     while let [byte, rest @ ..] = text {
-        match colour(text).filter(|_| coloured) {
-            Some(length) => {
-                let (colour, rest) = text.split_at(length);
-                line.extend(colour);
-                text = rest;
-                continue;
-            }
-            None if plain(byte) => line.push(*byte),
-            None => line.extend(byte.escape_ascii()),
+        if coloured && let Some(length) = colour(text) {
+            let (colour, rest) = text.split_at(length);
+            line.extend(colour);
+            text = rest;
+            continue;
+        }
+        if plain(byte) {
+            line.push(*byte);
+        } else {
+            line.extend(byte.escape_ascii());
         }
         text = rest;
     }

@@ -91,7 +91,7 @@ impl TextTable {
 
     /// Writes the table to standard output. On a terminal long cells are cut to fit; other readers get the full text.
     pub fn print(&self) -> io::Result<()> {
-        let size = terminal::size().filter(|_| io::stdout().is_terminal());
+        let size = if io::stdout().is_terminal() { terminal::size() } else { None };
         let room = size.and_then(|size| usize::try_from(size.columns).ok());
         text(&self.text(room.unwrap_or(usize::MAX)))
     }

@@ -51,8 +51,8 @@ impl FlagSet {
         if self.components.is_none() {
             return command;
         }
-        let place = |arg: Arg| match self.component_flags().iter().find(|own| arg.get_id() == own.flag.name) {
-            Some(own) => arg.help_heading(own.heading).hide_short_help(!own.is_important),
+        let place = |arg: Arg| match self.component_flags().iter().find(|row| arg.get_id() == row.flag.name) {
+            Some(row) => arg.help_heading(row.heading).hide_short_help(!row.is_important),
             None => arg,
         };
         let refused = self

@@ -159,7 +159,7 @@ impl FlagSet {
         CommonFlags::table()
             .iter()
             .chain((self.table)())
-            .chain(self.component_flags().iter().map(|own| &own.flag))
+            .chain(self.component_flags().iter().map(|row| &row.flag))
     }
 
     /// The flag with this name or former name.
@@ -271,9 +271,9 @@ impl FlagSet {
     fn environment(&self, sources: &FlagSources<'_>, found: &mut FoundValues) -> Result<(), BadUsage> {
         // Mesos sets up TLS only by variables, LIBPROCESS_SSL_…; formerly SSL_…. Other programs use some of the older
         // names, so they count only if SSL_ENABLED is set.
-        let of_old = (sources.variable)("SSL_ENABLED").map(|_| ("", "ssl_"));
+        let legacy_prefix = (sources.variable)("SSL_ENABLED").map(|_| ("", "ssl_"));
         let prefixes = [("TEPUI_", ""), ("MESOS_", ""), (security::tls::flags::PREFIX, "ssl_")];
-        for (prefix, of) in prefixes.into_iter().chain(of_old) {
+        for (prefix, of) in prefixes.into_iter().chain(legacy_prefix) {
             found.is_reading_mesos = prefix != "TEPUI_";
             let read = |name: &str| {
                 if !name.starts_with(of) || prefix == "MESOS_" && !self.reads_mesos_variable(name) {
@@ -316,7 +316,7 @@ impl FlagSet {
         for entry in entries {
             let name = spelling::underscored(&entry.name);
             // Mesos' packages also accept a file `no-name` without the mark '?'.
-            let switched_off = name.strip_prefix("no_").filter(|_| entry.value.is_empty());
+            let switched_off = if entry.value.is_empty() { name.strip_prefix("no_") } else { None };
             let switch =
                 switched_off.and_then(|name| self.row(name)).filter(|flag| flag.form == FlagType::Bool);
             if let Some(flag) = self.row(&name) {
@@ -352,15 +352,17 @@ impl FlagSet {
             let Some((name, text)) = found.values.get(flag.name) else { continue };
             let (value, file) = content(&flag, text)?;
             let file = file.or_else(|| found.files.get(flag.name).cloned());
-            if let Some(file) = file.filter(|_| is_secret(&flag, &value))
+            if let Some(file) = file
+                && is_secret(&flag, &value)
                 && let Ok(metadata) = std::fs::metadata(&file)
             {
                 let warning = security::readable_secret(name, &file, &metadata);
                 flags.notes.extend(warning.map(Note::ReadableSecret));
             }
-            match name == flag.name {
-                true => flags.values.set(flag.name, value),
-                false => flags.values.set_under(flag.name, name, value),
+            if name == flag.name {
+                flags.values.set(flag.name, value);
+            } else {
+                flags.values.set_under(flag.name, name, value);
             }
         }
         Ok(flags)
@@ -513,8 +515,9 @@ fn arg(flag: &Flag) -> Arg {
 
 /// The help shows flags of all commands after those of the command.
 fn heading(flag: &str) -> Option<&'static str> {
-    let of_all = ["config_dir", "log_format", "context", "credential", "token_file"];
-    (of_all.contains(&flag) || flag.starts_with("ssl_")).then_some("Connection, authentication and logging")
+    let common_flags = ["config_dir", "log_format", "context", "credential", "token_file"];
+    (common_flags.contains(&flag) || flag.starts_with("ssl_"))
+        .then_some("Connection, authentication and logging")
 }
 
 /// A former name is an argument of its own, because `/flags` shows the name that was given. Mesos: both at once are an
