@@ -30,7 +30,10 @@ impl Candidate {
     /// skipped.
     pub fn parse(name: &str) -> Option<Candidate> {
         let number = name.strip_prefix(LABEL).or_else(|| name.strip_prefix(OLD_LABEL))?;
-        let number: i64 = number.parse().ok().filter(|_| number.len() >= 10)?;
+        if number.len() < 10 {
+            return None;
+        }
+        let number: i64 = number.parse().ok()?;
         Some(Candidate { number, name: name.to_owned() })
     }
 
@@ -54,7 +57,7 @@ pub enum ElectionResult {
 #[derive(Clone, Debug)]
 pub struct Election {
     lease: Duration,
-    own: Option<String>,
+    own_node: Option<String>,
     first: Option<Candidate>,
     leader: Option<(Candidate, Option<Leader>)>,
 }
@@ -62,17 +65,17 @@ pub struct Election {
 impl Election {
     /// The state at the beginning of a session with this timeout.
     pub fn new(session_timeout: Duration) -> Election {
-        Election { lease: session_timeout * 2 / 3, own: None, first: None, leader: None }
+        Election { lease: session_timeout * 2 / 3, own_node: None, first: None, leader: None }
     }
 
     /// Sets this process's own node, after it was created or found.
     pub fn set_own(&mut self, node: &str) {
-        self.own = Some(node.to_owned());
+        self.own_node = Some(node.to_owned());
     }
 
     /// This process's own node, if it has one.
     pub fn own(&self) -> Option<&str> {
-        self.own.as_deref()
+        self.own_node.as_deref()
     }
 
     /// Updates the state from the list of nodes, which was requested at `requested`.
@@ -83,17 +86,17 @@ impl Election {
     ) -> ElectionResult {
         let mut candidates: Vec<Candidate> = nodes.into_iter().filter_map(Candidate::parse).collect();
         candidates.sort_unstable();
-        let is_there = self.own.as_ref().is_some_and(|own| candidates.iter().any(|c| c.name == *own));
+        let is_there = self.own_node.as_ref().is_some_and(|node| candidates.iter().any(|c| c.name == *node));
         self.first = candidates.into_iter().next();
         if self.leader.as_ref().map(|(node, _)| node) != self.first.as_ref() {
             self.leader = None;
         }
         if !is_there {
-            self.own = None;
+            self.own_node = None;
             return ElectionResult::Absent;
         }
         match &self.first {
-            Some(first) if self.own.as_ref() == Some(&first.name) => {
+            Some(first) if self.own_node.as_ref() == Some(&first.name) => {
                 ElectionResult::Leads { until: requested + self.lease }
             }
             _ => ElectionResult::Standby,
@@ -102,7 +105,10 @@ impl Election {
 
     /// The leader's node, if its content has not been read yet.
     pub fn unread(&self) -> Option<&str> {
-        self.first.as_ref().filter(|_| self.leader.is_none()).map(Candidate::name)
+        if self.leader.is_some() {
+            return None;
+        }
+        self.first.as_ref().map(Candidate::name)
     }
 
     /// Parses the content of the leader's node.

@@ -148,7 +148,7 @@ pub struct CandidateInfo {
 /// Takes part in the leader election.
 pub trait LeaderContender: Send + Sync {
     /// Joins the election, and joins it again whenever the candidate's node is lost.
-    fn contend(&self, own: CandidateInfo) -> watch::Receiver<Leadership>;
+    fn contend(&self, candidate: CandidateInfo) -> watch::Receiver<Leadership>;
 
     /// Whether a Mesos master keeps this process from leading; the receiver is notified of each change.
     fn eligibility(&self) -> watch::Receiver<Eligibility> {

@@ -124,10 +124,10 @@ mod tests {
         }
         assert!(is_mesos_master(NODE, TEPUI.replace("1.12.0", "1.11.0").as_bytes()));
         assert!(is_mesos_master("info_0000000005", b""));
-        for own in
+        for content in
             [TEPUI, r#"{"address":{"ip":"10.0.0.2","port":8080},"hostname":"m","port":8080}"#, "[]", ""]
         {
-            assert!(!is_mesos_master(NODE, own.as_bytes()), "{own}");
+            assert!(!is_mesos_master(NODE, content.as_bytes()), "{content}");
         }
     }
 

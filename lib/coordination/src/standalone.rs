@@ -31,8 +31,8 @@ impl LeaderDetector for Standalone {
 }
 
 impl LeaderContender for Standalone {
-    fn contend(&self, own: CandidateInfo) -> watch::Receiver<Leadership> {
-        self.leader.send_replace(Some(own.leader));
+    fn contend(&self, candidate: CandidateInfo) -> watch::Receiver<Leadership> {
+        self.leader.send_replace(Some(candidate.leader));
         // The sender may be dropped: its receiver keeps the last value, and this leadership never ends.
         let term = LeaderTerm { lease: Lease::endless(), session: None };
         watch::Sender::new(Leadership::Leading(Box::new(term))).subscribe()
@@ -49,8 +49,8 @@ mod tests {
         let detected = alone.leader();
         assert_eq!(*detected.borrow(), None);
         let address: HostPort = "127.0.0.1:5050".parse().unwrap();
-        let own = CandidateInfo { leader: address.clone().into(), info: String::new() };
-        assert!(alone.contend(own).borrow().term().unwrap().lease.holds());
+        let candidate = CandidateInfo { leader: address.clone().into(), info: String::new() };
+        assert!(alone.contend(candidate).borrow().term().unwrap().lease.holds());
         assert_eq!(*detected.borrow(), Some(address.into()));
     }
 }

@@ -101,10 +101,10 @@ impl FromStr for ZooKeeperUrl {
 fn lines(text: &str) -> Vec<String> {
     let mut urls: Vec<String> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        match urls.last_mut().filter(|_| !ZooKeeperUrl::is_one(line.trim_start())) {
+        match urls.last_mut() {
             // The continuation of a long list of servers.
-            Some(url) => url.push_str(line.trim()),
-            None => urls.push(line.trim().to_owned()),
+            Some(url) if !ZooKeeperUrl::is_one(line.trim_start()) => url.push_str(line.trim()),
+            _ => urls.push(line.trim().to_owned()),
         }
     }
     urls

@@ -307,10 +307,7 @@ impl File {
             }
             Ok(true)
         };
-        match self.transaction(leads, true)? {
-            true => Ok(()),
-            false => Err(fenced("another leader has taken over")),
-        }
+        if self.transaction(leads, true)? { Ok(()) } else { Err(fenced("another leader has taken over")) }
     }
 }
 

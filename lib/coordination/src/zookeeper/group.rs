@@ -169,7 +169,8 @@ impl<'a> Group<'a> {
             }
         }
         let mesos = self.mesos_masters.first();
-        let is_behind = mesos.zip(self.election.own()).is_some_and(|(mesos, own)| mesos.is_ahead_of(own));
+        let is_behind =
+            mesos.zip(self.election.own()).is_some_and(|(mesos, own_node)| mesos.is_ahead_of(own_node));
         self.publisher.eligibility.send_if_modified(|now| {
             let before = std::mem::replace(now, now.after(mesos));
             if let (Eligibility::Unknown, Some(mesos)) = (&before, mesos) {
@@ -273,10 +274,10 @@ impl<'a> Group<'a> {
 
     fn lead(&mut self, until: BootInstant) {
         let lease = Lease::until(until);
-        let own = self.election.own().map(|name| format!("{}/{name}", self.session.path()));
-        tracing::info!(node = own.as_deref().unwrap_or_default(), "elected as the leading master");
+        let own_node = self.election.own().map(|name| format!("{}/{name}", self.session.path()));
+        tracing::info!(node = own_node.as_deref().unwrap_or_default(), "elected as the leading master");
         self.lease = Some(lease.clone());
-        let session = Some(Session { own, ..self.session.clone() });
+        let session = Some(Session { own_node, ..self.session.clone() });
         self.publisher.leadership.send_replace(Leadership::Leading(Box::new(LeaderTerm { lease, session })));
     }
 
@@ -340,11 +341,11 @@ impl<'a> Group<'a> {
             }
         };
         tracing::info!(node = name, "contending for leadership");
-        let own = format!("{}/{name}", self.session.path());
+        let node_path = format!("{}/{name}", self.session.path());
         // Set first: if the session expires now, the next one removes the node.
-        *self.former_node = Some(own.clone());
+        *self.former_node = Some(node_path.clone());
         if self.session.has_credentials() {
-            self.session.share_path(&own).await?;
+            self.session.share_path(&node_path).await?;
         }
         self.election.set_own(&name);
         Ok(())
@@ -366,13 +367,13 @@ impl<'a> Group<'a> {
 
     async fn find_own(&mut self) -> Result<Option<String>, Error> {
         let (client, path) = (self.session.client.clone(), self.session.path().to_owned());
-        let own = client.session_id().0;
+        let session_id = client.session_id().0;
         for name in client.list_children(&path).await? {
             if Candidate::parse(&name).is_some()
                 && client
                     .check_stat(&format!("{path}/{name}"))
                     .await?
-                    .is_some_and(|stat| stat.ephemeral_owner == own)
+                    .is_some_and(|stat| stat.ephemeral_owner == session_id)
             {
                 return Ok(Some(name));
             }
@@ -393,8 +394,8 @@ impl<'a> Group<'a> {
 
     /// Removes this process's node.
     async fn leave(&mut self) {
-        if let Some(own) = self.election.own() {
-            let node = format!("{}/{own}", self.session.path());
+        if let Some(name) = self.election.own() {
+            let node = format!("{}/{name}", self.session.path());
             if let Err(error) = self.session.client.delete(&node, None).await {
                 tracing::warn!(node, %error, "failed to remove this candidate's node; it expires with the session");
             }

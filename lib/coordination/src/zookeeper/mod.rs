@@ -49,7 +49,7 @@ pub struct Session {
     client: Client,
     url: ZooKeeperUrl,
     /// Path of this process's candidate node; none if it doesn't contend.
-    own: Option<String>,
+    own_node: Option<String>,
     /// Set if the servers are too old to create nodes in a transaction.
     makes_nodes_apart: Arc<AtomicBool>,
     /// Whether the servers can read several nodes in one request; detected on first use.
@@ -61,7 +61,7 @@ impl Session {
         Session {
             client,
             url: url.clone(),
-            own: None,
+            own_node: None,
             makes_nodes_apart: Arc::default(),
             reads_together: Arc::default(),
         }
@@ -234,8 +234,8 @@ impl LeaderDetector for ZooKeeper {
 }
 
 impl LeaderContender for ZooKeeper {
-    fn contend(&self, own: CandidateInfo) -> watch::Receiver<Leadership> {
-        self.request.send_replace(ElectionRequest::Contend(own));
+    fn contend(&self, candidate: CandidateInfo) -> watch::Receiver<Leadership> {
+        self.request.send_replace(ElectionRequest::Contend(candidate));
         self.publisher.leadership.subscribe()
     }
 

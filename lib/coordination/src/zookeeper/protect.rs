@@ -43,14 +43,14 @@ impl Session {
     /// Gives all credentials of this session access to the masters' path, in place of former passwords of the same
     /// users. Entries of other users stay.
     pub(super) async fn share_path(&self, candidate: &str) -> Result<(), Error> {
-        let own = self.own_rights(candidate).await?;
+        let session_acls = self.own_rights(candidate).await?;
         let (before, _) = self.client.get_acl(self.path()).await?;
-        if !before.iter().any(|acl| own.contains(acl)) {
+        if !before.iter().any(|acl| session_acls.contains(acl)) {
             return Ok(());
         }
-        let users: Vec<&str> = own.iter().map(user).collect();
+        let users: Vec<&str> = session_acls.iter().map(user).collect();
         let others = before.iter().filter(|acl| acl.scheme() != "digest" || !users.contains(&user(acl)));
-        let wanted: Vec<Acl> = own.iter().chain(others).cloned().collect();
+        let wanted: Vec<Acl> = session_acls.iter().chain(others).cloned().collect();
         if is_same(&wanted, &before) {
             return Ok(());
         }
@@ -73,7 +73,8 @@ impl Session {
             Err(Error::NoNode) => return Ok(true),
             other => other?.0,
         };
-        if let Some(candidate) = self.own.as_deref().filter(|_| all_private)
+        if all_private
+            && let Some(candidate) = self.own_node.as_deref()
             && is_same(&self.own_rights(candidate).await?, &before)
         {
             return Ok(true);
@@ -124,6 +125,6 @@ fn user(acl: &Acl) -> &str {
 }
 
 /// Whether two ACLs have the same entries in any order, since ZooKeeper doesn't keep the order.
-fn is_same(one: &[Acl], other: &[Acl]) -> bool {
-    one.iter().all(|acl| other.contains(acl)) && other.iter().all(|acl| one.contains(acl))
+fn is_same(left: &[Acl], right: &[Acl]) -> bool {
+    left.iter().all(|acl| right.contains(acl)) && right.iter().all(|acl| left.contains(acl))
 }

@@ -36,5 +36,5 @@ pub fn is_zookeeper_connected() -> Option<bool> {
         matches!(state, Some(SessionState::SyncConnected | SessionState::ConnectedReadOnly))
     };
     let connected: Vec<bool> = sessions.iter().filter_map(Weak::upgrade).map(is_connected).collect();
-    (!connected.is_empty()).then(|| connected.into_iter().all(|one| one))
+    (!connected.is_empty()).then(|| connected.into_iter().all(|is_up| is_up))
 }

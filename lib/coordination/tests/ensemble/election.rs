@@ -198,10 +198,10 @@ async fn master_rejoins_the_election_if_its_znode_is_deleted() {
     let session = Session::open(&url, SESSION).await.unwrap();
     let client = Client::connect(&ensemble.connect_string()).await.unwrap();
     for _ in 0..5 {
-        let own = session.candidates().await.unwrap().remove(0);
-        client.delete(&format!("/mesos/{own}"), None).await.unwrap();
+        let own_node = session.candidates().await.unwrap().remove(0);
+        client.delete(&format!("/mesos/{own_node}"), None).await.unwrap();
         with_timeout("another node", async {
-            while session.candidates().await.unwrap().iter().all(|node| *node == own) {}
+            while session.candidates().await.unwrap().iter().all(|node| *node == own_node) {}
         })
         .await;
         master.wait_until_leading().await;
@@ -242,7 +242,7 @@ async fn only_authenticated_masters_can_lead() {
     let sequential = CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
     let forged = client.create("/mesos/json.info_", b"{}", &sequential).await.unwrap_err();
     assert_eq!(forged, zookeeper_client::Error::NoAuth);
-    let own = Session::open(&url(&ensemble, "/mesos"), SESSION)
+    let own_node = Session::open(&url(&ensemble, "/mesos"), SESSION)
         .await
         .unwrap()
         .candidates()
@@ -250,8 +250,8 @@ async fn only_authenticated_masters_can_lead() {
         .unwrap()
         .remove(0);
     for refused in [
-        client.delete(&format!("/mesos/{own}"), None).await.unwrap_err(),
-        client.set_data(&format!("/mesos/{own}"), b"{}", None).await.unwrap_err(),
+        client.delete(&format!("/mesos/{own_node}"), None).await.unwrap_err(),
+        client.set_data(&format!("/mesos/{own_node}"), b"{}", None).await.unwrap_err(),
     ] {
         assert_eq!(refused, zookeeper_client::Error::NoAuth);
     }

@@ -138,9 +138,9 @@ async fn records_that_were_readable_become_private() {
         let head = String::from_utf8(head).unwrap().replace(r#","private":true"#, "");
         owner.set_data(root, head.as_bytes(), None).await.unwrap();
         let readable = Acl::new(Permission::READ, AuthId::anyone());
-        let own = Acl::new(Permission::ALL, AuthId::authed());
+        let owner_acl = Acl::new(Permission::ALL, AuthId::authed());
         for node in nodes(&owner, root).await.iter().skip(round) {
-            owner.set_acl(node, &[own.clone(), readable.clone()], None).await.unwrap();
+            owner.set_acl(node, &[owner_acl.clone(), readable.clone()], None).await.unwrap();
         }
     }
 }
@@ -250,12 +250,12 @@ async fn foreign_data_and_newer_formats_are_rejected_unchanged() {
     let client = Client::connect(&ensemble.connect_string()).await.unwrap();
     let open = CreateMode::Persistent.with_acls(Acls::anyone_all());
     // The client uses paths relative to this test's root.
-    let of_test = of(&term).root().to_owned();
-    let root = of_test[of_test.find("/mesos").unwrap()..].to_owned();
+    let test_root = of(&term).root().to_owned();
+    let root = test_root[test_root.find("/mesos").unwrap()..].to_owned();
     client.create(&root, b"something else", &open).await.unwrap();
     let error = of(&term).lead(0).await.unwrap_err();
     assert!(
-        matches!(&error, FencedStoreError::Damaged { place } if place.starts_with(&*of_test)),
+        matches!(&error, FencedStoreError::Damaged { place } if place.starts_with(&*test_root)),
         "{error:?}"
     );
     client.set_data(&root, br#"{"format":2,"more":true}"#, None).await.unwrap();

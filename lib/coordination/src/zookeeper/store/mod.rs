@@ -296,7 +296,7 @@ impl ZooKeeperStore {
 
     fn error(&self, doing: &'static str, path: &str, source: Error) -> FencedStoreError {
         match source {
-            Error::SessionExpired | Error::ClientClosed if self.session.own.is_some() => {
+            Error::SessionExpired | Error::ClientClosed if self.session.own_node.is_some() => {
                 self.fenced(SESSION_OVER)
             }
             source => FencedStoreError::ZooKeeper { doing, path: path.to_owned(), source },

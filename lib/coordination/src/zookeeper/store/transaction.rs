@@ -175,8 +175,8 @@ impl<'a> Transaction<'a> {
         reserved: bool,
     ) -> Result<HeadVersion, TransactionError> {
         let mut writer = session.client.new_multi_writer();
-        let own = usize::from(session.own.is_some());
-        if let Some(node) = &session.own {
+        let head_index = usize::from(session.own_node.is_some());
+        if let Some(node) = &session.own_node {
             writer.add_check_version(node, -1)?;
         }
         let options = CreateMode::Persistent.with_acls(session.record_acls());
@@ -197,7 +197,7 @@ impl<'a> Transaction<'a> {
             }
         }
         match writer.commit().await {
-            Ok(done) => match done.get(own) {
+            Ok(done) => match done.get(head_index) {
                 Some(MultiWriteResult::SetData { stat }) => Ok(HeadVersion::of(stat)),
                 // Some versions respond without a stat.
                 Some(MultiWriteResult::Create { stat, .. }) => {
@@ -208,8 +208,8 @@ impl<'a> Transaction<'a> {
                 }
             },
             Err(MultiWriteError::OperationFailed { index, source }) => Err(match source {
-                Error::NoNode if index < own => TransactionError::Fenced(NO_CANDIDATE),
-                Error::BadVersion | Error::NodeExists | Error::NoNode if index == own => {
+                Error::NoNode if index < head_index => TransactionError::Fenced(NO_CANDIDATE),
+                Error::BadVersion | Error::NodeExists | Error::NoNode if index == head_index => {
                     TransactionError::Fenced(TAKEN_OVER)
                 }
                 other => TransactionError::Failed(other),
