@@ -73,7 +73,8 @@ impl Masters {
     /// Waits until the detector reports a leader other than `than`. Without a detector it never returns.
     async fn other_leads(&mut self, than: &HostPort) {
         if let Masters::Detected { leader, .. } = self {
-            let is_other = |leader: &Option<Leader>| leader.as_ref().is_some_and(|one| one.address != *than);
+            let is_other =
+                |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.address != *than);
             if leader.wait_for(is_other).await.is_ok() {
                 return;
             }

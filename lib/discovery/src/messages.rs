@@ -43,7 +43,7 @@ pub fn snapshot(state: &GetState) -> Snapshot {
     let tasks = state.get_tasks.iter().flat_map(|all| all.tasks.iter().chain(&all.unreachable_tasks));
     Snapshot {
         agents: agents.iter().flat_map(|all| &all.agents).filter_map(agent).collect(),
-        frameworks: frameworks.filter_map(|one| framework(&one.framework_info)).collect(),
+        frameworks: frameworks.filter_map(|entry| framework(&entry.framework_info)).collect(),
         tasks: tasks.map(task).collect(),
         recovered: agents.map(recovered).unwrap_or_default(),
     }
@@ -112,7 +112,7 @@ fn framework(info: &v1::FrameworkInfo) -> Option<(FrameworkId, Framework)> {
 fn task(task: &v1::Task) -> (TaskKey, Task) {
     let running = task.statuses.iter().filter(|status| status.state() == v1::TaskState::TaskRunning);
     // Mesos-DNS: the statuses are in no particular order.
-    let newest = running.max_by(|one, other| one.timestamp().total_cmp(&other.timestamp()));
+    let newest = running.max_by(|status, other| status.timestamp().total_cmp(&other.timestamp()));
     let ports = task.resources.iter().filter(|resource| resource.name == "ports");
     let ports = ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range);
     let state = TaskState::from(task.state());

@@ -55,7 +55,10 @@ impl Directory {
             return published;
         }
         // The leader is an older version, whose events have only these facts.
-        let Some(agent) = self.agent(&task.agent).filter(|_| is_alive(task)) else { return Endpoint::DOWN };
+        if !is_alive(task) {
+            return Endpoint::DOWN;
+        }
+        let Some(agent) = self.agent(&task.agent) else { return Endpoint::DOWN };
         Endpoint::of(&TaskFacts {
             state: TaskState::Running,
             is_being_killed: task.is_ending,
@@ -69,7 +72,10 @@ impl Directory {
     /// The address of a task's port with this index, as in [`Task::endpoint`]. Its agent may be unreachable.
     pub fn address(&self, task: &Task, index: usize) -> Option<SocketAddr> {
         let Endpoint { status, host } = self.endpoint(task);
-        task.endpoint(&Agent { address: (host, 0).into() }, index).filter(|_| status != EndpointStatus::Down)
+        if status == EndpointStatus::Down {
+            return None;
+        }
+        task.endpoint(&Agent { address: (host, 0).into() }, index)
     }
 
     /// Tasks that run or are being killed, as far as is known, by framework and id.

@@ -156,7 +156,7 @@ mod tests {
         let endpoints = |task: &Task| {
             let found = (0..4).map(|index| task.endpoint(&agent, index));
             found
-                .map(|address| address.map_or("-".to_owned(), |one| one.to_string()))
+                .map(|address| address.map_or("-".to_owned(), |address| address.to_string()))
                 .collect::<Vec<_>>()
                 .join(" ")
         };

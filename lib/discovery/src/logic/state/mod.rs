@@ -141,7 +141,11 @@ impl State {
         let mut next = Directory {
             leader: Some(leader),
             agents: state.agents.into_iter().map(|(id, agent)| (id, Arc::new(agent))).collect(),
-            frameworks: state.frameworks.into_iter().map(|(id, one)| (id, Arc::new(one))).collect(),
+            frameworks: state
+                .frameworks
+                .into_iter()
+                .map(|(id, framework)| (id, Arc::new(framework)))
+                .collect(),
             virtual_addresses: former.virtual_addresses.clone(),
             ..Directory::default()
         };
@@ -152,14 +156,16 @@ impl State {
         }
         let mut grace_end = None;
         for (key, task) in former.tasks.iter() {
-            let Some(of_agent) = kept.get_mut(&task.agent).filter(|_| !next.tasks.contains(key)) else {
+            let Some(agent_tasks) = kept.get_mut(&task.agent) else { continue };
+            if next.tasks.contains(key) {
                 continue;
-            };
-            of_agent.tasks.insert(key.clone());
+            }
+            agent_tasks.tasks.insert(key.clone());
             grace_end = grace_end.or(task.published.map(|_| now + REREGISTRATION_GRACE));
             next.put_task(key.clone(), task.clone());
-            let framework = former.frameworks.get(&key.0).filter(|_| !next.frameworks.contains(&key.0));
-            if let Some(framework) = framework {
+            if !next.frameworks.contains(&key.0)
+                && let Some(framework) = former.frameworks.get(&key.0)
+            {
                 next.frameworks.insert_arc(key.0.clone(), framework.clone());
                 kept_frameworks.insert(key.0.clone());
             }

@@ -226,9 +226,9 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 /// Keys of the rows that only one of two tables has, or that differ.
-fn differences<K: Ord + Clone, V: PartialEq>(one: &CowMap<K, V>, other: &CowMap<K, V>) -> BTreeSet<K> {
-    let differs = |key: &&K| one.get(*key) != other.get(*key);
-    one.keys().chain(other.keys()).filter(differs).cloned().collect()
+fn differences<K: Ord + Clone, V: PartialEq>(table: &CowMap<K, V>, other: &CowMap<K, V>) -> BTreeSet<K> {
+    let differs = |key: &&K| table.get(*key) != other.get(*key);
+    table.keys().chain(other.keys()).filter(differs).cloned().collect()
 }
 
 proptest! {
