@@ -79,8 +79,10 @@ fn destination<'a>(at: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a [u
     }
     // `new/` can only be a directory.
     let may_be_new = head.kind == DIRECTORY || !at.as_os_str().as_bytes().ends_with(b"/");
-    let name = at.file_name().filter(|_| may_be_new);
-    let name = name.ok_or_else(|| on("copy to", at, &"there is no such directory"))?;
+    let name = match at.file_name() {
+        Some(name) if may_be_new => name,
+        _ => return Err(on("copy to", at, &"there is no such directory")),
+    };
     let parent = at.parent().filter(|parent| !parent.as_os_str().is_empty());
     Ok((parent.unwrap_or(Path::new(".")), name.as_bytes()))
 }
