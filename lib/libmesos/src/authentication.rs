@@ -120,8 +120,8 @@ impl Authentications {
             return Err("it names a driver at another address".to_owned());
         }
         self.attempts.retain(|_, attempt| now - attempt.started < ATTEMPT_TIMEOUT);
-        let of_address = self.attempts.keys().filter(|other| other.source == helper.source).count();
-        if self.attempts.len() >= MAX_ATTEMPTS || of_address >= MAX_ATTEMPTS_OF_ADDRESS {
+        let address_attempts = self.attempts.keys().filter(|other| other.source == helper.source).count();
+        if self.attempts.len() >= MAX_ATTEMPTS || address_attempts >= MAX_ATTEMPTS_OF_ADDRESS {
             return Err("too many authentications are in progress; the driver tries again".to_owned());
         }
         let driver = Peer { pid: driver, ..helper.clone() };

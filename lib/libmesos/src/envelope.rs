@@ -27,7 +27,9 @@ pub struct Envelope {
 impl Envelope {
     /// Reads the envelope of a request; none if the request is not a libmesos message.
     pub fn of<B>(request: &Request<B>) -> Option<Envelope> {
-        sender(request.headers()).filter(|_| request.method() == Method::POST)?;
+        if request.method() != Method::POST || sender(request.headers()).is_none() {
+            return None;
+        }
         let (receiver, name) = request.uri().path().strip_prefix('/')?.split_once('/')?;
         if !name.starts_with("mesos.") || name.contains('/') {
             return None;

@@ -57,16 +57,16 @@ impl Connector {
         await_optional(self.tls.as_ref().map(ClientTls::watch_files))
     }
 
-    /// Connects to the sender of a message. `own` is the PID that messages on the link name as their sender.
-    pub async fn connect(&self, peer: &Peer, own: &str) -> io::Result<Link> {
+    /// Connects to the sender of a message. `local_pid` is the PID that messages on the link name as their sender.
+    pub async fn connect(&self, peer: &Peer, local_pid: &str) -> io::Result<Link> {
         let address = peer.reply_address();
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        self.connect_socket(socket, address, peer, own).await
+        self.connect_socket(socket, address, peer, local_pid).await
     }
 
     /// Like [`Connector::connect`], with a socket that was created in the sender's own network namespace.
-    pub async fn connect_within(&self, socket: TcpSocket, peer: &Peer, own: &str) -> io::Result<Link> {
-        self.connect_socket(socket, (peer.source, peer.pid.address().port()).into(), peer, own).await
+    pub async fn connect_within(&self, socket: TcpSocket, peer: &Peer, local_pid: &str) -> io::Result<Link> {
+        self.connect_socket(socket, (peer.source, peer.pid.address().port()).into(), peer, local_pid).await
     }
 
     async fn connect_socket(
@@ -74,7 +74,7 @@ impl Connector {
         socket: TcpSocket,
         address: SocketAddr,
         peer: &Peer,
-        own: &str,
+        local_pid: &str,
     ) -> io::Result<Link> {
         let no_ca = || io::Error::other("the driver uses TLS, and there is no --ssl_ca_file to verify it");
         let tls = peer.is_encrypted.then(|| self.tls.as_ref().ok_or_else(no_ca)).transpose()?;
@@ -88,7 +88,7 @@ impl Connector {
             None => Stream::Plain(stream),
         };
         let (responses, requests) = tokio::io::split(stream);
-        Ok(Link { responses, requests, receiver: peer.pid.id().to_owned(), own: own.to_owned() })
+        Ok(Link { responses, requests, receiver: peer.pid.id().to_owned(), local_pid: local_pid.to_owned() })
     }
 }
 
@@ -98,16 +98,16 @@ pub struct Link {
     responses: ReadHalf<Stream>,
     requests: WriteHalf<Stream>,
     receiver: String,
-    own: String,
+    local_pid: String,
 }
 
 impl Link {
     /// Sends a message, without waiting for its response. After an error or a cancellation the link is unusable.
     pub async fn send(&mut self, message: &Message) -> io::Result<()> {
-        let Link { responses, requests, receiver, own } = self;
-        let own = message.from.as_ref().unwrap_or(own);
+        let Link { responses, requests, receiver, local_pid } = self;
+        let sender = message.from.as_ref().unwrap_or(local_pid);
         let head = format!(
-            "POST /{receiver}/mesos.internal.{} HTTP/1.1\r\nUser-Agent: libprocess/{own}\r\nLibprocess-From: {own}\r\n\
+            "POST /{receiver}/mesos.internal.{} HTTP/1.1\r\nUser-Agent: libprocess/{sender}\r\nLibprocess-From: {sender}\r\n\
              Connection: Keep-Alive\r\nHost: \r\nContent-Length: {}\r\n\r\n",
             message.name,
             message.body.len()

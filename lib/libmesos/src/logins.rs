@@ -28,7 +28,7 @@ pub struct AuthenticatedPrincipal {
 impl CramMd5Credentials {
     pub fn new(credentials: &[Credential]) -> CramMd5Credentials {
         let mut all: BTreeMap<String, Vec<Key>> = BTreeMap::new();
-        let with_secret = |one: &Credential| split_login(one.basic().strip_prefix("Basic ")?);
+        let with_secret = |credential: &Credential| split_login(credential.basic().strip_prefix("Basic ")?);
         for (principal, secret) in credentials.iter().filter_map(with_secret) {
             // HMAC takes keys of any length.
             all.entry(principal).or_default().extend(Key::new_from_slice(secret.as_bytes()));

@@ -158,14 +158,14 @@ pub fn from_event(event: Event, context: Context<'_>) -> Option<Message> {
 
 /// Mesos: the driver acknowledges an update that has a UUID or a PID, and aborts if that has no agent id.
 fn update(status: &v1::TaskStatus, context: Context<'_>) -> Message {
-    let uuid = status.uuid.clone().filter(|_| status.agent_id.is_some());
+    let uuid = if status.agent_id.is_some() { status.uuid.clone() } else { None };
     let pid = match &uuid {
         Some(_) => Some(context.agent),
         None => (status.reason() != Reason::Reconciliation).then_some(NO_PID),
     };
     let update = messages::StatusUpdate {
         framework_id: context.framework.clone(),
-        executor_id: status.executor_id.clone().filter(|_| uuid.is_some()),
+        executor_id: if uuid.is_some() { status.executor_id.clone() } else { None },
         agent_id: status.agent_id.clone(),
         status: encode_v1(status),
         timestamp: status.timestamp(),
