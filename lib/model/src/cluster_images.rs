@@ -100,8 +100,8 @@ pub fn check_use(image: &str, workload: &str) -> Result<(), InvalidInput> {
 
 /// The names at [`HOST`] among a container's image and its image volumes.
 pub fn used_by(container: &wire::v1::ContainerInfo) -> impl Iterator<Item = &str> {
-    let own = container.mesos.iter().filter_map(|mesos| mesos.image.as_ref());
-    let images = own.chain(container.volumes.iter().filter_map(|volume| volume.image.as_ref()));
+    let root_image = container.mesos.iter().filter_map(|mesos| mesos.image.as_ref());
+    let images = root_image.chain(container.volumes.iter().filter_map(|volume| volume.image.as_ref()));
     let names = images.filter_map(|image| Some(image.docker.as_ref()?.name.as_str()));
     names
         .chain(container.docker.iter().map(|docker| docker.image.as_str()))

@@ -103,18 +103,18 @@ impl Endpoint {
 
     /// Rates a task.
     pub fn of(task: &TaskFacts) -> Endpoint {
-        let own = match task.state {
+        let task_status = match task.state {
             TaskState::Running if task.is_being_killed => EndpointStatus::Draining,
             TaskState::Running if task.is_healthy && task.is_ready => EndpointStatus::Ready,
             TaskState::Running => EndpointStatus::NotReady,
             TaskState::Killing => EndpointStatus::Draining,
             _ => return Endpoint::DOWN,
         };
-        let status = match (own, task.agent) {
+        let status = match (task_status, task.agent) {
             (EndpointStatus::Ready, Reachability::Silent) => EndpointStatus::Silent,
             (EndpointStatus::Ready, Reachability::Unreachable) => EndpointStatus::Unreachable,
             (_, Reachability::Unreachable) => return Endpoint::DOWN,
-            (own, _) => own,
+            (status, _) => status,
         };
         Endpoint { status, host: task.host }
     }
@@ -138,7 +138,13 @@ pub fn serving_status(tasks: impl IntoIterator<Item = EndpointStatus>) -> Option
 /// The address at which others reach the ports of an agent's host. Agents of `tepui dev` listen on loopback addresses,
 /// and their hostname is the address for containers.
 pub fn host_address(agent: SocketAddr, hostname: &str) -> IpAddr {
-    hostname.parse().ok().filter(|_| agent.ip().is_loopback()).unwrap_or(agent.ip())
+    if agent.ip().is_loopback()
+        && let Ok(address) = hostname.parse()
+    {
+        address
+    } else {
+        agent.ip()
+    }
 }
 
 /// A scheduler's report about a task with a [`READINESS_GATE`].

@@ -182,9 +182,11 @@ impl Resolution {
         let differs = image.as_ref().zip(current.as_ref()).is_some_and(|(new, old)| new.digest != old.digest);
         let is_moved = differs && message.is_empty();
         let image = if is_moved { image } else { current.or(image) };
-        let warning = (!message.is_empty()).then(|| match image.as_ref().filter(|_| !is_refused) {
-            Some(image) => format!("using {}, which may be outdated: {message}", image.pin(name)),
-            None => format!("can't look up the image {name}: {message}"),
+        let warning = (!message.is_empty()).then(|| match &image {
+            Some(image) if !is_refused => {
+                format!("using {}, which may be outdated: {message}", image.pin(name))
+            }
+            _ => format!("can't look up the image {name}: {message}"),
         });
         ImageChoice { image, is_moved, is_refused, warning }
     }
@@ -209,12 +211,18 @@ pub fn may_hold_credentials(uri: &str, output_file: Option<&str>) -> bool {
 
 /// A name without its digest.
 pub fn unpinned(name: &str) -> &str {
-    name.split_once('@').filter(|_| !is_local(name)).map_or(name, |(name, _)| name)
+    match name.split_once('@') {
+        Some((without_digest, _)) if !is_local(name) => without_digest,
+        _ => name,
+    }
 }
 
 /// The digest in `pinned`, if that is the result of [`ImageInfo::pin`] for the tag `name`.
 pub fn digest_for<'a>(name: &str, pinned: &'a str) -> Option<&'a str> {
-    let (tag, digest) = pinned.split_once('@').filter(|_| is_tag(name))?;
+    if !is_tag(name) {
+        return None;
+    }
+    let (tag, digest) = pinned.split_once('@')?;
     (tag == name || tag.strip_suffix(":latest") == Some(name)).then_some(digest)
 }
 

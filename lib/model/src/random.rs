@@ -67,7 +67,10 @@ pub fn uuid_text(bytes: &[u8; 16]) -> String {
 /// The inverse of [`uuid_text`]. Other spellings are rejected, because ids are also compared as strings.
 pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let is_canonical = text.len() == 36 && !text.bytes().any(|byte| byte.is_ascii_uppercase());
-    Uuid::try_parse(text).ok().filter(|_| is_canonical).map(Uuid::into_bytes)
+    if !is_canonical {
+        return None;
+    }
+    Uuid::try_parse(text).ok().map(Uuid::into_bytes)
 }
 
 #[cfg(test)]

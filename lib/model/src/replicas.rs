@@ -43,9 +43,9 @@ pub fn is_of_app(volume: &str, app: &str) -> bool {
 
 /// The volume that a replica mounts in place of the one in its definition.
 pub fn for_replica(volume: &str, replica: u32) -> String {
-    match volume.strip_suffix(".1").filter(|_| replica_of(volume).is_some()) {
-        Some(stem) => format!("{stem}.{replica}"),
-        None => volume.to_owned(),
+    match volume.strip_suffix(".1") {
+        Some(stem) if replica_of(volume).is_some() => format!("{stem}.{replica}"),
+        _ => volume.to_owned(),
     }
 }
 

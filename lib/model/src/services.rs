@@ -55,7 +55,7 @@ pub fn stack_of<'a>(
 ) -> Option<&'a str> {
     let stack = label(labels, STACK_LABEL)?;
     let mut parameters = container?.docker.as_ref()?.parameters.iter();
-    parameters.any(|one| searches_stack(stack, &one.key, &one.value)).then_some(stack)
+    parameters.any(|parameter| searches_stack(stack, &parameter.key, &parameter.value)).then_some(stack)
 }
 
 /// Whether a service meets other stacks in the network with this index.
@@ -96,8 +96,9 @@ impl Publication {
 
     /// Whether a host can't have both with the same protocol.
     pub fn overlaps(self, other: Publication) -> bool {
-        let [own, theirs] = [self, other].map(|one| *one.socket().ip());
-        self.port == other.port && (own == theirs || own.is_unspecified() || theirs.is_unspecified())
+        let [address, other_address] = [self, other].map(|publication| *publication.socket().ip());
+        self.port == other.port
+            && (address == other_address || address.is_unspecified() || other_address.is_unspecified())
     }
 }
 

@@ -69,10 +69,13 @@ impl StackRecord {
         // The id of a Compose service differs from its name in case and punctuation, and in a suffix for reserved words.
         let letters = |name: &str| -> String {
             let name = name.strip_suffix("-service").unwrap_or(name);
-            name.chars().filter(char::is_ascii_alphanumeric).map(|one| one.to_ascii_lowercase()).collect()
+            name.chars()
+                .filter(char::is_ascii_alphanumeric)
+                .map(|letter| letter.to_ascii_lowercase())
+                .collect()
         };
-        let own = letters(name);
-        let is_service = |service: &String| !service.contains('/') && letters(service) == own;
+        let name_letters = letters(name);
+        let is_service = |service: &String| !service.contains('/') && letters(service) == name_letters;
         self.origin.services.contains(id)
             || !name.contains('/') && self.origin.services.iter().any(is_service)
     }

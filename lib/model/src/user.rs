@@ -8,7 +8,7 @@ pub const UNUSABLE_USER_LABEL: &str = "tepui.unusable_user";
 /// Mesos: the command's user takes precedence even if it is an empty text. No user has that name, so the task fails. Here an
 /// empty text means that no user is set, so the framework's user applies; it never means root.
 pub fn of_task<'a>(command: Option<&'a str>, framework: &'a str) -> &'a str {
-    command.filter(|own| !own.is_empty()).unwrap_or(framework)
+    command.filter(|user| !user.is_empty()).unwrap_or(framework)
 }
 
 /// Whether a user, given as `NAME`, `UID`, `NAME:GROUP` or `UID:GID`, is root or empty.

@@ -117,8 +117,8 @@ pub fn of_task(
 /// Whether a task may have virtual ports. Cheaper than [`of_task`].
 pub fn may_have_labels(discovery: Option<&v1::DiscoveryInfo>, labels: Option<&v1::Labels>) -> bool {
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
-    let of_ports = ports.into_iter().flat_map(|ports| &ports.ports).map(|port| port.labels.as_ref());
-    of_ports.chain([labels]).any(|labels| labels_of(labels).any(|(key, _)| is_label(key)))
+    let port_labels = ports.into_iter().flat_map(|ports| &ports.ports).map(|port| port.labels.as_ref());
+    port_labels.chain([labels]).any(|labels| labels_of(labels).any(|(key, _)| is_label(key)))
 }
 
 fn labels_of(labels: Option<&v1::Labels>) -> impl Iterator<Item = (&str, &str)> {
@@ -212,10 +212,10 @@ mod tests {
     }
 
     fn describe(found: &[(VirtualPort, usize)]) -> Vec<String> {
-        let one = |(port, index): &(VirtualPort, usize)| {
+        let describe_port = |(port, index): &(VirtualPort, usize)| {
             format!("{}:{}/{} {index}", port.name, port.port, port.protocol())
         };
-        found.iter().map(one).collect()
+        found.iter().map(describe_port).collect()
     }
 
     /// The virtual port that a label's value names.

@@ -238,20 +238,22 @@ fn invalid_resource_strings_are_rejected() {
 #[test]
 fn invalid_resource_messages_are_rejected() {
     let wrong = |change: &dyn Fn(&mut v1::Resource)| {
-        let mut one = message("cpus", 1.0);
-        change(&mut one);
-        Resources::from_wire(&[one])
+        let mut resource = message("cpus", 1.0);
+        change(&mut resource);
+        Resources::from_wire(&[resource])
     };
     assert!(wrong(&|_| {}).is_ok());
     let none: [&dyn Fn(&mut v1::Resource); 8] = [
-        &|one| one.name.clear(),
-        &|one| one.scalar = None,
-        &|one| one.set_type(v1::value::Type::Ranges),
-        &|one| one.set_type(v1::value::Type::Text),
-        &|one| one.scalar = Some(v1::value::Scalar { value: -1.0 }),
-        &|one| one.scalar = Some(v1::value::Scalar { value: f64::NAN }),
-        &|one| one.role = Some("a//b".to_owned()),
-        &|one| *one = reserved(one.clone(), v1::resource::reservation_info::Type::Static, "-x"),
+        &|resource| resource.name.clear(),
+        &|resource| resource.scalar = None,
+        &|resource| resource.set_type(v1::value::Type::Ranges),
+        &|resource| resource.set_type(v1::value::Type::Text),
+        &|resource| resource.scalar = Some(v1::value::Scalar { value: -1.0 }),
+        &|resource| resource.scalar = Some(v1::value::Scalar { value: f64::NAN }),
+        &|resource| resource.role = Some("a//b".to_owned()),
+        &|resource| {
+            *resource = reserved(resource.clone(), v1::resource::reservation_info::Type::Static, "-x");
+        },
     ];
     for (number, change) in none.iter().enumerate() {
         let refused: Result<Resources, BadResource> = wrong(*change);
@@ -299,9 +301,9 @@ fn refined_reservations_are_kept_in_their_order() {
     use v1::resource::reservation_info::Type;
     let refined = reserved(reserved(message("cpus", 1.0), Type::Static, "a"), Type::Dynamic, "a/b");
     let read = of_wire(std::slice::from_ref(&refined));
-    let one = read.iter().next().unwrap();
-    assert_eq!(one.reserved_for().as_str(), "a/b", "the last one says whose it is");
-    let written = one.to_wire();
+    let resource = read.iter().next().unwrap();
+    assert_eq!(resource.reserved_for().as_str(), "a/b", "the last one says whose it is");
+    let written = resource.to_wire();
     let roles: Vec<&str> = written.reservations.iter().map(|r| r.role()).collect();
     assert_eq!(roles, ["a", "a/b"]);
     assert_eq!(of_wire(&[written]), read);
@@ -309,7 +311,7 @@ fn refined_reservations_are_kept_in_their_order() {
     let wrong = reserved(reserved(message("cpus", 1.0), Type::Static, "a"), Type::Dynamic, "c");
     assert!(Resources::from_wire(&[wrong]).is_err());
     // Clients without RESERVATION_REFINEMENT: a refined reservation can't be converted for them, others can.
-    assert!(one.to_wire_before_refinement().is_none());
+    assert!(resource.to_wire_before_refinement().is_none());
     let plain = of("cpus(web):1");
     let old = plain.iter().next().unwrap().to_wire_before_refinement().unwrap();
     assert_eq!((old.role(), old.reservations.len()), ("web", 0));
@@ -324,7 +326,7 @@ fn role_may_use_its_own_and_its_ancestors_reservations() {
     assert_eq!(usable("d"), Milli::from_millis(1000));
     assert_eq!(all.unreserved(), of("cpus:1"));
     let web = Role::new("a").unwrap();
-    assert_eq!(all.filter(|one| one.reserved_for() == web), of("cpus(a):2"));
+    assert_eq!(all.filter(|resource| resource.reserved_for() == web), of("cpus(a):2"));
 }
 
 fn volume(id: &str, megabytes: f64) -> v1::Resource {
@@ -336,12 +338,12 @@ fn volume(id: &str, megabytes: f64) -> v1::Resource {
 
 #[test]
 fn volumes_are_never_merged() {
-    let (one, other) = (volume("1", 10.0), volume("2", 10.0));
-    let both = of_wire(&[one.clone(), other.clone()]);
+    let (first, other) = (volume("1", 10.0), volume("2", 10.0));
+    let both = of_wire(&[first.clone(), other.clone()]);
     assert_eq!(both.iter().count(), 2, "volumes never add up");
-    assert!(both.contains(&of_wire(std::slice::from_ref(&one))));
+    assert!(both.contains(&of_wire(std::slice::from_ref(&first))));
     let mut rest = both;
-    assert!(rest.try_subtract(&of_wire(&[one])));
+    assert!(rest.try_subtract(&of_wire(&[first])));
     assert_eq!(rest, of_wire(&[other]));
 }
 
@@ -399,6 +401,6 @@ fn subtract_up_to_saturates_at_zero() {
 
 #[test]
 fn scalar_resource_is_constructed_by_name() {
-    let one = Resource::scalar("cpus", Milli::from_millis(500));
-    assert_eq!([one].into_iter().collect::<Resources>(), of("cpus:0.5"));
+    let resource = Resource::scalar("cpus", Milli::from_millis(500));
+    assert_eq!([resource].into_iter().collect::<Resources>(), of("cpus:0.5"));
 }

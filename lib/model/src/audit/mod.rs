@@ -261,7 +261,7 @@ impl AuditResults {
             self.add_missing(source, &problem);
             more.has_more = false;
             more.entries =
-                more.entries.into_iter().filter_map(|one| filter.select(one.entry, &Some)).collect();
+                more.entries.into_iter().filter_map(|found| filter.select(found.entry, &Some)).collect();
         }
         if let Some(problem) = &more.problem {
             self.add_missing(source, problem);

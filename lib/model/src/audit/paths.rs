@@ -41,8 +41,12 @@ fn listed(text: &str) -> Vec<String> {
         let Some(start) = start else { return app_of_volume(item.rsplit(' ').next()?) };
         let path = &item[start..];
         // Port forwarding appends the port.
-        let forwarded = path.rsplit_once(':').filter(|_| item.starts_with("forward to"));
-        Some(forwarded.map_or(path, |(path, _)| path).to_owned())
+        if item.starts_with("forward to")
+            && let Some((without_port, _)) = path.rsplit_once(':')
+        {
+            return Some(without_port.to_owned());
+        }
+        Some(path.to_owned())
     };
     items(text).filter_map(path).collect()
 }

@@ -132,7 +132,7 @@ fn merged_results_are_limited_and_name_what_is_missing() {
     for component in ["master", "marathon"] {
         all.add(&source("m2", component), Err(SearchFailure::NoAnswer), &filter);
     }
-    let rows: Vec<_> = all.entries.iter().map(|one| (one.host.as_str(), one.paths.concat())).collect();
+    let rows: Vec<_> = all.entries.iter().map(|found| (found.host.as_str(), found.paths.concat())).collect();
     assert_eq!((rows, all.has_more), (vec![("m1", String::new()), ("a1", "/shop/key".to_owned())], true));
     let missing: Vec<String> = all.missing.iter().map(ToString::to_string).collect();
     let expected = [

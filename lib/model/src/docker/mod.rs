@@ -162,9 +162,9 @@ impl RunOptions {
             container.hostname.clone_from(&self.hostname);
         }
         if !self.ulimits.is_empty() {
-            let own = &mut container.rlimit_info.get_or_insert_default().rlimits;
-            let set: Vec<Option<i32>> = own.iter().map(|limit| limit.r#type).collect();
-            own.extend(self.ulimits.iter().filter(|limit| !set.contains(&limit.r#type)).cloned());
+            let rlimits = &mut container.rlimit_info.get_or_insert_default().rlimits;
+            let set: Vec<Option<i32>> = rlimits.iter().map(|limit| limit.r#type).collect();
+            rlimits.extend(self.ulimits.iter().filter(|limit| !set.contains(&limit.r#type)).cloned());
         }
         if self.shm_megabytes.is_some() {
             let linux = container.linux_info.get_or_insert_default();
@@ -180,8 +180,9 @@ impl RunOptions {
     pub fn parameters(&self) -> Vec<v1::Parameter> {
         let parameter = |key: &str, value: String| v1::Parameter { key: key.to_owned(), value };
         let capabilities = self.capabilities.iter();
-        let capabilities = capabilities.map(|one| parameter("cap-add", one.as_str_name().to_owned()));
-        let tmpfs = self.tmpfs.iter().map(|one| parameter("tmpfs", one.to_string()));
+        let capabilities =
+            capabilities.map(|capability| parameter("cap-add", capability.as_str_name().to_owned()));
+        let tmpfs = self.tmpfs.iter().map(|mount| parameter("tmpfs", mount.to_string()));
         let workdir = self.workdir.iter().map(|path| parameter("workdir", path.clone()));
         capabilities.chain(tmpfs).chain(workdir).collect()
     }

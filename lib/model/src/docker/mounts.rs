@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn bind_mounts_are_parsed() {
         let read = |text| {
-            volume(text).map(|one| (one.host_path().to_owned(), one.container_path.clone(), one.mode()))
+            volume(text)
+                .map(|mount| (mount.host_path().to_owned(), mount.container_path.clone(), mount.mode()))
         };
         let some = |host: &str, container: &str, mode| Some((host.to_owned(), container.to_owned(), mode));
         for (text, expected) in [
@@ -162,7 +163,7 @@ mod tests {
             ("/run:suid", None),
         ] {
             assert_eq!(tmpfs(text), expected, "{text}");
-            assert_eq!(expected.as_ref().and_then(|one| tmpfs(&one.to_string())), expected);
+            assert_eq!(expected.as_ref().and_then(|mount| tmpfs(&mount.to_string())), expected);
         }
     }
 }

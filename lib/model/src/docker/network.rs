@@ -35,8 +35,10 @@ pub fn resolve_network(
     container: &mut v1::ContainerInfo,
     exists: impl Fn(&str) -> bool,
 ) -> Result<(), NetworkError> {
-    let is_docker = container.r#type() == Type::Docker;
-    let Some(docker) = container.docker.as_mut().filter(|_| is_docker) else { return Ok(()) };
+    if container.r#type() != Type::Docker {
+        return Ok(());
+    }
+    let Some(docker) = &mut container.docker else { return Ok(()) };
     let is_for_master =
         |parameter: &v1::Parameter| matches!(option_name(&parameter.key).as_str(), "network" | "net" | "ip");
     let mut given = Parameters::default();
@@ -53,8 +55,10 @@ pub fn resolve_network(
     }
     // Mesos: a name counts only with USER. Without any mode it counts here as well.
     let uses_names = docker.network.is_none() || docker.network() == Network::User;
-    if let [only] = infos.as_slice()
-        && let Some(mode) = built_in(only.name()).filter(|_| uses_names && !exists(only.name()))
+    if uses_names
+        && let [only] = infos.as_slice()
+        && let Some(mode) = built_in(only.name())
+        && !exists(only.name())
     {
         docker.set_network(mode);
     }

@@ -125,7 +125,7 @@ impl FlagValues {
 
     /// The text that the user gave, as opposed to the default.
     pub fn given(&self, name: &str) -> Option<&str> {
-        self.text(name).filter(|_| !self.defaulted.contains(name))
+        if self.defaulted.contains(name) { None } else { self.text(name) }
     }
 
     /// All flags with a value, as in `/state` and `/flags`. Mesos: each under the name by which it was given.
@@ -169,7 +169,9 @@ pub fn unsupported(
     for flag in table {
         let Some(text) = values.given(flag.name) else { continue };
         if flag.form != FlagType::Bool {
-            wrong.extend((!text.is_empty()).then(|| refuse(flag.name, text)));
+            if !text.is_empty() {
+                wrong.push(refuse(flag.name, text));
+            }
         } else if bool::parse(text).map_err(|why| invalid_flag(flag.name, text, &why))? {
             let why = "this protection is not supported yet; leave the flag out";
             wrong.push(invalid_flag(flag.name, "true", why));

@@ -166,9 +166,10 @@ impl LogSearch {
             has_matched = self.pattern.find(text, &mut buffer).is_some();
             if has_matched {
                 let is_cut = text.len() > self.line_length || !piece.has_start || !piece.has_end;
-                let text = match is_cut {
-                    true => self.pattern.excerpt(text, self.line_length, piece.has_start, piece.has_end),
-                    false => text.to_owned(),
+                let text = if is_cut {
+                    self.pattern.excerpt(text, self.line_length, piece.has_start, piece.has_end)
+                } else {
+                    text.to_owned()
                 };
                 size += text.len();
                 lines.push(Match { offset: piece.offset, text, is_cut, millis: None, order: None });

@@ -227,7 +227,7 @@ impl ReplicaAddresses {
     pub fn of_replica(self, number: u32) -> Option<Ipv4Addr> {
         let offset = number.checked_sub(1)?.checked_mul(self.step)?;
         Some(Ipv4Addr::from_bits(self.range.first.to_bits().checked_add(offset)?))
-            .filter(|one| self.range.contains(*one))
+            .filter(|address| self.range.contains(*address))
     }
 }
 

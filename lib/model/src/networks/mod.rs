@@ -99,7 +99,9 @@ pub fn wanted(container: Option<&v1::ContainerInfo>) -> Vec<WantedInterface> {
 /// Interface names, with the default ones filled in: eth0, eth1 ... by position.
 pub fn interface_names(wanted: &[WantedInterface]) -> Vec<String> {
     let names = wanted.iter().enumerate();
-    names.map(|(number, one)| one.interface.clone().unwrap_or_else(|| format!("eth{number}"))).collect()
+    names
+        .map(|(number, request)| request.interface.clone().unwrap_or_else(|| format!("eth{number}")))
+        .collect()
 }
 
 /// Checks the name of a network that an operator creates.
@@ -136,10 +138,10 @@ pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), Invalid
     }
     check_interfaces(&interface_names(wanted))?;
     let mut joined: Vec<(&str, Option<Subnet>)> = Vec::new();
-    for one in wanted {
-        let name = one.network.as_str();
+    for interface in wanted {
+        let name = interface.network.as_str();
         let network = known.networks.iter().find(|network| network.name == name);
-        if network.is_none() && !known.cni.contains(&one.network) {
+        if network.is_none() && !known.cni.contains(&interface.network) {
             return Err(unknown(name, known).into());
         }
         if joined.iter().any(|(other, _)| *other == name) {
@@ -153,7 +155,7 @@ pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), Invalid
             )
             .into());
         }
-        if let (Some(network), Some(subnet), Some(address)) = (network, subnet, &one.address) {
+        if let (Some(network), Some(subnet), Some(address)) = (network, subnet, &interface.address) {
             check_address(address, network, subnet)?;
         }
         joined.push((name, subnet));

@@ -98,21 +98,21 @@ fn valid_network_requests_are_accepted() {
 
 #[test]
 fn invalid_network_requests_are_rejected_with_the_reason() {
-    let one = |network: &str| interface(network, None, None);
+    let join = |network: &str| interface(network, None, None);
     let named = |name: &str| vec![interface("vnet1", Some(name), None)];
     let at = |address: &str| vec![interface("vnet1", None, Some(address))];
     for (wanted, words) in [
         (
-            vec![one("web")],
+            vec![join("web")],
             "unknown network 'web' (existing ones: vnet1, vnet2, vnet3, calico); `tepui network create web",
         ),
-        (vec![one("a b")], "unknown network 'a b' (existing ones: vnet1, vnet2, vnet3, calico)"),
-        (vec![one("")], "docker.network USER needs the name"),
-        (vec![one("vnet1"), one("mesos-bridge")], "the bridge network"),
-        (vec![one("vnet1"); 9], "9 networks exceed the limit of 8"),
-        (vec![one("vnet1"); 2], "only one interface in network 'vnet1'"),
-        (vec![one("vnet1"), one("vnet2")], "subnets of networks 'vnet1' and 'vnet2' overlap"),
-        (vec![interface("vnet1", Some("eth1"), None), one("vnet3")], "two interfaces have the name 'eth1'"),
+        (vec![join("a b")], "unknown network 'a b' (existing ones: vnet1, vnet2, vnet3, calico)"),
+        (vec![join("")], "docker.network USER needs the name"),
+        (vec![join("vnet1"), join("mesos-bridge")], "the bridge network"),
+        (vec![join("vnet1"); 9], "9 networks exceed the limit of 8"),
+        (vec![join("vnet1"); 2], "only one interface in network 'vnet1'"),
+        (vec![join("vnet1"), join("vnet2")], "subnets of networks 'vnet1' and 'vnet2' overlap"),
+        (vec![interface("vnet1", Some("eth1"), None), join("vnet3")], "two interfaces have the name 'eth1'"),
         (named(""), "interfaceName is empty"),
         (named("abcdefghijklmnop"), "has 16 bytes; Linux allows 15"),
         (named("eth0:1"), "'eth0:1' is not a valid interface name"),
@@ -127,7 +127,7 @@ fn invalid_network_requests_are_rejected_with_the_reason() {
         let why = check(&wanted, &known()).expect_err(words);
         assert!(why.to_string().contains(words), "{why}");
     }
-    let why = check(&[one("web")], &Networks::default()).unwrap_err();
+    let why = check(&[join("web")], &Networks::default()).unwrap_err();
     assert!(why.to_string().contains("none exists yet"), "{why}");
 }
 

@@ -95,11 +95,11 @@ fn steps(operation: &Operation, mut resources: Vec<Resource>) -> Vec<Conversion>
             vec![Conversion::new(resources, given)]
         }
         (kind, ..) => {
-            let step = |one: Resource| match kind {
-                Type::Reserve => Conversion::new([one.clone().without_last_reservation()], [one]),
-                Type::Unreserve => Conversion::new([one.clone()], [one.without_last_reservation()]),
-                Type::Create => Conversion::new([one.clone().without_volume()], [one]),
-                _ => Conversion::new([one.clone()], [one.without_volume()]),
+            let step = |resource: Resource| match kind {
+                Type::Reserve => Conversion::new([resource.clone().without_last_reservation()], [resource]),
+                Type::Unreserve => Conversion::new([resource.clone()], [resource.without_last_reservation()]),
+                Type::Create => Conversion::new([resource.clone().without_volume()], [resource]),
+                _ => Conversion::new([resource.clone()], [resource.without_volume()]),
             };
             resources.into_iter().map(step).collect()
         }

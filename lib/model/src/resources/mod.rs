@@ -142,8 +142,9 @@ pub struct Resources(
 impl PartialEq for Resources {
     fn eq(&self, other: &Resources) -> bool {
         // Divisible resources appear at most once, so equal lengths and containment mean equality.
-        let is_in_other = |one: &Resource| {
-            other.0.contains(one) && (!one.is_indivisible() || self.copies_of(one) == other.copies_of(one))
+        let is_in_other = |resource: &Resource| {
+            other.0.contains(resource)
+                && (!resource.is_indivisible() || self.copies_of(resource) == other.copies_of(resource))
         };
         self.0.len() == other.0.len() && self.0.iter().all(is_in_other)
     }
@@ -452,7 +453,7 @@ mod tests {
     }
 
     fn some_resources() -> impl Strategy<Value = Resources> {
-        let one = prop_oneof![
+        let resource = prop_oneof![
             (0u8..3, 1i64..5000).prop_map(|(name, n)| {
                 let name = ["cpus", "mem", "disk"][usize::from(name)];
                 Resource::scalar(name, Milli::from_millis(n))
@@ -463,7 +464,7 @@ mod tests {
                 kind: Arc::default(),
             }),
         ];
-        proptest::collection::vec(one, 0..6).prop_map(|all| all.into_iter().collect())
+        proptest::collection::vec(resource, 0..6).prop_map(|all| all.into_iter().collect())
     }
 
     proptest! {

@@ -49,9 +49,9 @@ pub fn redact_container(container: &mut v1::ContainerInfo) {
 
 /// Removes the passwords of images, which Mesos had before secrets.
 fn redact_credentials(container: &mut v1::ContainerInfo) {
-    let own = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
+    let root_image = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
     let images =
-        own.into_iter().chain(container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut()));
+        root_image.into_iter().chain(container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut()));
     let credentials = images.filter_map(|image| image.docker.as_mut()?.credential.as_mut());
     credentials.for_each(|credential| credential.secret = None);
 }
@@ -78,8 +78,8 @@ pub fn secrets_of_task(task: &mut v1::TaskInfo) -> Vec<&mut v1::Secret> {
 
 /// The secrets of an executor's command and container.
 pub fn secrets_of_executor(executor: &mut v1::ExecutorInfo) -> Vec<&mut v1::Secret> {
-    let of_command = executor.command.iter_mut().flat_map(secrets_of_command);
-    of_command.chain(executor.container.iter_mut().flat_map(secrets_of_container)).collect()
+    let command_secrets = executor.command.iter_mut().flat_map(secrets_of_command);
+    command_secrets.chain(executor.container.iter_mut().flat_map(secrets_of_container)).collect()
 }
 
 fn secrets_of_command(command: &mut v1::CommandInfo) -> impl Iterator<Item = &mut v1::Secret> {

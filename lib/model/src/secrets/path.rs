@@ -51,9 +51,13 @@ impl SecretPath {
             .unwrap_or("/")
     }
 
-    /// What a name without a directory means for a workload if there is no such secret: the one of its team.
+    /// The fallback for a name without a directory, if no such secret exists: the same name in the directory of the
+    /// workload's team.
     pub fn in_top_level_of(&self, user: &str) -> Option<SecretPath> {
-        let team = user.split('/').nth(1).filter(|_| self.folder() == "/")?;
+        if self.folder() != "/" {
+            return None;
+        }
+        let team = user.split('/').nth(1)?;
         format!("/{team}{self}").parse().ok()
     }
 

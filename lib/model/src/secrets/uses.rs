@@ -62,9 +62,10 @@ impl SecretUse {
             }
             SecretTarget::PullConfig => {
                 let Some(container) = &mut task.container else { return };
-                if let Some(own) = &container.docker {
+                if let Some(docker_info) = &container.docker {
                     // `DockerInfo` has no field for this secret, so it goes where other containers have it.
-                    let docker = Some(v1::image::Docker { name: own.image.clone(), ..Default::default() });
+                    let docker =
+                        Some(v1::image::Docker { name: docker_info.image.clone(), ..Default::default() });
                     let image =
                         v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() };
                     container.mesos.get_or_insert_default().image.get_or_insert(image);

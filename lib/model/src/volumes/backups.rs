@@ -127,7 +127,7 @@ impl Default for Schedule {
 impl Schedule {
     /// Whether it backs up less often than another one, or lets backups expire sooner.
     pub fn is_weaker_than(&self, other: &Schedule) -> bool {
-        let span = |one: &Schedule| one.every_secs.saturating_mul(u64::from(one.keep));
+        let span = |schedule: &Schedule| schedule.every_secs.saturating_mul(u64::from(schedule.keep));
         self.every_secs > other.every_secs || span(self) < span(other) || self.keep_daily < other.keep_daily
     }
 
@@ -296,8 +296,10 @@ impl BackupOverview {
     /// The time of each volume's last backup, by its name and [copy](BackupStatus::copy).
     pub fn last_backups(&self) -> BTreeMap<(&str, &str), u64> {
         let all = self.statuses.iter();
-        all.filter_map(|one| Some(((one.volume.name.as_str(), one.copy.as_str()), one.history.succeeded?)))
-            .collect()
+        all.filter_map(|status| {
+            Some(((status.volume.name.as_str(), status.copy.as_str()), status.history.succeeded?))
+        })
+        .collect()
     }
 }
 
@@ -345,8 +347,10 @@ mod tests {
             Schedule { every_secs: 86_401, ..daily },
             hourly,
         ];
-        assert!(weaker.iter().all(|one| one.is_weaker_than(&daily)));
-        assert!(![daily, Schedule { keep: 168, ..hourly }].iter().any(|one| one.is_weaker_than(&daily)));
+        assert!(weaker.iter().all(|schedule| schedule.is_weaker_than(&daily)));
+        assert!(
+            ![daily, Schedule { keep: 168, ..hourly }].iter().any(|schedule| schedule.is_weaker_than(&daily))
+        );
     }
 
     #[test]

@@ -292,7 +292,9 @@ pub fn named_in(container: Option<&v1::ContainerInfo>) -> Vec<NamedVolume> {
     let Some(container) = container else { return Vec::new() };
     let parameters = container.docker.iter().flat_map(|docker| &docker.parameters);
     let mut all = named_among(&container.volumes);
-    all.extend(named_in_parameters(parameters.map(|one| (one.key.as_str(), one.value.as_str()))));
+    all.extend(named_in_parameters(
+        parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())),
+    ));
     all
 }
 

@@ -195,10 +195,12 @@ impl VolumeMap {
         let mut common = Placement::default();
         let mut places = Vec::new();
         for (path, creates) in &demand.mounts {
-            let one = self.place_one(demand, path, *creates)?;
-            places.extend(one.only.is_some().then(|| format!("{path} on {one}")));
-            common.except.extend(one.except);
-            match (&mut common.only, one.only) {
+            let placement = self.place_one(demand, path, *creates)?;
+            if placement.only.is_some() {
+                places.push(format!("{path} on {placement}"));
+            }
+            common.except.extend(placement.except);
+            match (&mut common.only, placement.only) {
                 (Some(common), Some(only)) => common.retain(|agent, _| only.contains_key(agent)),
                 (unset @ None, only) => *unset = only,
                 (Some(_), None) => {}
@@ -262,8 +264,9 @@ impl VolumeMap {
             all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect();
         except
             .extend(all.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))));
-        let Some(needed) = demand.terms.copies.filter(|_| creates || !all.is_empty()) else {
-            return Ok(Placement { only: None, except });
+        let needed = match demand.terms.copies {
+            Some(needed) if creates || !all.is_empty() => needed,
+            _ => return Ok(Placement { only: None, except }),
         };
         let allowed = || all.iter().filter(|copy| !demand.terms.excluded.contains(&copy.agent_id));
         let is_shared = |copy: &VolumeRecord| !copy.workloads.is_empty() && copy.origin != Origin::PerHost;

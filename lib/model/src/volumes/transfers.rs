@@ -37,7 +37,7 @@ impl VolumeRef {
 
     /// `None` for a persistent volume.
     pub fn path(&self) -> Option<VolumePath> {
-        self.name.parse().ok().filter(|_| self.name.starts_with('/'))
+        if self.name.starts_with('/') { self.name.parse().ok() } else { None }
     }
 
     /// Whether the name is valid and belongs to the role.
@@ -51,7 +51,10 @@ impl VolumeRef {
 
     /// The app and reservation of one of Marathon's volumes, whose ids are `APP#NAME#UUID`.
     pub fn instance(&self) -> Option<(String, &str)> {
-        let (app, rest) = self.name.split_once('#').filter(|_| !self.name.starts_with('/'))?;
+        if self.name.starts_with('/') {
+            return None;
+        }
+        let (app, rest) = self.name.split_once('#')?;
         Some((format!("/{}", app.replace('_', "/")), rest.rsplit_once('#')?.1))
     }
 
