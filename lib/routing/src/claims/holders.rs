@@ -43,7 +43,10 @@ impl Claim {
 
     /// The path `/` of a path's host name.
     fn root_path(&self) -> Option<Claim> {
-        let (host, _) = self.name.split_once('/').filter(|_| self.kind == Kind::Path)?;
+        if self.kind != Kind::Path {
+            return None;
+        }
+        let (host, _) = self.name.split_once('/')?;
         Some(Claim { kind: Kind::Path, name: format!("{host}/") })
     }
 }

@@ -117,7 +117,7 @@ impl Claim {
 
     /// The address of a fixed VIP.
     pub fn address(&self) -> Option<IpAddr> {
-        self.name.parse().ok().filter(|_| self.kind == Kind::Vip)
+        if self.kind == Kind::Vip { self.name.parse().ok() } else { None }
     }
 
     /// Whether the name is the cluster's own, or a wildcard for a whole top-level domain or for all hosts.
@@ -177,9 +177,12 @@ fn prefix(text: &str) -> &str {
 
 impl Ord for Claim {
     fn cmp(&self, other: &Claim) -> Ordering {
-        self.kind.cmp(&other.kind).then_with(|| match self.kind.is_domain() {
-            true => self.name.bytes().rev().cmp(other.name.bytes().rev()),
-            false => self.name.cmp(&other.name),
+        self.kind.cmp(&other.kind).then_with(|| {
+            if self.kind.is_domain() {
+                self.name.bytes().rev().cmp(other.name.bytes().rev())
+            } else {
+                self.name.cmp(&other.name)
+            }
         })
     }
 }

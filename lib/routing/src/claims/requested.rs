@@ -115,8 +115,11 @@ fn below_framework(framework: &str, names: &[String]) -> Vec<Claim> {
 
 /// The DNS name of a framework and, if it has a web page, its names below `/service/`.
 pub fn of_framework(info: &v1::FrameworkInfo) -> BTreeSet<Claim> {
-    let id = info.id.as_ref().map_or("", |id| id.value.as_str());
-    let services = [id, info.name.as_str()].into_iter().filter(|_| info.webui_url.is_some());
-    let in_dns = Claim::in_dns(Kind::Framework, LabelRule::default().labels(&info.name));
-    services.filter_map(Claim::service).chain(in_dns).collect()
+    let mut claims = BTreeSet::new();
+    if info.webui_url.is_some() {
+        let id = info.id.as_ref().map_or("", |id| id.value.as_str());
+        claims.extend([id, info.name.as_str()].into_iter().filter_map(Claim::service));
+    }
+    claims.extend(Claim::in_dns(Kind::Framework, LabelRule::default().labels(&info.name)));
+    claims
 }

@@ -10,9 +10,9 @@ fn claim(text: &str) -> Claim {
 
 fn texts<'a>(claims: impl IntoIterator<Item = &'a Claim>) -> String {
     let mut texts = Vec::new();
-    for one in claims {
-        assert_eq!(&claim(&one.to_string()), one, "a stored claim must read back");
-        texts.push(one.to_string());
+    for stored in claims {
+        assert_eq!(&claim(&stored.to_string()), stored, "a stored claim must read back");
+        texts.push(stored.to_string());
     }
     texts.join(" ")
 }

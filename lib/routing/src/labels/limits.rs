@@ -19,8 +19,8 @@ const ITEM_BYTES: usize = 24;
 /// The message if the labels are too long.
 pub(super) fn check_length(labels: &BTreeMap<String, String>) -> Option<String> {
     let prefixes = [marathon_lb::PREFIX, marathon_lb::SERVICE_PORTS, traefik::PREFIX];
-    let own = prefixes.into_iter().flat_map(|prefix| with_prefix(labels, prefix));
-    let length: usize = own.map(|(key, value)| key.len() + value.len()).sum();
+    let routing_labels = prefixes.into_iter().flat_map(|prefix| with_prefix(labels, prefix));
+    let length: usize = routing_labels.map(|(key, value)| key.len() + value.len()).sum();
     (length > MAX_LABEL_BYTES).then(|| {
         format!("the ingress labels have {length} bytes, and an app may have {MAX_LABEL_BYTES}; shorten them")
     })

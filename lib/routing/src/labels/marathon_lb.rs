@@ -72,13 +72,13 @@ pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, reader: &mut 
 }
 
 /// marathon-lb: a load balancer of the group `*` has all apps, also those without a group.
-fn is_in_group(groups: Option<&str>, own: &str) -> bool {
-    own == "*" || groups.is_some_and(|groups| parts(groups).any(|group| group == own))
+fn is_in_group(groups: Option<&str>, balancer_group: &str) -> bool {
+    balancer_group == "*" || groups.is_some_and(|groups| parts(groups).any(|group| group == balancer_group))
 }
 
 fn read_port(port: &PortLabels<'_>, reader: &mut Reader) {
     let mode = port.get("MODE").unwrap_or_default();
-    let hosts = port.get("VHOST").filter(|_| !mode.eq_ignore_ascii_case("tcp"));
+    let hosts = if mode.eq_ignore_ascii_case("tcp") { None } else { port.get("VHOST") };
     if hosts.is_none() && port.service_port.is_none() && port.get("PORT").is_none() {
         return;
     }
@@ -110,7 +110,10 @@ fn own_port(
     let is_off = options.closed_by.is_some()
         || port.is_emptied("FRONTEND_HEAD")
         || port.is_emptied("FRONTEND_BACKEND_GLUE");
-    let Some(listen) = named.or(port.service_port).filter(|_| !is_off) else { return Ok(None) };
+    if is_off {
+        return Ok(None);
+    }
+    let Some(listen) = named.or(port.service_port) else { return Ok(None) };
     if port.get("BIND_ADDR").is_some_and(|address| !is_any_address(address)) {
         return Err(
             port.problem("BIND_ADDR", "a service port can't be limited to one address; remove this label")
@@ -122,7 +125,7 @@ fn own_port(
         );
     }
     let restriction = ["AUTH", "BACKEND_NETWORK_ALLOWED_ACL"].iter().find(|name| port.get(name).is_some());
-    if let Some(name) = restriction.filter(|_| is_tcp) {
+    if is_tcp && let Some(name) = restriction {
         return Err(port.problem(name, "connections in TCP mode can't be restricted"));
     }
     let options = if is_tcp { RouteOptions { is_tcp, ..RouteOptions::default() } } else { options };

@@ -8,7 +8,7 @@ fn read_all(labels: &[(&str, &str)]) -> Exposures {
 }
 
 /// The only exposure of labels without a problem.
-fn one(labels: &[(&str, &str)]) -> Exposure {
+fn only_exposure(labels: &[(&str, &str)]) -> Exposure {
     let Exposures { http, tcp, problems, .. } = read_all(labels);
     assert!(problems.is_empty() && tcp.is_empty(), "{problems:?} {tcp:?}");
     let [exposure]: [Exposure; 1] = http.try_into().unwrap();
@@ -34,12 +34,12 @@ fn plain(host: &str) -> Exposure {
 #[test]
 fn vhost_label_alone_creates_a_route() {
     let labels = [("HAPROXY_GROUP", "external"), ("HAPROXY_0_VHOST", "shop.example")];
-    assert_eq!(one(&labels), plain("shop.example"));
+    assert_eq!(only_exposure(&labels), plain("shop.example"));
     assert_eq!(read_all(&labels[1..]), Exposures::default());
     assert_eq!(read_all(&[("HAPROXY_GROUP", "internal"), labels[1]]), Exposures::default());
-    assert_eq!(one(&[("HAPROXY_GROUP", "internal, external"), labels[1]]), plain("shop.example"));
-    let of_port = [("HAPROXY_GROUP", "internal"), ("HAPROXY_0_GROUP", "external"), labels[1]];
-    assert_eq!(one(&of_port), plain("shop.example"));
+    assert_eq!(only_exposure(&[("HAPROXY_GROUP", "internal, external"), labels[1]]), plain("shop.example"));
+    let port_labels = [("HAPROXY_GROUP", "internal"), ("HAPROXY_0_GROUP", "external"), labels[1]];
+    assert_eq!(only_exposure(&port_labels), plain("shop.example"));
     assert_eq!(read_all(&[labels[0], labels[1], ("HAPROXY_0_ENABLED", "false")]), Exposures::default());
     let without_group = labels[1..].iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
     assert_eq!(read(&without_group.collect(), "*").http.len(), 1);
@@ -47,7 +47,7 @@ fn vhost_label_alone_creates_a_route() {
 
 #[test]
 fn labels_of_marathon_lb_are_read() {
-    let exposure = one(&[
+    let exposure = only_exposure(&[
         ("HAPROXY_GROUP", "external"),
         ("HAPROXY_1_VHOST", "Shop.example, *.shop.example"),
         ("HAPROXY_1_PATH", "-i /API /v2"),
@@ -127,7 +127,7 @@ fn tcp_ports_are_read() {
     let group = ("HAPROXY_GROUP", "external");
     let ports = |labels: &[(&str, &str)]| {
         let found = read_all(&[labels, &[group, ("TEPUI_SERVICE_PORTS", "10001,0,10003")]].concat());
-        found.tcp.iter().map(|one| (one.listen, one.options.is_tcp)).collect::<Vec<_>>()
+        found.tcp.iter().map(|exposure| (exposure.listen, exposure.options.is_tcp)).collect::<Vec<_>>()
     };
     assert_eq!(ports(&[]), [(10_001, true), (10_003, true)]);
     assert_eq!(
@@ -149,17 +149,19 @@ fn tcp_ports_are_read() {
 fn frontends_of_traefik_are_read() {
     let rule = ("traefik.frontend.rule", "Host:shop.example;PathPrefix:/x");
     let shop = Exposure { paths: vec![PathPattern::beginning("/x").unwrap()], ..plain("shop.example") };
-    assert_eq!(one(&[rule]), shop);
+    assert_eq!(only_exposure(&[rule]), shop);
     assert_eq!(
-        one(&[rule, ("traefik.enable", "true"), ("traefik.portIndex", "1")]).port,
+        only_exposure(&[rule, ("traefik.enable", "true"), ("traefik.portIndex", "1")]).port,
         PortChoice::Index(1)
     );
-    assert_eq!(one(&[rule, ("traefik.port", "8080")]).port, PortChoice::Number(8080));
+    assert_eq!(only_exposure(&[rule, ("traefik.port", "8080")]).port, PortChoice::Number(8080));
     assert_eq!(read_all(&[rule, ("traefik.enable", "false")]), Exposures::default());
     let segment =
         [("traefik.admin.frontend.rule", "Host:shop.example;PathPrefix:/x"), ("traefik.admin.port", "81")];
-    assert_eq!(one(&segment), Exposure { port: PortChoice::Number(81), ..shop });
-    assert!(one(&[rule, ("traefik.frontend.redirect.entryPoint", "https")]).options.redirects_to_https);
+    assert_eq!(only_exposure(&segment), Exposure { port: PortChoice::Number(81), ..shop });
+    assert!(
+        only_exposure(&[rule, ("traefik.frontend.redirect.entryPoint", "https")]).options.redirects_to_https
+    );
     for restriction in ["traefik.frontend.auth.basic", "traefik.frontend.whiteList.sourceRange"] {
         let found = read_all(&[rule, (restriction, "x")]);
         assert!(
@@ -172,16 +174,22 @@ fn frontends_of_traefik_are_read() {
 #[test]
 fn routers_of_traefik_are_read() {
     let rule = ("traefik.http.routers.web.rule", "Host(`shop.example`)");
-    assert_eq!(one(&[rule]), plain("shop.example"));
+    assert_eq!(only_exposure(&[rule]), plain("shop.example"));
     let port = ("traefik.http.services.any.loadbalancer.server.port", "8080");
-    assert_eq!(one(&[rule, port]).port, PortChoice::Number(8080));
-    assert_eq!(one(&[rule, ("traefik.http.routers.web.tls", "true")]).entry_points, EntryPoints::Https);
+    assert_eq!(only_exposure(&[rule, port]).port, PortChoice::Number(8080));
+    assert_eq!(
+        only_exposure(&[rule, ("traefik.http.routers.web.tls", "true")]).entry_points,
+        EntryPoints::Https
+    );
     let scheme = |scheme| [rule, ("traefik.http.services.any.loadbalancer.server.scheme", scheme)];
-    assert!(one(&scheme("https")).options.is_app_encrypted && !one(&scheme("http")).options.is_app_encrypted);
-    assert!(one(&scheme("h2c")).options.upstream.is_http2);
+    assert!(
+        only_exposure(&scheme("https")).options.is_app_encrypted
+            && !only_exposure(&scheme("http")).options.is_app_encrypted
+    );
+    assert!(only_exposure(&scheme("h2c")).options.upstream.is_http2);
     assert_eq!(read_all(&scheme("ftp")).problems.len(), 1);
     let plain_only = ("traefik.http.routers.web.entrypoints", "web");
-    assert_eq!(one(&[rule, plain_only]).entry_points, EntryPoints::Http);
+    assert_eq!(only_exposure(&[rule, plain_only]).entry_points, EntryPoints::Http);
     // As a chart or a manual has it: one router for each port, and a redirect in the first.
     let found = read_all(&[
         rule,
@@ -246,8 +254,9 @@ fn routing_labels_are_detected_by_prefix() {
 
 #[test]
 fn timeouts_and_http2_are_read() {
-    let with =
-        |label| one(&[("HAPROXY_GROUP", "external"), ("HAPROXY_0_VHOST", "a.b"), label]).options.upstream;
+    let with = |label| {
+        only_exposure(&[("HAPROXY_GROUP", "external"), ("HAPROXY_0_VHOST", "a.b"), label]).options.upstream
+    };
     for (label, seconds) in [
         (("HAPROXY_0_BACKEND_HEAD", "backend {backend}\n  timeout connect 5s\n  timeout server 30m\n"), 1800),
         (("HAPROXY_0_BACKEND_HTTP_OPTIONS", "timeout server 90000 # slow"), 90),
@@ -335,7 +344,7 @@ fn load_limits_and_public_entry_points_keep_their_route() {
         ("traefik.frontend.entryPoints", "web,other"),
         ("traefik.frontend.entryPoints", "https-external"),
     ] {
-        assert_eq!(one(&[("traefik.frontend.rule", "Host:a.b"), label]), plain("a.b"), "{label:?}");
+        assert_eq!(only_exposure(&[("traefik.frontend.rule", "Host:a.b"), label]), plain("a.b"), "{label:?}");
     }
 }
 

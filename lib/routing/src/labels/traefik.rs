@@ -51,9 +51,10 @@ impl<'a> Labels<'a> {
 
 /// Traefik: apps are enabled if no label says otherwise.
 pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
-    let own = with_prefix(labels, PREFIX);
-    let own = own.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?.to_ascii_lowercase(), value)));
-    let labels = Labels(own.collect());
+    let prefixed = with_prefix(labels, PREFIX);
+    let stripped =
+        prefixed.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?.to_ascii_lowercase(), value)));
+    let labels = Labels(stripped.collect());
     if labels.get("enable").is_some_and(|value| !is_true(value)) {
         return;
     }
@@ -162,8 +163,8 @@ fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
     for (at, rank) in ranks.iter().enumerate() {
         let all = &reader.found.http[first..];
         let open = &all[at];
-        let winner = all.iter().zip(ranks).find(|(other, of_other)| {
-            of_other.priority > rank.priority
+        let winner = all.iter().zip(ranks).find(|(other, other_rank)| {
+            other_rank.priority > rank.priority
                 && !open.options.controls_access()
                 && other.options.controls_access()
                 && takes_requests(open, other)
@@ -180,36 +181,37 @@ fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
     }
 }
 
-/// Whether the gateway gives `own` some requests that match `other`, too.
-fn takes_requests(own: &Exposure, other: &Exposure) -> bool {
-    let points = [own.entry_points, other.entry_points];
+/// Whether the gateway gives `exposure` some requests that match `other`, too.
+fn takes_requests(exposure: &Exposure, other: &Exposure) -> bool {
+    let points = [exposure.entry_points, other.entry_points];
     if points[0] != points[1] && !points.contains(&EntryPoints::All) {
         return false;
     }
     let any_paths = |test: fn(&PathPattern, &PathPattern) -> bool| {
-        own.paths.iter().any(|own| other.paths.iter().any(|other| test(own, other)))
+        exposure.paths.iter().any(|path| other.paths.iter().any(|other| test(path, other)))
     };
-    let is_narrower = |own: &HostPattern, other: &HostPattern| match (own, other) {
+    let is_narrower = |host: &HostPattern, other: &HostPattern| match (host, other) {
         (HostPattern::Any, _) | (_, HostPattern::Exact(_)) => false,
         (_, HostPattern::Any) => true,
         (HostPattern::Exact(name) | HostPattern::Below(name), HostPattern::Below(domain)) => {
             name.strip_suffix(domain.as_str()).is_some_and(|rest| rest.ends_with('.'))
         }
     };
-    let has_same_host = own.hosts.iter().any(|host| other.hosts.contains(host));
+    let has_same_host = exposure.hosts.iter().any(|host| other.hosts.contains(host));
     let has_narrower_host =
-        own.hosts.iter().any(|own| other.hosts.iter().any(|other| is_narrower(own, other)));
-    (has_same_host && any_paths(|own, other| own != other && other.matches(own.text())))
+        exposure.hosts.iter().any(|host| other.hosts.iter().any(|other| is_narrower(host, other)));
+    (has_same_host && any_paths(|path, other| path != other && other.matches(path.text())))
         || (has_narrower_host
-            && any_paths(|own, other| own.matches(other.text()) || other.matches(own.text())))
+            && any_paths(|path, other| path.matches(other.text()) || other.matches(path.text())))
 }
 
 /// Reads a frontend of Traefik 1. `prefix` is empty, or the name of a segment with a dot.
 fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
     // Labels without a segment are the defaults of all segments.
     let get = |name: &str| labels.get(&format!("{prefix}{name}")).or_else(|| labels.get(name));
-    let is_set =
-        |key: &&&str| ["", prefix].iter().any(|own| labels.below(&format!("{own}{key}")).next().is_some());
+    let is_set = |key: &&&str| {
+        ["", prefix].iter().any(|segment| labels.below(&format!("{segment}{key}")).next().is_some())
+    };
     if let Some(key) = UNSUPPORTED.iter().find(is_set) {
         return Err(format!(
             "{key} is not supported; remove it, or use the labels of marathon-lb or Traefik 2"
@@ -227,8 +229,9 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
         is_sticky: sticky.into_iter().filter_map(get).any(is_true),
         ..protocol_options(get("protocol"))?
     };
-    let own = format!("{prefix}frontend.headers.");
-    let headers: BTreeMap<&str, &str> = labels.below("frontend.headers.").chain(labels.below(&own)).collect();
+    let headers_prefix = format!("{prefix}frontend.headers.");
+    let headers: BTreeMap<&str, &str> =
+        labels.below("frontend.headers.").chain(labels.below(&headers_prefix)).collect();
     header_edit::read_traefik(&Vec::from_iter(headers), &mut options)?;
     Ok(Target { port, has_tls: false, options })
 }
@@ -242,7 +245,7 @@ fn router(labels: &Labels<'_>, name: &str) -> Result<Target, String> {
         );
     }
     let services = labels.names("http.services.");
-    let only = services.first().copied().filter(|_| services.len() == 1);
+    let only = if services.len() == 1 { services.first().copied() } else { None };
     let service = get("service").map(own_name).or(only).unwrap_or(name).to_ascii_lowercase();
     let server = format!("http.services.{service}.loadbalancer.");
     let mut options = protocol_options(labels.get(&format!("{server}server.scheme")))?;

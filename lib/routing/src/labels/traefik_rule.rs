@@ -126,7 +126,9 @@ impl<'a> Parser<'a> {
         while self.skip("&&") {
             let others = self.operand(depth)?;
             check_number(alternatives.len() * others.len())?;
-            let pairs = alternatives.iter().flat_map(|one| others.iter().map(move |other| one.and(other)));
+            let pairs = alternatives
+                .iter()
+                .flat_map(|alternative| others.iter().map(move |other| alternative.and(other)));
             alternatives = pairs.collect::<Result<_, String>>()?;
         }
         Ok(alternatives)
