@@ -169,9 +169,9 @@ mod tests {
         assert_eq!(login.header(), "Basic bWU6aHVzaA==");
         assert!(!format!("{login:?} {:?}", login.header()).contains("bWU6"));
         fs::write(&file, "hush\r\n").unwrap();
-        let of_secret = |principal: &str| AuthHeader::of_secret("secret", file.clone(), principal.to_owned());
-        assert_eq!(of_secret("me").unwrap().header(), "Basic bWU6aHVzaA==");
-        assert!(!of_secret("a:b").unwrap_err().to_string().contains("hush"));
+        let login_as = |principal: &str| AuthHeader::of_secret("secret", file.clone(), principal.to_owned());
+        assert_eq!(login_as("me").unwrap().header(), "Basic bWU6aHVzaA==");
+        assert!(!login_as("a:b").unwrap_err().to_string().contains("hush"));
         let known = Credential::new("me", "hush").unwrap();
         assert_eq!(AuthHeader::fixed(&known).unwrap().header(), "Basic bWU6aHVzaA==");
         fs::write(&file, " a.b.c\n").unwrap();

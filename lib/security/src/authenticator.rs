@@ -174,7 +174,7 @@ impl Authenticator {
         let mut all = headers.get_all(AUTHORIZATION).iter();
         let (message, bad_token) = match (all.next(), all.next()) {
             (None, _) => ("Authentication is required", None),
-            (Some(one), None) => match self.check(one.to_str().unwrap_or_default()) {
+            (Some(header), None) => match self.check(header.to_str().unwrap_or_default()) {
                 Ok(principal) => return Ok(principal),
                 Err(bad @ Some(BadToken::REVOKED)) => ("This login or token was revoked", bad),
                 Err(bad @ Some(BadToken::SUSPENDED)) => (

@@ -121,8 +121,8 @@ impl BrowserSessions {
 
     /// The values of all cookies with this name. Another site of the same domain may have set some.
     fn cookie_values(&self, headers: &HeaderMap) -> Vec<[u8; ID_LENGTH + KEY_LENGTH]> {
-        let own = crate::cookies::values(headers, &self.name);
-        own.filter_map(|value| URL_SAFE_NO_PAD.decode(value).ok()?.try_into().ok()).collect()
+        let cookies = crate::cookies::values(headers, &self.name);
+        cookies.filter_map(|value| URL_SAFE_NO_PAD.decode(value).ok()?.try_into().ok()).collect()
     }
 }
 

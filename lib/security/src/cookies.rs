@@ -44,7 +44,8 @@ pub fn protect_sessions(response: &mut HeaderMap) {
     if !all.iter().any(|cookie| is_session(cookie.as_bytes())) {
         return;
     }
-    let others: Vec<HeaderValue> = all.iter().filter(|one| !is_session(one.as_bytes())).cloned().collect();
+    let others: Vec<HeaderValue> =
+        all.iter().filter(|cookie| !is_session(cookie.as_bytes())).cloned().collect();
     response.remove(SET_COOKIE);
     for cookie in others {
         response.append(SET_COOKIE, cookie);
@@ -57,7 +58,7 @@ fn is_session(cookie: &[u8]) -> bool {
     let Some(name) = names.find(|name| !name.is_empty()) else { return false };
     let port = name.strip_prefix(CONSOLE_PREFIX.as_bytes()).filter(|port| !port.is_empty());
     port.is_some_and(|port| port.iter().all(u8::is_ascii_digit))
-        || [GATEWAY, GATEWAY_INFO, SIGN_IN].iter().any(|own| own.as_bytes() == name)
+        || [GATEWAY, GATEWAY_INFO, SIGN_IN].iter().any(|known| known.as_bytes() == name)
 }
 
 /// All cookies as `name=value`.

@@ -39,9 +39,9 @@ impl Credential {
     /// # Errors
     /// The reason why it is invalid, without the secret.
     pub fn new(principal: &str, secret: &str) -> Result<Credential, String> {
-        let one = Credential { principal: principal.to_owned(), secret: secret.to_owned() };
-        check(&one)?;
-        Ok(one)
+        let credential = Credential { principal: principal.to_owned(), secret: secret.to_owned() };
+        check(&credential)?;
+        Ok(credential)
     }
 
     pub fn principal(&self) -> &str {
@@ -79,17 +79,17 @@ pub fn parse_list(text: &str) -> Result<Vec<Credential>, String> {
 
 /// Parses one credential: `{"principal": …, "secret": …}`, or a line of both.
 pub fn parse_one(text: &str) -> Result<Credential, String> {
-    let one = if text.trim_start().starts_with('{') {
+    let credential = if text.trim_start().starts_with('{') {
         from_json::<Credential>(text, r#"{"principal": …, "secret": …}"#)?
     } else {
         let mut all = lines(text)?;
         match (all.pop(), all.is_empty()) {
-            (Some(one), true) => one,
+            (Some(credential), true) => credential,
             _ => return Err("expected one principal with its secret".into()),
         }
     };
-    check(&one)?;
-    Ok(one)
+    check(&credential)?;
+    Ok(credential)
 }
 
 fn from_json<T: serde::de::DeserializeOwned>(text: &str, expected: &str) -> Result<T, String> {
@@ -119,13 +119,15 @@ fn lines(text: &str) -> Result<Vec<Credential>, String> {
     .collect()
 }
 
-fn check(one: &Credential) -> Result<(), String> {
-    if one.principal.is_empty() || one.principal.contains(':') || one.principal.chars().any(char::is_control)
+fn check(credential: &Credential) -> Result<(), String> {
+    if credential.principal.is_empty()
+        || credential.principal.contains(':')
+        || credential.principal.chars().any(char::is_control)
     {
         return Err("a principal is empty, or has a colon or a control character in it".to_owned());
     }
-    if one.secret.is_empty() {
-        return Err(format!("the principal '{}' has no secret", one.principal.escape_debug()));
+    if credential.secret.is_empty() {
+        return Err(format!("the principal '{}' has no secret", credential.principal.escape_debug()));
     }
     Ok(())
 }
@@ -170,8 +172,10 @@ impl CredentialStore {
         getrandom::fill(&mut random).map_err(|_| SecretError::Random)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &random);
         let mut tags: HashMap<String, Vec<hmac::Tag>> = HashMap::new();
-        for one in all {
-            tags.entry(one.principal).or_default().push(hmac::sign(&key, one.secret.as_bytes()));
+        for credential in all {
+            tags.entry(credential.principal)
+                .or_default()
+                .push(hmac::sign(&key, credential.secret.as_bytes()));
         }
         let unknown = hmac::sign(&key, &random);
         Ok(CredentialStore { key, tags, unknown })

@@ -49,7 +49,7 @@ impl LoopbackHostCheck {
         address(name).is_some()
             || !name.contains('.')
             || name.to_ascii_lowercase().ends_with(".localhost")
-            || self.hostname.as_deref().is_some_and(|own| name.eq_ignore_ascii_case(own))
+            || self.hostname.as_deref().is_some_and(|hostname| name.eq_ignore_ascii_case(hostname))
     }
 }
 
@@ -105,7 +105,7 @@ fn is_own(page: &str, headers: &HeaderMap) -> bool {
     let Some(host) = page.split('/').nth(2) else { return false };
     [HOST.as_str(), "x-forwarded-host"]
         .into_iter()
-        .any(|name| text(headers, name).is_some_and(|own| own.eq_ignore_ascii_case(host)))
+        .any(|name| text(headers, name).is_some_and(|value| value.eq_ignore_ascii_case(host)))
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -124,7 +124,7 @@ mod tests {
     fn foreign_host_names_are_refused() {
         let local = LoopbackHostCheck { hostname: Some("M1.example.com".to_owned()) };
         let refused = |host| local.refuses(&headers(&[("host", host)])).is_some();
-        for own in [
+        for host in [
             "localhost:5050",
             "localhost",
             "a.LocalHost:1",
@@ -134,7 +134,7 @@ mod tests {
             "master:5050",
             "m1.example.com",
         ] {
-            assert!(!refused(own), "{own}");
+            assert!(!refused(host), "{host}");
         }
         for foreign in
             ["evil.example:5050", "localhost.evil.example", "127.0.0.1.evil.example", "evil.:1", "[.]"]
@@ -150,7 +150,9 @@ mod tests {
         let refused = |site, dest, page: &str| {
             let mut pairs =
                 vec![("host", "127.0.0.1:5050"), ("sec-fetch-site", site), ("sec-fetch-dest", dest)];
-            pairs.extend((!page.is_empty()).then_some(("referer", page)));
+            if !page.is_empty() {
+                pairs.push(("referer", page));
+            }
             LoopbackHostCheck { hostname: None }.refuses(&headers(&pairs)).is_some()
         };
         for page in

@@ -277,16 +277,24 @@ impl RequestGuard {
         same: impl Fn(&str) -> bool,
     ) -> Result<(), AccessError> {
         let headers = request.headers();
-        let closed = self.firewall.refuses(request.uri().path(), same);
-        let refused = closed.or_else(|| {
-            csrf::refuses(request.method(), headers).filter(|_| self.cors_grant(request).is_none())
-        });
-        let refused = refused.or_else(|| csrf::refuses_jsonp(request.uri(), headers));
-        let refused = refused.or_else(|| {
-            let local = self.local.as_ref().filter(|_| !needs_login);
-            local.and_then(|local| local.refuses(headers))
-        });
-        refused.map_or(Ok(()), |why| Err(AccessError::Forbidden(why)))
+        if let Some(why) = self.firewall.refuses(request.uri().path(), same) {
+            return Err(AccessError::Forbidden(why));
+        }
+        if let Some(why) = csrf::refuses(request.method(), headers)
+            && self.cors_grant(request).is_none()
+        {
+            return Err(AccessError::Forbidden(why));
+        }
+        if let Some(why) = csrf::refuses_jsonp(request.uri(), headers) {
+            return Err(AccessError::Forbidden(why));
+        }
+        if !needs_login
+            && let Some(local) = &self.local
+            && let Some(why) = local.refuses(headers)
+        {
+            return Err(AccessError::Forbidden(why));
+        }
+        Ok(())
     }
 }
 

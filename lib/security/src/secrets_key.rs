@@ -156,9 +156,11 @@ mod tests {
     #[test]
     fn digests_depend_on_key_directory_and_value() {
         let digest = |key, directory, hash| SecretsKeys::parse(key).unwrap().digest(directory, hash);
-        let one = digest(OLD, "/a", "1");
-        assert_eq!(one, digest(OLD, "/a", "1"));
-        assert!(![digest(NEW, "/a", "1"), digest(OLD, "/b", "1"), digest(OLD, "/a", "2")].contains(&one));
+        let original = digest(OLD, "/a", "1");
+        assert_eq!(original, digest(OLD, "/a", "1"));
+        assert!(
+            ![digest(NEW, "/a", "1"), digest(OLD, "/b", "1"), digest(OLD, "/a", "2")].contains(&original)
+        );
     }
 
     #[test]

@@ -194,7 +194,9 @@ impl Reader {
                 let role = role.strip_suffix("/%").unwrap_or(role);
                 role.contains('%') || role.split('/').any(str::is_empty)
             };
-            if let Some(role) = values.iter().find(is_impossible).filter(|_| row.kind == ObjectKind::Roles) {
+            if row.kind == ObjectKind::Roles
+                && let Some(role) = values.iter().find(is_impossible)
+            {
                 self.remark(&at, format!("no role can be named {role}; eng/% covers all below eng"));
             }
             if action == Action::MarkAgentGone {
@@ -261,13 +263,13 @@ impl Reader {
         let place = format!("{place}.values");
         match values {
             None | Some(Value::Null) => Some(Vec::new()),
-            Some(Value::String(one)) => {
-                self.remark(&place, format!("this is a single value; write it as a list, [{one:?}]"));
-                Some(vec![one.clone()])
+            Some(Value::String(text)) => {
+                self.remark(&place, format!("this is a single value; write it as a list, [{text:?}]"));
+                Some(vec![text.clone()])
             }
             Some(Value::Array(list)) => {
                 let texts: Option<Vec<String>> =
-                    list.iter().map(|one| one.as_str().map(str::to_owned)).collect();
+                    list.iter().map(|value| value.as_str().map(str::to_owned)).collect();
                 if texts.is_none() {
                     self.error(&place, "expected quoted strings");
                 }

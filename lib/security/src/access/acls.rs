@@ -60,7 +60,7 @@ impl Acls {
             return None;
         }
         let kind = action.row().kind;
-        let object = object.filter(|_| kind != ObjectKind::Whole);
+        let object = if kind == ObjectKind::Whole { None } else { object };
         match self.rules_for(principal, action).find(|(_, rule)| rule.objects.matches(object, kind)) {
             Some((index, rule)) => rule.forbids().then_some(Reason::Rule(index)),
             None => (!self.permissive).then_some(Reason::NotPermissive),
@@ -69,7 +69,7 @@ impl Acls {
 
     /// Whether a rule lists this principal by name.
     pub fn has_principal(&self, principal: &str) -> bool {
-        let is_listed = |rule: &Rule| matches!(&rule.principals, Entity::Some(all) if all.iter().any(|one| one == principal));
+        let is_listed = |rule: &Rule| matches!(&rule.principals, Entity::Some(all) if all.iter().any(|name| name == principal));
         self.rules.values().flatten().any(is_listed)
     }
 
@@ -116,8 +116,11 @@ impl Entity {
 
 /// Mesos: `eng/%` covers `eng/web` but not `eng`, and only in lists about roles.
 fn covers(value: &str, name: &str, kind: ObjectKind) -> bool {
-    match value.strip_suffix("/%").filter(|_| kind == ObjectKind::Roles) {
-        Some(parent) => name.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/')),
-        None => value == name,
+    if kind == ObjectKind::Roles
+        && let Some(parent) = value.strip_suffix("/%")
+    {
+        name.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/'))
+    } else {
+        value == name
     }
 }

@@ -84,7 +84,8 @@ impl Restrictions<'_> {
     }
 
     fn check_published_ports(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
-        let all: BTreeSet<_> = Publication::of_task(task.discovery.as_ref()).map(|(one, _)| one).collect();
+        let all: BTreeSet<_> =
+            Publication::of_task(task.discovery.as_ref()).map(|(publication, _)| publication).collect();
         if all.len() > MAX_PUBLISHED_PORTS {
             self.require(
                 Rule::BeyondQuota,
@@ -138,8 +139,10 @@ impl Restrictions<'_> {
         for task in tasks {
             // An executor outlives its tasks. Invalid resources are reported by the master's validation.
             let outer = executor.map_or(&task.resources, |executor| &executor.resources);
-            let (Ok(of_outer), Ok(requested)) = (memory(outer), memory(&task.resources)) else { continue };
-            if of_outer < MIN_MEMORY {
+            let (Ok(outer_memory), Ok(requested)) = (memory(outer), memory(&task.resources)) else {
+                continue;
+            };
+            if outer_memory < MIN_MEMORY {
                 let what = format_args!("the container requests less than {MIN_MEMORY} MB of memory");
                 self.require(Rule::BeyondQuota, what)?;
             }
@@ -248,7 +251,7 @@ impl Restrictions<'_> {
     fn with_own_networks(&self, what: String) -> String {
         match self.policy.networks.as_slice() {
             [] => what,
-            own => format!("{what} instead of the network {}", own.join(" or ")),
+            allowed => format!("{what} instead of the network {}", allowed.join(" or ")),
         }
     }
 

@@ -13,8 +13,8 @@ impl AccessRecord {
                                    reset-access";
 
     /// Whether this copy is newer than the master's grants, and restricts something.
-    pub fn is_ahead_of(&self, of_master: &AccessRecord) -> bool {
-        (of_master.version < self.version && self.version <= MAX_VERSION)
+    pub fn is_ahead_of(&self, master_record: &AccessRecord) -> bool {
+        (master_record.version < self.version && self.version <= MAX_VERSION)
             && (!self.is_open() || !self.policies.is_empty())
     }
 
@@ -25,8 +25,8 @@ impl AccessRecord {
 
     /// Whether this copy stays in force because the master's grants are older and open: its registry was lost. Opening
     /// a cluster on purpose raises the version.
-    pub fn overrides(&self, of_master: &AccessRecord) -> bool {
-        of_master.is_open() && self.is_ahead_of(of_master)
+    pub fn overrides(&self, master_record: &AccessRecord) -> bool {
+        master_record.is_open() && self.is_ahead_of(master_record)
     }
 }
 

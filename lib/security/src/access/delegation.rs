@@ -174,8 +174,8 @@ impl AccessRecord {
         };
         let own_rows: Vec<&Grant> = self.rows.iter().filter(is_own).collect();
         let outer = editable.iter().copied().filter(|path| !is_inner(path)).cloned();
-        let (own, as_guest): (Vec<Path>, Vec<Path>) =
+        let (as_member, as_guest): (Vec<Path>, Vec<Path>) =
             outer.partition(|path| own_rows.iter().any(|row| row.path.covers(path)));
-        if own.is_empty() { as_guest } else { own }
+        if as_member.is_empty() { as_guest } else { as_member }
     }
 }

@@ -206,7 +206,7 @@ impl Grants {
     pub fn includes(&self, who: &Who, subject: &Subject) -> bool {
         match (who, &subject.name) {
             (Who::Everyone, _) => true,
-            (Who::Name(one), Some(name)) => one == name,
+            (Who::Name(grantee), Some(name)) => grantee == name,
             (Who::Team(team), Some(name)) => {
                 subject.groups().contains(team) || self.teams.get(team).is_some_and(|all| all.contains(name))
             }

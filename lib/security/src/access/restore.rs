@@ -106,7 +106,10 @@ impl AccessRecord {
 
     /// Completes any change: notes the new grants and members, or ends the review.
     pub(super) fn update_review(&mut self, before: &AccessRecord) {
-        let Some(mut review) = self.review.take().filter(|_| self.tokens.needs_review()) else { return };
+        let Some(mut review) = self.review.take() else { return };
+        if !self.tokens.needs_review() {
+            return;
+        }
         let earlier: BTreeSet<_> = before.rows.iter().map(|row| (&row.who, &row.path, row.role)).collect();
         let granted = std::mem::take(&mut review.granted);
         for row in &self.rows {

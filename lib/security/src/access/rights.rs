@@ -15,8 +15,8 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
     /// The rights of a client.
     pub fn rights(&self, subject: Subject) -> Rights {
         let all = self.grants();
-        let own = all.rows.iter().filter(|row| all.includes(&row.who, &subject));
-        let rows = own.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
+        let subject_rows = all.rows.iter().filter(|row| all.includes(&row.who, &subject));
+        let rows = subject_rows.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
         let grants = Grants { version: all.version, rows, ..Grants::default() };
         Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
     }

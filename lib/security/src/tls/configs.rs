@@ -64,8 +64,8 @@ fn warn_if_untrusted(
     settings: &TlsSettings,
     chain: &[rustls::pki_types::CertificateDer<'_>],
 ) {
-    let Some((own, behind)) = chain.split_first() else { return };
-    let verified = verifier.verify_client_cert(own, behind, UnixTime::now());
+    let Some((leaf, behind)) = chain.split_first() else { return };
+    let verified = verifier.verify_client_cert(leaf, behind, UnixTime::now());
     // A master's certificate may be for servers only.
     let purpose = |error: &Error| {
         use CertificateError::{InvalidPurpose, InvalidPurposeContext};

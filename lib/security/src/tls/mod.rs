@@ -95,8 +95,8 @@ impl TlsSettings {
 
     /// Whether this process' certificate is valid for a host name or address.
     pub fn is_certified_for(&self, name: &str) -> bool {
-        let own = self.cert.as_deref().and_then(|path| pem::own(path).ok()?.into_iter().next());
-        own.is_some_and(|own| Certificate(own.into()).has_one(&[name.to_owned()]))
+        let leaf = self.cert.as_deref().and_then(|path| pem::own_chain(path).ok()?.into_iter().next());
+        leaf.is_some_and(|leaf| Certificate(leaf.into()).has_one(&[name.to_owned()]))
     }
 
     fn pair(&self) -> Option<(&Path, &Path)> {

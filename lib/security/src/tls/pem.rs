@@ -28,7 +28,7 @@ fn certificates(flag: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
 }
 
 /// Reads this process' certificate, with its intermediate certificates.
-pub(super) fn own(cert: &Path) -> Result<Vec<CertificateDer<'static>>, BadFile> {
+pub(super) fn own_chain(cert: &Path) -> Result<Vec<CertificateDer<'static>>, BadFile> {
     certificates(CERT, cert)
 }
 
@@ -38,7 +38,7 @@ pub(super) type Pair = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 /// Reads certificate and key.
 pub(super) fn pair(cert: &Path, key: &Path) -> Result<Pair, TlsError> {
     const KEY: &str = "ssl_key_file";
-    let chain = own(cert)?;
+    let chain = own_chain(cert)?;
     // Anyone who can read the key can impersonate this server.
     let pem = read_secret(KEY, key, PEM)?;
     let secret = PrivateKeyDer::from_pem_slice(&pem)
@@ -87,8 +87,8 @@ fn authority_files(settings: &TlsSettings) -> Result<Vec<(&'static str, PathBuf)
 
 /// All files that the settings name, including those in the CA directory.
 pub(super) fn files(settings: &TlsSettings) -> Vec<PathBuf> {
-    let own = [&settings.cert, &settings.key, &settings.ca_file].into_iter().flatten().cloned();
+    let named_files = [&settings.cert, &settings.key, &settings.ca_file].into_iter().flatten().cloned();
     let directory =
         settings.ca_dir.iter().flat_map(|_| authority_files(settings)).flatten().map(|(_, path)| path);
-    own.chain(directory).collect()
+    named_files.chain(directory).collect()
 }

@@ -65,7 +65,7 @@ fn span(seconds: u64) -> String {
 }
 
 fn read(path: &Path) -> Result<Option<Validity>, BadFile> {
-    Ok(pem::own(path)?.first().and_then(Validity::of))
+    Ok(pem::own_chain(path)?.first().and_then(Validity::of))
 }
 
 /// Expiry times of this process' certificates by file, in seconds since 1970.

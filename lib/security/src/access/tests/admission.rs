@@ -167,7 +167,7 @@ fn executors_are_checked_with_their_tasks() {
     let holder = container(&json!({"mesos": null}));
     let nested = container(&json!({"network_infos": [], "linux_info": {"ipc_mode": "SHARE_PARENT"}}));
     let mounting = container(&json!({"volumes": [{"mode": "RO", "container_path": "v", "host_path": "/"}]}));
-    for (of_executor, of_task, rules) in [
+    for (executor_fields, task_container, rules) in [
         (json!({"type": "DEFAULT", "container": holder}), &nested, &[][..]),
         (json!({"type": "DEFAULT"}), &nested, &[HostNetwork]),
         (json!({"type": "DEFAULT", "container": holder}), &Value::Null, &[NoImage, HostUsers]),
@@ -176,7 +176,7 @@ fn executors_are_checked_with_their_tasks() {
         (json!({"command": {}, "container": container(&json!({}))}), &Value::Null, &[]),
         (json!({"command": {}, "container": holder}), &nested, &[NoImage, HostUsers]),
     ] {
-        let task = json!({"executor": executor(of_executor), "container": of_task});
+        let task = json!({"executor": executor(executor_fields), "container": task_container});
         assert_eq!(needed_rules(&task), rules, "{task}");
     }
 }

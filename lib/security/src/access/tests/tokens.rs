@@ -46,7 +46,7 @@ fn untracked_tokens_are_revoked_by_name_and_time() {
 #[test]
 fn a_restore_adopts_revocations_but_no_tokens() {
     let mut record = AccessRecord::closed();
-    let [own, other, lost] = ["own", "other", "lost"].map(|id| create(&mut record, id, None).unwrap());
+    let [own_token, other, lost] = ["own", "other", "lost"].map(|id| create(&mut record, id, None).unwrap());
     let mut restored = record.clone();
     let later = create(&mut record, "later", None).unwrap();
     record.apply(&TokenChange::Revoke { id: "lost".to_owned() }.at(NOW)).unwrap();
@@ -56,7 +56,7 @@ fn a_restore_adopts_revocations_but_no_tokens() {
     restored.tokens.mark_restored(NOW);
     let new = create(&mut restored, "new", None).unwrap();
     assert!(restored.tokens.adopt_revocations(&record.tokens));
-    let all = [own, new, other, untracked("ben", None), lost, later, untracked("anna", None)];
+    let all = [own_token, new, other, untracked("ben", None), lost, later, untracked("anna", None)];
     let admitted = |record: &AccessRecord| all.each_ref().map(|claims| admits(record, claims));
     assert_eq!(admitted(&restored), [true, true, true, true, false, false, false]);
     restored.apply(&TokenChange::RevokeRestored { except: Some("own".to_owned()) }.at(NOW)).unwrap();

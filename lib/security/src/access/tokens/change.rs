@@ -100,8 +100,8 @@ impl Tokens {
         let adopted = |cutoff: &Cutoff| Cutoff { time: cutoff.time.min(restored / MICROS), version: 0 };
         if self.bytes() + json_size(&copy.cutoffs) <= MAX_BYTES {
             for (name, cutoff) in &copy.cutoffs {
-                let own = self.cutoffs.entry(name.clone()).or_insert_with(|| adopted(cutoff));
-                own.time = own.time.max(adopted(cutoff).time);
+                let current = self.cutoffs.entry(name.clone()).or_insert_with(|| adopted(cutoff));
+                current.time = current.time.max(adopted(cutoff).time);
             }
         }
         let retired = copy.key_retired.max(copy.key_retired_before_restore).min(restored / MICROS);

@@ -81,7 +81,7 @@ impl IssuedToken {
 
     /// The maker whose rights limit it.
     fn limiting_maker(&self) -> Option<&Maker> {
-        self.maker.as_ref().filter(|_| self.kind == IssuedKind::Ci)
+        if self.kind == IssuedKind::Ci { self.maker.as_ref() } else { None }
     }
 }
 
@@ -232,8 +232,9 @@ impl AccessRecord {
     ) -> Result<Principal, BadToken> {
         let serial = claims.get("serial").and_then(Value::as_u64);
         let id = claims.get("jti").and_then(Value::as_str);
-        let limits = match id.filter(|_| serial.is_some_and(|serial| self.tokens.has_seen(serial))) {
-            Some(id) => {
+        let is_tracked = serial.is_some_and(|serial| self.tokens.has_seen(serial));
+        let limits = match id {
+            Some(id) if is_tracked => {
                 let token = self.tokens.get(id).filter(|token| Some(token.serial) == serial);
                 let limits = self.limits_of(token.ok_or(BadToken::REVOKED)?, now);
                 if limits.as_ref().is_some_and(Vec::is_empty) {
@@ -241,7 +242,7 @@ impl AccessRecord {
                 }
                 limits
             }
-            None => self.untracked_limits(&principal, claims)?,
+            _ => self.untracked_limits(&principal, claims)?,
         };
         if limits.is_some() {
             let groups = principal.scope.map(|scope| scope.groups.clone()).unwrap_or_default();
@@ -269,10 +270,10 @@ impl AccessRecord {
 
     /// The roles to which a token is limited now; empty while it is suspended.
     pub fn limits_of(&self, token: &IssuedToken, now: u64) -> Option<Vec<(Role, Path)>> {
-        let own = vec![token.limit.clone()?];
+        let token_limits = vec![token.limit.clone()?];
         Some(match token.limiting_maker() {
-            Some(maker) => intersect(&own, &self.maker_roles(maker, now)),
-            None => own,
+            Some(maker) => intersect(&token_limits, &self.maker_roles(maker, now)),
+            None => token_limits,
         })
     }
 
@@ -294,8 +295,8 @@ impl AccessRecord {
 
     /// The roles that the grants give a subject, whatever the limits of its token.
     fn granted_roles(&self, subject: &Subject) -> Vec<(Role, Path)> {
-        let own = self.rows.iter().filter(|row| self.includes(&row.who, subject));
-        own.map(|row| (row.role, row.path.clone())).collect()
+        let subject_rows = self.rows.iter().filter(|row| self.includes(&row.who, subject));
+        subject_rows.map(|row| (row.role, row.path.clone())).collect()
     }
 }
 

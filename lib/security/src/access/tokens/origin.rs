@@ -77,9 +77,12 @@ pub enum Lapse {
 impl AccessRecord {
     /// A client as the maker of a token. `via` is the id in its JWT. None for servers and anonymous clients.
     pub fn maker(&self, subject: &Subject, via: Option<String>) -> Option<Maker> {
+        if subject.is_server() {
+            return None;
+        }
         let has_grant = |group: &&String| self.rows.iter().any(|row| row.who == Who::Team((*group).clone()));
         Some(Maker {
-            name: subject.name.clone().filter(|_| !subject.is_server())?,
+            name: subject.name.clone()?,
             groups: subject.groups().iter().filter(has_grant).cloned().collect(),
             via: via.filter(|id| self.tokens.get(id).is_some()),
             version: self.version,
