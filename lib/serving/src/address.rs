@@ -91,7 +91,9 @@ fn local_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
     for line in routes.lines().map(str::trim) {
         match line.strip_prefix("|-- ") {
             Some(text) => address = text.parse().ok(),
-            None if line == "/32 host LOCAL" => found.extend(address.filter(|own| !own.is_loopback())),
+            None if line == "/32 host LOCAL" => {
+                found.extend(address.filter(|address| !address.is_loopback()));
+            }
             None => {}
         }
     }

@@ -65,12 +65,11 @@ impl StaticFile {
 
     /// RFC 9110: matches any of the listed tags, whether weak or strong, or `*`.
     fn is_known_to(&self, request: &HeaderMap) -> bool {
-        let own = self.etag.as_bytes();
+        let etag = self.etag.as_bytes();
         let listed = request.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
-        listed
-            .flat_map(|value| value.split(','))
-            .map(str::trim)
-            .any(|tag| tag == "*" || tag.as_bytes() == own || Some(tag.as_bytes()) == own.strip_prefix(b"W/"))
+        listed.flat_map(|value| value.split(',')).map(str::trim).any(|tag| {
+            tag == "*" || tag.as_bytes() == etag || Some(tag.as_bytes()) == etag.strip_prefix(b"W/")
+        })
     }
 }
 
@@ -89,8 +88,8 @@ mod tests {
             let headers = HeaderMap::from_iter([(IF_NONE_MATCH, tag.parse().unwrap())]);
             file.clone().response(&headers).status().as_u16()
         };
-        let own = file.etag.to_str().unwrap();
-        for known in [own, "*", own.trim_start_matches("W/"), &format!("\"x\", {own}")] {
+        let etag = file.etag.to_str().unwrap();
+        for known in [etag, "*", etag.trim_start_matches("W/"), &format!("\"x\", {etag}")] {
             assert_eq!(status_with(known), 304, "{known}");
         }
         assert_eq!(status_with("\"x\""), 200);

@@ -175,7 +175,9 @@ impl AuditLog {
         if settings.max_size == 0 {
             return Ok(AuditLog { refusals, ..AuditLog::default() });
         }
-        if let Some(path) = settings.file.as_ref().filter(|_| settings.is_named) {
+        if settings.is_named
+            && let Some(path) = &settings.file
+        {
             storage::open(path).map_err(|source| AuditError { path: path.clone(), source })?;
         }
         let storage = Storage::new(settings.file.clone(), settings.max_size);
@@ -215,9 +217,12 @@ impl AuditLog {
             let mut response = handle(request).await;
             change_draft(|draft| {
                 draft.finish(response.status());
-                let Some(refusals) = self.refusals.as_ref().filter(|_| draft.is_change) else { return };
+                if !draft.is_change {
+                    return;
+                }
+                let Some(refusals) = &self.refusals else { return };
                 // A forged address gains little: refusals of all anonymous clients together are limited in the storage.
-                let address = claimed.filter(|_| !draft.entry.allowed).unwrap_or(peer);
+                let address = if draft.entry.allowed { peer } else { claimed.unwrap_or(peer) };
                 if !refusals.admit(
                     Client::new(draft.entry.who.as_deref(), address),
                     has_credentials,
@@ -383,9 +388,15 @@ pub fn set_caller(caller: &Caller) {
 pub fn admit_change(rights: impl FnOnce() -> Rights) -> Result<(), ErrorResponse> {
     let wait = DRAFT.try_with(|draft| {
         let draft = draft.borrow();
-        draft.log.storage.as_ref().filter(|_| draft.is_change)?.wait_for_change(draft.entry.who.as_ref()?)
+        if !draft.is_change {
+            return None;
+        }
+        draft.log.storage.as_ref()?.wait_for_change(draft.entry.who.as_ref()?)
     });
-    let Some(wait) = wait.ok().flatten().filter(|_| is_restricted(&rights())) else { return Ok(()) };
+    let Ok(Some(wait)) = wait else { return Ok(()) };
+    if !is_restricted(&rights()) {
+        return Ok(());
+    }
     let seconds = wait.as_secs() + 1;
     let message = format!(
         "Too many changes: one user may fill a tenth of the audit log (--audit_log_max_size) per day. Try again in \
@@ -428,7 +439,7 @@ fn set_session_event(action: &str, name: Option<&str>, is_allowed: bool) {
         draft.is_change = true;
         draft.entry.allowed = is_allowed;
         // A refused name is only a claim, and its entry counts against the limit of anonymous refusals.
-        draft.entry.who = name.filter(|_| is_allowed).map(str::to_owned);
+        draft.entry.who = if is_allowed { name.map(str::to_owned) } else { None };
         draft.entry.target = target_of(name);
         action.clone_into(&mut draft.entry.action);
     });

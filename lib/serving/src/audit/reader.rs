@@ -62,7 +62,7 @@ impl Reader {
 
     /// The part of an entry that the client may see, if any.
     pub(super) fn visible(&self, mut found: AuditMatch) -> Option<AuditMatch> {
-        let Some(own) = &self.paths else { return Some(found) };
+        let Some(visible_paths) = &self.paths else { return Some(found) };
         let entry = &mut found.entry;
         // A later team with the same name inherits nothing, not even the entry of the deletion.
         if entry.target.as_deref().is_some_and(|target| target.starts_with("delete team ")) {
@@ -71,7 +71,8 @@ impl Reader {
         let count = found.paths.len();
         found.paths.retain(|path| {
             let path = Path::of(path);
-            own.iter().any(|own| own.covers(&path)) && !self.is_of_deleted_team(&path, &entry.time)
+            visible_paths.iter().any(|visible| visible.covers(&path))
+                && !self.is_of_deleted_team(&path, &entry.time)
         });
         let team = Path::of(found.paths.first()?).top_level();
         if found.paths.len() < count {

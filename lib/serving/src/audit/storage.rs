@@ -234,7 +234,7 @@ impl Storage {
         let mut found = AuditResults { is_filtered: true, ..AuditResults::default() };
         let problem = self.scan(&mut |line| {
             let entry = serde_json::from_slice(line).ok();
-            match entry.and_then(|entry| filter.select(entry, &|one| reader.visible(one))) {
+            match entry.and_then(|entry| filter.select(entry, &|selected| reader.visible(selected))) {
                 Some(_) if found.entries.len() == filter.limit => found.has_more = true,
                 entry => found.entries.extend(entry),
             }

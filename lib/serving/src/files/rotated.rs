@@ -136,7 +136,9 @@ impl ResolvedPath {
                 chunk.offset = chunk.offset.max(range.start);
             }
             let next = chunk.offset + chunk.data.len() as u64;
-            if let Some(mut file) = file.filter(|_| range.contains(&next)) {
+            if range.contains(&next)
+                && let Some(mut file) = file
+            {
                 let wanted = (length - chunk.data.len() as u64).min(range.end - next);
                 file.seek(SeekFrom::Start(next - range.start))
                     .and_then(|_| file.take(wanted).read_to_end(&mut chunk.data))

@@ -279,8 +279,8 @@ pub(super) async fn serve_connection<S, H, F, B>(
         let guard = connection.begin_request();
         let (request, unread) = track(request);
         let answer = |response: Response<B>| response.map(|body| ResponseBody { body, _request: guard });
-        let (answered, own) = (handler(request, connection.clone()), connection.clone());
-        answered.then(|response| after(unread, own, Ok::<_, Infallible>(answer(response))))
+        let (answered, connection_handle) = (handler(request, connection.clone()), connection.clone());
+        answered.then(|response| after(unread, connection_handle, Ok::<_, Infallible>(answer(response))))
     });
     let stream = ClientSocket { stream, connection: open.handle.clone() };
     let serving =

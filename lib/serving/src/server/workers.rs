@@ -28,16 +28,16 @@ struct Worker {
 /// The processor of a worker, and all processors that the process may use.
 #[derive(Clone, Copy)]
 struct Affinity {
-    own: CpuSet,
+    pinned: CpuSet,
     allowed: CpuSet,
 }
 
 impl Affinity {
     fn for_each_processor(allowed: &CpuSet) -> impl Iterator<Item = Affinity> {
         (0..CpuSet::MAX_CPU).filter(|processor| allowed.is_set(*processor)).map(|processor| {
-            let mut own = CpuSet::new();
-            own.set(processor);
-            Affinity { own, allowed: *allowed }
+            let mut pinned = CpuSet::new();
+            pinned.set(processor);
+            Affinity { pinned, allowed: *allowed }
         })
     }
 }
@@ -95,7 +95,7 @@ impl Worker {
         let (handle, (end, ended)) = (runtime.handle().clone(), oneshot::channel::<()>());
         thread::Builder::new().name(name).spawn(move || {
             if let Some(affinity) = affinity {
-                run_on(&affinity.own);
+                run_on(&affinity.pinned);
             }
             // The thread exits when the sender is dropped.
             let _ = runtime.block_on(ended);
@@ -170,9 +170,12 @@ mod tests {
         let workers = Workers::start(allowed.count() as usize).unwrap();
         let mut pinned = Vec::new();
         for Worker { runtime, .. } in workers.0.iter() {
-            let own = runtime.spawn(async { own_processors() }).await.unwrap();
-            assert!(own.count() == 1 && !pinned.contains(&own), "{own:?} after {pinned:?}");
-            pinned.push(own);
+            let processors = runtime.spawn(async { own_processors() }).await.unwrap();
+            assert!(
+                processors.count() == 1 && !pinned.contains(&processors),
+                "{processors:?} after {pinned:?}"
+            );
+            pinned.push(processors);
             let blocking = runtime.spawn(async { background::spawn_blocking(own_processors).await });
             assert_eq!(blocking.await.unwrap().unwrap(), allowed);
         }
