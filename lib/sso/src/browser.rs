@@ -78,8 +78,8 @@ impl BrowserSignIn<'_> {
     fn redirect_uri(&self) -> String {
         let header = |name: &str| Some(self.headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
         // HTTP/2 has the host in the address.
-        let own = header(HOST.as_str()).or(self.uri.authority().map(|host| host.as_str()));
-        let host = header("x-forwarded-host").or(own).unwrap_or_default();
+        let direct_host = header(HOST.as_str()).or(self.uri.authority().map(|host| host.as_str()));
+        let host = header("x-forwarded-host").or(direct_host).unwrap_or_default();
         let is_encrypted = self.is_encrypted || header("x-forwarded-proto") == Some("https");
         format!("http{}://{host}{SIGN_IN_PATH}", if is_encrypted { "s" } else { "" })
     }

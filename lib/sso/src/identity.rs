@@ -80,7 +80,7 @@ fn is_google(issuer: &str) -> bool {
 /// The values of a claim that is a string or a list of strings.
 pub(crate) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
-        Some(Value::String(one)) => vec![one.clone()],
+        Some(Value::String(text)) => vec![text.clone()],
         Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
         _ => Vec::new(),
     }
@@ -168,11 +168,14 @@ impl Admission {
         self.0
             .iter()
             .filter_map(|entry| entry.strip_prefix("group:"))
-            .any(|one| one.trim().trim_start_matches('/') == group)
+            .any(|listed| listed.trim().trim_start_matches('/') == group)
     }
 
     fn has_domain(&self, domain: &str) -> bool {
-        self.0.iter().filter_map(|entry| entry.strip_prefix('@')).any(|one| one.eq_ignore_ascii_case(domain))
+        self.0
+            .iter()
+            .filter_map(|entry| entry.strip_prefix('@'))
+            .any(|listed| listed.eq_ignore_ascii_case(domain))
     }
 
     pub(crate) fn admits(&self, person: &Person) -> bool {
@@ -182,9 +185,12 @@ impl Admission {
                 .as_ref()
                 .is_none_or(|domain| !domain.is_empty() && self.has_domain(domain));
         let mut names = self.0.iter().filter(|entry| !entry.starts_with("group:") && !entry.starts_with('@'));
-        let is_named = names.any(|entry| match entry.contains('@') {
-            true => entry.eq_ignore_ascii_case(&person.name),
-            false => entry == "*" || *entry == person.name,
+        let is_named = names.any(|entry| {
+            if entry.contains('@') {
+                entry.eq_ignore_ascii_case(&person.name)
+            } else {
+                entry == "*" || *entry == person.name
+            }
         });
         is_in_domain || is_named || person.groups.iter().any(|group| self.has_group(group))
     }

@@ -73,7 +73,7 @@ impl Description {
     /// Whether the provider names this method of client authentication. OpenID Connect Discovery: the default is Basic.
     fn accepts(&self, method: &str) -> bool {
         let methods = self.token_endpoint_auth_methods_supported.as_ref();
-        methods.map_or(method == "client_secret_basic", |all| all.iter().any(|one| one == method))
+        methods.map_or(method == "client_secret_basic", |all| all.iter().any(|supported| supported == method))
     }
 }
 
@@ -134,7 +134,7 @@ impl Provider {
 
     fn scope(&self, description: &Description) -> String {
         let usual = USUAL_SCOPES.into_iter().filter(|scope| match &description.scopes_supported {
-            Some(supported) => supported.iter().any(|one| one == scope),
+            Some(supported) => supported.iter().any(|name| name == scope),
             None => *scope != "groups",
         });
         let scopes: Vec<&str> = match &self.settings.scopes {
