@@ -29,9 +29,13 @@ impl MessageWriter<'_> {
     /// Appends a message with the fields that `fields` writes.
     pub fn write(media: ContentType, out: &mut Vec<u8>, fields: impl FnOnce(&mut MessageWriter<'_>)) {
         let is_json = media == ContentType::Json;
-        out.extend(is_json.then_some(b'{'));
+        if is_json {
+            out.push(b'{');
+        }
         fields(&mut MessageWriter { media, out, is_empty: true });
-        out.extend(is_json.then_some(b'}'));
+        if is_json {
+            out.push(b'}');
+        }
     }
 
     fn is_json(&self) -> bool {

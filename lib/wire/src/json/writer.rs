@@ -37,7 +37,9 @@ pub fn list<T>(
 pub fn map<T: Value>(map: &BTreeMap<String, T>, out: &mut Vec<u8>) {
     out.push(b'{');
     for (index, (key, value)) in map.iter().enumerate() {
-        out.extend((index > 0).then_some(b','));
+        if index > 0 {
+            out.push(b',');
+        }
         string(key, out);
         out.push(b':');
         value.write(out);
