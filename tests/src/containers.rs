@@ -171,10 +171,10 @@ impl World {
             Stage::Preparing | Stage::Running => None,
         };
         let starts = matches!((before, &container.stage), (Stage::Preparing, Stage::Running));
-        let ends = end.filter(|_| matches!(before, Stage::Preparing | Stage::Running));
-        match ends {
-            Some(end) if is_task => self.launches.end(self.now, id, end, true),
-            Some(_) if is_custom => self.end_executor(index, id),
+        let was_live = matches!(before, Stage::Preparing | Stage::Running);
+        match end {
+            Some(end) if was_live && is_task => self.launches.end(self.now, id, end, true),
+            Some(_) if was_live && is_custom => self.end_executor(index, id),
             None if starts && is_task => self.start_task(index, id),
             None if starts && is_custom => self.start_executor(index, id),
             _ => {}

@@ -44,7 +44,7 @@ pub struct Detectors {
 impl Detectors {
     /// Detectors for this many agents and schedulers.
     pub fn new(agents: usize, schedulers: usize) -> Detectors {
-        let one = |index: usize| Detector {
+        let detector = |index: usize| Detector {
             uses_masters: index % 3 == 2,
             server: index % SERVERS,
             leader: None,
@@ -52,8 +52,8 @@ impl Detectors {
             master_side: 0,
         };
         Detectors {
-            agents: (0..agents).map(one).collect(),
-            schedulers: (0..schedulers).map(one).collect(),
+            agents: (0..agents).map(detector).collect(),
+            schedulers: (0..schedulers).map(detector).collect(),
             masters: [0; MASTERS],
         }
     }

@@ -96,9 +96,9 @@ pub fn message_text(message: &Body) -> String {
             format!("RunTask {} of {} {uses}", task.task_id.value, id_of(m.framework.as_ref()))
         }
         Body::RunTasks(m) => {
-            let one =
+            let task_text =
                 |task: &v1::TaskInfo| format!("{} {}", task.task_id.value, resources_text(&task.resources));
-            let tasks = m.tasks.iter().map(one).collect::<Vec<_>>().join(" + ");
+            let tasks = m.tasks.iter().map(task_text).collect::<Vec<_>>().join(" + ");
             let kind = if m.group { "group " } else { "" };
             let executor = m.executor.as_ref().expect("an executor");
             let id = &executor.executor_id.value;
@@ -199,7 +199,7 @@ pub fn event_text(event: &SchedulerEvent) -> String {
     match event {
         SchedulerEvent::Subscribed { framework } => format!("SUBSCRIBED {framework}"),
         SchedulerEvent::Offers(offers) => {
-            let one = |o: &OfferOut| {
+            let offer_text = |o: &OfferOut| {
                 let offer = &o.offer;
                 let ids: Vec<_> = o.executors.iter().map(|id| id.as_str()).collect();
                 let executors =
@@ -209,7 +209,7 @@ pub fn event_text(event: &SchedulerEvent) -> String {
                     executors + if o.unavailability.is_some() { " with unavailability" } else { "" };
                 format!("{} of {} for {}{executors}: {resources}", offer.id, offer.agent, offer.role)
             };
-            format!("OFFERS {}", offers.iter().map(one).collect::<Vec<_>>().join(" | "))
+            format!("OFFERS {}", offers.iter().map(offer_text).collect::<Vec<_>>().join(" | "))
         }
         SchedulerEvent::Rescind(offer) => format!("RESCIND {offer}"),
         SchedulerEvent::InverseOffers(offers) => {

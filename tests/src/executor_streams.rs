@@ -42,10 +42,11 @@ impl World {
 
     /// Breaks the event stream of an executor. Each end notices that by itself.
     pub(crate) fn break_executor_stream(&mut self, index: usize, id: &ContainerId) {
-        let (is_chaotic, number) = (self.chaotic, self.agents[index].process);
-        let Some(process) = self.agents[index].host.processes.get_mut(id).filter(|_| is_chaotic) else {
+        if !self.chaotic {
             return;
-        };
+        }
+        let number = self.agents[index].process;
+        let Some(process) = self.agents[index].host.processes.get_mut(id) else { return };
         if let Some(connection) = process.connection.take() {
             self.faults.add(Fault::ExecutorStreamBroken);
             let lost = Box::new(Event::ExecutorDisconnected { connection });
@@ -72,8 +73,11 @@ impl World {
     fn call_agent(&mut self, index: usize, id: &ContainerId, event: Event) {
         let arrival = self.now + executor_delay(self);
         let node = &mut self.agents[index];
-        let (is_up, number) = (node.state.is_some(), node.process);
-        let Some(process) = node.host.processes.get_mut(id).filter(|_| is_up) else { return };
+        if node.state.is_none() {
+            return;
+        }
+        let number = node.process;
+        let Some(process) = node.host.processes.get_mut(id) else { return };
         process.last_call = process.last_call.max(arrival);
         let when = process.last_call;
         self.at(when, SimEvent::ExecutorCall(index, number, id.clone(), Box::new(event)));
@@ -87,7 +91,10 @@ impl World {
         event: Event,
     ) {
         let node = &self.agents[index];
-        let Some(state) = node.state.as_ref().filter(|_| node.process == process) else { return };
+        if node.process != process {
+            return;
+        }
+        let Some(state) = &node.state else { return };
         let is_accepted = match &event {
             Event::ExecutorSubscribed { framework, executor, .. } => {
                 state.check_executor_call(framework, executor, Some(id), true).is_ok()

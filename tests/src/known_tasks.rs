@@ -160,8 +160,10 @@ impl World {
     pub(crate) fn release_task_id(&mut self, instance: u64, call: &Call) {
         let SchedulerAction::Acknowledge { task, .. } = &call.action else { return };
         let is_lasting = self.masters.contains_key(&instance) && !self.is_superseded(instance);
-        let known = self.schedulers[call.scheduler].tasks.get_mut(task).filter(|_| is_lasting);
-        if let Some(known) = known.filter(|known| matches!(known.end, TaskEnd::Final(_))) {
+        if is_lasting
+            && let Some(known) = self.schedulers[call.scheduler].tasks.get_mut(task)
+            && matches!(known.end, TaskEnd::Final(_))
+        {
             known.is_id_free = true;
         }
     }

@@ -110,7 +110,9 @@ impl Launches {
                 for launch in message.tasks.iter().zip(launches) {
                     self.add(now, framework, launch, group.clone());
                 }
-                if let Some(executor) = executor_of(message).filter(|_| message.new_executor) {
+                if message.new_executor
+                    && let Some(executor) = executor_of(message)
+                {
                     self.shut_down.remove(&executor);
                 }
             }

@@ -53,7 +53,8 @@ impl World {
     /// Mutation: the master treats a task on another host as one of the agent that is down.
     fn lose_and_kill(&mut self, host: usize, launch: &ContainerId, down: &AgentId) -> Option<()> {
         let run = self.agents[host].host.containers[launch].run.clone();
-        let owner = self.schedulers.iter().position(|one| one.id.as_ref() == Some(&run.framework))?;
+        let owner =
+            self.schedulers.iter().position(|scheduler| scheduler.id.as_ref() == Some(&run.framework))?;
         let instance = self.leading()?;
         let stream = StreamId(self.schedulers[owner].connection?);
         let link = LinkId(self.agents[host].connection?);

@@ -68,7 +68,7 @@ pub fn random_action(
 
 /// Whether the registry has that the tasks of an agent are killed.
 pub fn is_draining(registry: &RegistryState, agent: &AgentId) -> bool {
-    let drain = registry.maintenance.deactivated.get(agent).and_then(|one| one.drain);
+    let drain = registry.maintenance.deactivated.get(agent).and_then(|deactivation| deactivation.drain);
     drain.is_some_and(|drain| drain.phase != DrainPhase::Moving)
 }
 
@@ -82,8 +82,12 @@ impl World {
 
     /// Sometimes makes a call about an agent that the leader has, or had before it was lost.
     pub(crate) fn change_maintenance(&mut self) {
-        let (is_due, at) = (self.percent(CALLS), self.pick(self.agents.len()));
-        let Some(state) = self.leader().filter(|_| is_due).map(|master| &master.state) else { return };
+        let is_due = self.percent(CALLS);
+        let at = self.pick(self.agents.len());
+        if !is_due {
+            return;
+        }
+        let Some(state) = self.leader().map(|master| &master.state) else { return };
         let registered =
             state.agents.iter().map(|(id, row)| (id, machine(&row.facts.info.hostname, &row.facts.address)));
         let lost =
@@ -123,9 +127,9 @@ impl World {
             };
             self.call(index, action, Vec::new());
         } else if self.percent(50) {
-            let own =
+            let agent_tasks =
                 self.reconcilable_tasks(index).into_iter().filter(|(_, agent)| *agent == offer.agent.id);
-            for (task, agent) in own {
+            for (task, agent) in agent_tasks {
                 self.call(index, SchedulerAction::Kill { task, agent: Some(agent), grace: None }, Vec::new());
             }
         }
@@ -230,10 +234,10 @@ impl Scenario {
 pub fn change_text(change: &MaintenanceChange) -> String {
     match change {
         MaintenanceChange::Schedule(schedule) => {
-            let one = |machine: &master::logic::Machine| {
+            let machine_text = |machine: &master::logic::Machine| {
                 format!(" {}{}", machine.id.hostname(), if machine.is_down { " (down)" } else { "" })
             };
-            format!("schedule{}", schedule.machines().map(one).collect::<String>())
+            format!("schedule{}", schedule.machines().map(machine_text).collect::<String>())
         }
         MaintenanceChange::Agent(agent, None) => format!("reactivate {agent}"),
         MaintenanceChange::Agent(agent, Some(deactivation)) => {

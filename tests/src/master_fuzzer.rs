@@ -351,8 +351,9 @@ impl MasterFuzzer {
                 self.calls += 1;
                 let (framework, token) = (self.framework(), self.small_number());
                 let stream_token = self.chance(95).then(|| {
-                    let own = self.state.frameworks.get(&framework).and_then(|row| row.stream_token.clone());
-                    own.map_or_else(|| format!("token-{token}"), |token| token.to_string())
+                    let current_token =
+                        self.state.frameworks.get(&framework).and_then(|row| row.stream_token.clone());
+                    current_token.map_or_else(|| format!("token-{token}"), |token| token.to_string())
                 });
                 Event::Scheduler {
                     call: CallId(self.calls),
@@ -420,8 +421,8 @@ impl MasterFuzzer {
                 SchedulerAction::Message { agent, executor, data: vec![1] }
             }
             78 => {
-                let own = self.chance(50).then(|| self.executor());
-                let executor = own.unwrap_or_else(|| self.task().as_str().into());
+                let custom_executor = self.chance(50).then(|| self.executor());
+                let executor = custom_executor.unwrap_or_else(|| self.task().as_str().into());
                 SchedulerAction::Shutdown { agent: self.agent(), executor }
             }
             79 => {
@@ -437,9 +438,9 @@ impl MasterFuzzer {
             }
             _ => {
                 let count = self.random.below(4);
-                let one =
+                let random_task =
                     |fuzzer: &mut MasterFuzzer| (fuzzer.task(), fuzzer.chance(50).then(|| fuzzer.agent()));
-                SchedulerAction::Reconcile { tasks: (0..count).map(|_| one(self)).collect() }
+                SchedulerAction::Reconcile { tasks: (0..count).map(|_| random_task(self)).collect() }
             }
         }
     }

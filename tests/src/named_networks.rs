@@ -76,15 +76,17 @@ impl HostNetworks {
 
     /// Whether the agent has an address in a block.
     fn is_in_block(&self, network: &str, address: &str) -> bool {
-        self.assignment(network).is_some_and(|assignment| addresses_in(assignment).any(|own| own == address))
+        self.assignment(network)
+            .is_some_and(|assignment| addresses_in(assignment).any(|assigned| assigned == address))
     }
 
     /// Whether the agent has an address, and hasn't given it back since.
     fn owns(&self, network: &str, address: &str) -> bool {
         let mut needs = self.needs.iter().flat_map(|needs| &needs.networks);
         let Some(need) = needs.find(|need| need.network == network) else { return false };
-        let is_chosen = |assignment: &NetworkAssignment| assignment.chosen.iter().any(|own| own == address);
-        let is_needed = need.chosen.iter().any(|own| own == address);
+        let is_chosen =
+            |assignment: &NetworkAssignment| assignment.chosen.iter().any(|chosen| chosen == address);
+        let is_needed = need.chosen.iter().any(|chosen| chosen == address);
         self.is_in_block(network, address) || is_needed && self.assignment(network).is_some_and(is_chosen)
     }
 
@@ -105,8 +107,9 @@ impl HostNetworks {
         host: &'a Host,
         agent: &'a AgentId,
     ) -> impl Iterator<Item = (&'a ContainerId, &'a NetworkRequest)> {
-        let is_own =
-            move |id: &ContainerId| host.containers.get(id).is_some_and(|own| own.run.agent == *agent);
+        let is_own = move |id: &ContainerId| {
+            host.containers.get(id).is_some_and(|container| container.run.agent == *agent)
+        };
         self.requests.iter().filter(move |(id, _)| is_own(id))
     }
 
@@ -119,7 +122,7 @@ impl HostNetworks {
             let free = |address: &String| self.owns(&network, address) && !self.is_used(&network, address);
             let address = match chosen {
                 Some(chosen) => Some(chosen).filter(free),
-                None => self.assignment(&network).and_then(|own| addresses_in(own).find(free)),
+                None => self.assignment(&network).and_then(|assignment| addresses_in(assignment).find(free)),
             };
             if let Some(address) = address {
                 let used = ContainerAddress { agent: agent.clone(), network, address };
@@ -165,9 +168,11 @@ impl HostNetworks {
     /// The address of a running container that its agent hasn't any more.
     fn lost_address(&self, agent: &AgentId) -> Option<ContainerAddress> {
         // Before the first answer the agent doesn't know its addresses.
-        let is_known = self.is_answered && self.needs.is_some();
-        let mut own = self.addresses.values().filter(|used| is_known && used.agent == *agent);
-        own.find(|used| !self.owns(&used.network, &used.address)).cloned()
+        if !self.is_answered || self.needs.is_none() {
+            return None;
+        }
+        let mut agent_addresses = self.addresses.values().filter(|used| used.agent == *agent);
+        agent_addresses.find(|used| !self.owns(&used.network, &used.address)).cloned()
     }
 
     /// Whether the master has refused an address, or another container on the host has it.

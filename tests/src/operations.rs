@@ -136,29 +136,31 @@ impl World {
 
     /// An operation on one of these resources. Most are valid.
     fn random_operation(&mut self, have: &Resources, role: &Role, is_operator: bool) -> Option<Operation> {
-        let one =
+        let resource =
             self.one_of(have.iter().filter(|it| ["cpus", "disk"].contains(&&*it.name)).cloned().collect())?;
-        let unit = if &*one.name == "cpus" { 100 } else { 10_000 };
-        let part = sized(&one, unit * i64::try_from(self.random.below(3) + 1).expect("small"));
+        let unit = if &*resource.name == "cpus" { 100 } else { 10_000 };
+        let part = sized(&resource, unit * i64::try_from(self.random.below(3) + 1).expect("small"));
         let only = |resource: &Resource| Resources::from_iter([resource.clone()]);
-        let (is_volume, is_reserved) = (one.volume_id().is_some(), !one.kind.reservations.is_empty());
+        let (is_volume, is_reserved) =
+            (resource.volume_id().is_some(), !resource.kind.reservations.is_empty());
         Some(match self.random.below(6) {
-            0 if is_volume => build::grow(&one, Milli::from_millis(5000)),
-            1 if is_volume => build::shrink(&one, Milli::from_millis(5000)),
+            0 if is_volume => build::grow(&resource, Milli::from_millis(5000)),
+            1 if is_volume => build::shrink(&resource, Milli::from_millis(5000)),
             2 if is_volume && is_operator => {
-                let moved = build::reserved(&only(&one.clone().without_last_reservation()), role, None, &[]);
+                let moved =
+                    build::reserved(&only(&resource.clone().without_last_reservation()), role, None, &[]);
                 let mut operation = build::reserve(&moved);
-                operation.reserve.as_mut()?.source = vec![one.to_wire()];
+                operation.reserve.as_mut()?.source = vec![resource.to_wire()];
                 operation
             }
-            3 if is_volume => build::destroy(&one),
+            3 if is_volume => build::destroy(&resource),
             _ if is_volume => return None,
-            0..4 if is_reserved && &*one.name == "disk" => {
+            0..4 if is_reserved && &*resource.name == "disk" => {
                 let volume = build::volume(&part, VOLUME_IDS[self.pick(VOLUME_IDS.len())], "data", None);
                 build::create(&if self.percent(25) { build::shared(volume) } else { volume })
             }
-            _ if is_reserved && (one.reserved_for() == *role || self.percent(50)) => {
-                build::unreserve(&only(&one))
+            _ if is_reserved && (resource.reserved_for() == *role || self.percent(50)) => {
+                build::unreserve(&only(&resource))
             }
             _ => build::reserve(&build::reserved(&only(&part), role, None, &[])),
         })

@@ -92,8 +92,9 @@ impl RegistryChecker {
         match event {
             SchedulerEvent::Offers(offers) => {
                 let maintenance = &self.contents.maintenance;
-                let is_down =
-                    |o: &OfferOut| maintenance.schedule.machine_of(&o.agent).is_some_and(|one| one.is_down);
+                let is_down = |o: &OfferOut| {
+                    maintenance.schedule.machine_of(&o.agent).is_some_and(|machine| machine.is_down)
+                };
                 if let Some(of) =
                     offers.iter().find(|o| maintenance.deactivated.contains_key(&o.offer.agent) || is_down(o))
                 {

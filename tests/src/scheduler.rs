@@ -397,8 +397,8 @@ impl World {
 fn describe(event: &SchedulerEvent) -> String {
     match event {
         SchedulerEvent::Offers(offers) => {
-            let one = |o: &OfferOut| format!("{} {} {}", o.offer.id, o.offer.agent, o.offer.resources);
-            format!("OFFERS {}", offers.iter().map(one).collect::<Vec<_>>().join(", "))
+            let offer_text = |o: &OfferOut| format!("{} {} {}", o.offer.id, o.offer.agent, o.offer.resources);
+            format!("OFFERS {}", offers.iter().map(offer_text).collect::<Vec<_>>().join(", "))
         }
         SchedulerEvent::Update(s, _) => {
             format!("UPDATE {} {:?} {:?} {:?}", s.task_id.value, s.state(), s.reason(), s.message)

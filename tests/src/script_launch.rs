@@ -50,14 +50,14 @@ fn operation(text: &str, head: &[&str], scenario: &Scenario) -> Operation {
 /// An operation on a reservation or a volume. Volumes are resized by 5 MB.
 fn conversion(kind: Type, words: &[&str]) -> Operation {
     let all = reserved(words.get(1).copied().unwrap_or_default(), words);
-    let one = || all.iter().next().expect("a resource");
+    let resource = || all.iter().next().expect("a resource");
     match kind {
         Type::Reserve => build::reserve(&all),
         Type::Unreserve => build::unreserve(&all),
-        Type::Create => build::create(one()),
-        Type::Destroy => build::destroy(one()),
-        Type::GrowVolume => build::grow(one(), Milli::from_millis(5000)),
-        Type::ShrinkVolume => build::shrink(one(), Milli::from_millis(5000)),
+        Type::Create => build::create(resource()),
+        Type::Destroy => build::destroy(resource()),
+        Type::GrowVolume => build::grow(resource(), Milli::from_millis(5000)),
+        Type::ShrinkVolume => build::shrink(resource(), Milli::from_millis(5000)),
         _ => Operation { r#type: Some(kind.into()), ..Default::default() },
     }
 }
@@ -85,7 +85,7 @@ fn task(words: &[&str], head: &[&str], scenario: &Scenario) -> v1::TaskInfo {
         task_id: v1::TaskId { value: words[0].to_owned() },
         agent_id: (&scenario.agent_id(agent)).into(),
         resources: uses.into_iter().chain(more).flatten().collect(),
-        command: Some(command).filter(|_| executor.is_none()),
+        command: executor.is_none().then_some(command),
         executor,
         container: option(words, "network").map(container),
         discovery: discovery(words),

@@ -98,7 +98,7 @@ fn number(name: &str) -> Option<u64> {
 /// The seeds of a small simulation: the one in `SIM_SEED`, or else `SIM_SEEDS` of them from `SIM_FIRST` on.
 pub(crate) fn selected(default_count: u64) -> std::ops::Range<u64> {
     let (first, count) = (number("SIM_FIRST").unwrap_or(0), number("SIM_SEEDS").unwrap_or(default_count));
-    number("SIM_SEED").map_or(first..first + count, |one| one..one + 1)
+    number("SIM_SEED").map_or(first..first + count, |seed| seed..seed + 1)
 }
 
 /// Runs one seed. If it fails, runs it again with tracing, and returns the end of the trace as the error.

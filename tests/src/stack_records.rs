@@ -119,7 +119,9 @@ impl Cluster {
             StackChange::Delete(_) => *facts = Facts::default(),
             _ => {}
         }
-        self.unanswered.extend((!is_immediate).then(|| facts.clone()));
+        if !is_immediate {
+            self.unanswered.push_back(facts.clone());
+        }
     }
 
     fn facts(&self) -> Facts {

@@ -88,7 +88,7 @@ fn expected_instances(state: &State) -> BTreeSet<String> {
         let is_draining = row.latest_state == TaskState::Killing || row.kill.is_some();
         let has_started = row.statuses.iter().any(|status| status.state() == v1::TaskState::TaskRunning);
         let is_live = matches!(row.latest_state, TaskState::Running | TaskState::Killing) && has_started;
-        if let Some(agent) = state.agents.get(&row.agent).filter(|_| is_live) {
+        if is_live && let Some(agent) = state.agents.get(&row.agent) {
             expected.extend(instances_of(state, row, &agent.facts.address, is_draining));
         }
     }

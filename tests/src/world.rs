@@ -243,12 +243,12 @@ impl World {
 
     /// Handles the next event, unless it is later than `until`. Returns whether it did.
     pub fn step(&mut self, until: Instant) -> Result<bool, String> {
-        let own = self.queue.first_key_value().map(|((when, _), _)| *when);
+        let queued = self.queue.first_key_value().map(|((when, _), _)| *when);
         let elected = self.next_election_event();
-        let Some(when) = own.into_iter().chain(elected).min().filter(|when| *when <= until) else {
+        let Some(when) = queued.into_iter().chain(elected).min().filter(|when| *when <= until) else {
             return Ok(false);
         };
-        if own == Some(when) {
+        if queued == Some(when) {
             let event = self.queue.pop_first().map(|(_, event)| event);
             self.at_once = if when == self.now { self.at_once + 1 } else { 0 };
             self.now = when;

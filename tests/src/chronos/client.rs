@@ -71,7 +71,12 @@ impl Simulation {
     }
 
     fn random_job(&mut self, number: usize) -> Value {
-        let parents: Vec<JobName> = (1..number).map(name).filter(|_| self.percent(33)).collect();
+        let mut parents: Vec<JobName> = Vec::new();
+        for earlier in 1..number {
+            if self.percent(33) {
+                parents.push(name(earlier));
+            }
+        }
         let parents: Vec<&str> =
             parents.iter().filter(|name| self.store.jobs.contains_key(*name)).map(JobName::as_str).collect();
         let mut job = json!({
@@ -108,8 +113,8 @@ impl Simulation {
     /// Checks that an accepted request to run a job is on disk.
     pub(super) fn on_response(&mut self, request: u64, is_accepted: bool) {
         self.log(|| format!("response to {request}: {is_accepted}"));
-        let Some((job, known)) = self.client.runs.remove(&request).filter(|_| is_accepted) else { return };
-        if self.store.jobs.contains_key(&job) && self.checks.requests(&job) <= known {
+        let Some((job, known)) = self.client.runs.remove(&request) else { return };
+        if is_accepted && self.store.jobs.contains_key(&job) && self.checks.requests(&job) <= known {
             self.fail(format!("request {request} was accepted, but isn't on disk"));
         }
     }

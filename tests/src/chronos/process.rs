@@ -252,7 +252,8 @@ impl Simulation {
             let Some(process) = self.processes.get_mut(&id) else { return };
             // Without a session the call is dropped.
             let (Some(call), Some(framework)) = (call, process.framework.clone()) else { continue };
-            let Some(connection) = process.connection.as_mut().filter(|one| one.is_subscribed) else {
+            let Some(connection) = process.connection.as_mut().filter(|connection| connection.is_subscribed)
+            else {
                 continue;
             };
             let Connection { stream, instance, .. } = *connection;

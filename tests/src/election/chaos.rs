@@ -28,7 +28,13 @@ impl Election {
     fn victim(&mut self) -> usize {
         let leads = (0..MASTERS).find(|master| self.may_act(*master));
         let any = self.pick(MASTERS);
-        leads.filter(|_| self.random.below(2) == 0).unwrap_or(any)
+        if let Some(leader) = leads
+            && self.random.below(2) == 0
+        {
+            leader
+        } else {
+            any
+        }
     }
 
     /// Partitions masters and servers at random.

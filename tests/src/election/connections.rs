@@ -52,8 +52,10 @@ impl Election {
     /// The master and the server of a connection, if it still works.
     pub(super) fn endpoints(&self, id: u64) -> Option<(usize, usize)> {
         let connection = self.connections.get(&id).filter(|connection| !connection.is_cut)?;
-        let now = self.current[connection.master] == Some(id);
-        self.reaches(connection).filter(|_| now).map(|server| (connection.master, server))
+        if self.current[connection.master] != Some(id) {
+            return None;
+        }
+        self.reaches(connection).map(|server| (connection.master, server))
     }
 
     pub(super) fn on_request(&mut self, request: Request) {

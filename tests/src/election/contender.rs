@@ -157,11 +157,11 @@ impl Contender {
     }
 
     fn begin_term(&mut self, out: &mut Vec<ContenderEffect>) {
-        let (Some((lease, _)), Some(own)) = (self.lease, self.election.own().map(str::to_owned)) else {
+        let (Some((lease, _)), Some(own_node)) = (self.lease, self.election.own().map(str::to_owned)) else {
             return;
         };
         let writer = self.next() * 100 + self.index as u64;
-        let mut registry = RegistryWriter::new(writer, &own);
+        let mut registry = RegistryWriter::new(writer, &own_node);
         let first = registry.take_over();
         self.state = ContenderState::TakingOver { lease, registry };
         if let Outcome::Send(operation) = first {
@@ -215,13 +215,16 @@ impl Contender {
     }
 
     fn writers(&self) -> Vec<u64> {
-        let own = match &self.state {
+        let current_writer = match &self.state {
             ContenderState::TakingOver { registry, .. } | ContenderState::Leading { registry, .. } => {
                 Some(registry.writer)
             }
             _ => None,
         };
-        own.into_iter().chain(self.abandoned_writers.iter().map(|registry| registry.writer)).collect()
+        current_writer
+            .into_iter()
+            .chain(self.abandoned_writers.iter().map(|registry| registry.writer))
+            .collect()
     }
 
     /// Handles an answer for the election.
@@ -230,7 +233,7 @@ impl Contender {
         match reply {
             Reply::Session(id) => self.on_session(now, id, out),
             Reply::Expired => self.on_expired(now, out),
-            Reply::Nodes(nodes, own) => self.on_candidates(now, &nodes, own, out),
+            Reply::Nodes(nodes, own_node) => self.on_candidates(now, &nodes, own_node, out),
             Reply::Created(node) => {
                 self.election.set_own(&node);
                 self.read_candidates(now, out);
@@ -376,9 +379,9 @@ impl Contender {
         }
         self.lease = None;
         match self.election.own().map(str::to_owned) {
-            Some(own) => {
+            Some(own_node) => {
                 self.state = ContenderState::Withdrawing;
-                self.send(None, Operation::Delete(own), out);
+                self.send(None, Operation::Delete(own_node), out);
             }
             None => self.pause(out),
         }
@@ -401,14 +404,13 @@ impl Contender {
         &mut self,
         now: Duration,
         nodes: &[String],
-        own: Option<String>,
+        own_node: Option<String>,
         out: &mut Vec<ContenderEffect>,
     ) {
-        let Some(read_started) =
-            self.read_started.take().filter(|_| !matches!(self.state, ContenderState::Withdrawing))
-        else {
+        let Some(read_started) = self.read_started.take() else { return };
+        if matches!(self.state, ContenderState::Withdrawing) {
             return;
-        };
+        }
         match self.election.update(read_started, nodes.iter().map(String::as_str)) {
             ElectionResult::Leads { until } => {
                 let id = self.lease.map_or_else(|| self.next(), |(id, _)| id);
@@ -421,7 +423,7 @@ impl Contender {
             }
             ElectionResult::Absent => {
                 self.lease = None;
-                self.join(now, own, out);
+                self.join(now, own_node, out);
             }
         }
         if let Some(node) = self.election.unread().map(str::to_owned) {
@@ -429,14 +431,14 @@ impl Contender {
         }
     }
 
-    fn join(&mut self, now: Duration, own: Option<String>, out: &mut Vec<ContenderEffect>) {
-        match (&self.state, own) {
+    fn join(&mut self, now: Duration, own_node: Option<String>, out: &mut Vec<ContenderEffect>) {
+        match (&self.state, own_node) {
             (ContenderState::Withdrawing | ContenderState::Paused, _) => {
                 out.push(ContenderEffect::ReadCandidatesIn(STANDBY_READ_INTERVAL));
             }
             // The node was created, but the answer was lost.
-            (_, Some(own)) => {
-                self.election.set_own(&own);
+            (_, Some(node)) => {
+                self.election.set_own(&node);
                 self.read_candidates(now, out);
             }
             (_, None) => out.push(ContenderEffect::Send(None, Operation::Create(self.content()))),

@@ -126,7 +126,7 @@ pub enum Operation {
 #[derive(Clone, Debug)]
 pub struct Write {
     /// Condition: this candidate's node exists.
-    pub own: String,
+    pub own_node: String,
     /// Condition: the head has this version.
     pub version: u64,
     /// The new head.
@@ -397,7 +397,7 @@ impl Ensemble {
 
 impl Tree {
     fn write(&mut self, write: &Write) -> Reply {
-        if !self.nodes.contains_key(&write.own) {
+        if !self.nodes.contains_key(&write.own_node) {
             return Reply::NoNode;
         }
         if self.head.1 != write.version {
@@ -418,8 +418,8 @@ impl Tree {
 }
 
 fn nodes(tree: &Tree, session: Option<u64>) -> Reply {
-    let own = tree.nodes.iter().find(|(_, (owner, _))| Some(*owner) == session);
-    Reply::Nodes(tree.nodes.keys().cloned().collect(), own.map(|(name, _)| name.clone()))
+    let session_node = tree.nodes.iter().find(|(_, (owner, _))| Some(*owner) == session);
+    Reply::Nodes(tree.nodes.keys().cloned().collect(), session_node.map(|(name, _)| name.clone()))
 }
 
 fn content(tree: &Tree, node: &str) -> Reply {

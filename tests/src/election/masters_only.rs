@@ -72,13 +72,13 @@ impl ElectionSimulation {
 
     fn run(&mut self, until: Duration) -> Result<(), String> {
         loop {
-            let own = self.queue.first_key_value().map_or(Duration::MAX, |((when, _), _)| *when);
-            if own.min(self.election.next()) > until {
+            let next_queued = self.queue.first_key_value().map_or(Duration::MAX, |((when, _), _)| *when);
+            if next_queued.min(self.election.next()) > until {
                 self.election.now = until;
                 return Ok(());
             }
-            if own < self.election.next() {
-                self.election.now = own;
+            if next_queued < self.election.next() {
+                self.election.now = next_queued;
                 let event = self.queue.pop_first().map(|(_, event)| event);
                 event.into_iter().for_each(|event| self.handle_event(event));
             } else {
@@ -197,7 +197,7 @@ fn at_most_one_master_leads_and_one_is_eventually_elected() {
     let mut sums = [0; 4];
     for seed in seeds {
         match simulate(seed, false).or_else(|_| simulate(seed, true)) {
-            Ok(sum) => sums.iter_mut().zip(sum).for_each(|(all, one)| *all += one),
+            Ok(sum) => sums.iter_mut().zip(sum).for_each(|(all, count)| *all += count),
             Err(trace) => panic!("{trace}\nto repeat: SIM_ELECTION={seed}"),
         }
     }

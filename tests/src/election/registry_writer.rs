@@ -62,7 +62,7 @@ enum WriteError {
 pub struct RegistryWriter {
     /// Unique number of the writer.
     pub writer: u64,
-    own: String,
+    own_node: String,
     known_head: (Head, u64),
     step: Step,
     waiting: Batch,
@@ -70,10 +70,16 @@ pub struct RegistryWriter {
 }
 
 impl RegistryWriter {
-    /// The writer for the candidate with the node `own`.
-    pub fn new(writer: u64, own: &str) -> RegistryWriter {
-        let (own, known_head, waiting) = (own.to_owned(), Default::default(), Vec::new());
-        RegistryWriter { writer, own, known_head, step: Step::Idle, waiting, takeovers: 0 }
+    /// The writer for the candidate with the node `own_node`.
+    pub fn new(writer: u64, own_node: &str) -> RegistryWriter {
+        RegistryWriter {
+            writer,
+            own_node: own_node.to_owned(),
+            known_head: Default::default(),
+            step: Step::Idle,
+            waiting: Vec::new(),
+            takeovers: 0,
+        }
     }
 
     /// The epoch, after the takeover.
@@ -109,7 +115,12 @@ impl RegistryWriter {
     }
 
     fn write_operation(&self, head: Head, changes: Vec<RegistryOperation>) -> Operation {
-        Operation::Write(Box::new(Write { own: self.own.clone(), version: self.known_head.1, head, changes }))
+        Operation::Write(Box::new(Write {
+            own_node: self.own_node.clone(),
+            version: self.known_head.1,
+            head,
+            changes,
+        }))
     }
 
     /// Handles the end of the term. Returns whether a write in progress continues.

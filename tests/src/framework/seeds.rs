@@ -57,9 +57,10 @@ pub fn run<S: Simulation>(default_seeds: u64, begin: impl Fn(u64) -> S + Sync) -
     let worker = || {
         while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| seed - first < wanted) {
             match check(seed, &begin) {
-                Ok([events, one, two, three]) => {
+                Ok(seed_counts) => {
                     let mut totals = lock(&totals);
-                    let counts = [1, events, one, two, three];
+                    // The first total is the number of seeds.
+                    let counts = std::iter::once(1).chain(seed_counts);
                     totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
                     let mut last_progress = lock(&last_progress);
                     if last_progress.elapsed() >= PROGRESS_INTERVAL {
@@ -98,8 +99,8 @@ pub fn assert_breaks<S: Simulation>(
     let search_limit = number("SIM_SEARCH");
     let limit = search_limit.unwrap_or(MAX_SEEDS);
     let (first, step) = known.first().map_or((0, 1), |seed| (seed % SEED_KINDS, SEED_KINDS));
-    let known = known.iter().copied().filter(|_| search_limit.is_none());
-    let seeds = known.chain((0..limit).map(|index| first + index * step));
+    let known = if search_limit.is_none() { known } else { &[] };
+    let seeds = known.iter().copied().chain((0..limit).map(|index| first + index * step));
     let mut others = Vec::new();
     let found = (0_u64..).zip(seeds).find_map(|(tries, seed)| {
         let violation = begin(seed).run().err()?;

@@ -237,10 +237,10 @@ pub fn scheduler_action(call: Call) -> SchedulerAction {
         }
         Type::Reconcile => {
             let tasks = call.reconcile.unwrap_or_default().tasks;
-            let one = |task: &v1::scheduler::call::reconcile::Task| {
+            let task_and_agent = |task: &v1::scheduler::call::reconcile::Task| {
                 (TaskId::from(&task.task_id), task.agent_id.as_ref().map(agent))
             };
-            SchedulerAction::Reconcile { tasks: tasks.iter().map(one).collect() }
+            SchedulerAction::Reconcile { tasks: tasks.iter().map(task_and_agent).collect() }
         }
         other => panic!("no scheduler here makes a call of type {}", other.as_str_name()),
     }

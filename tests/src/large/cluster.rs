@@ -129,7 +129,7 @@ impl Cluster {
     /// Partitions a host. `is_master_notified` decides whether the master is notified of the broken link.
     pub fn partition(&mut self, index: usize, is_master_notified: bool) {
         self.partitioned.insert(index);
-        if let Some(link) = self.fleet.members[index].link.filter(|_| is_master_notified) {
+        if is_master_notified && let Some(link) = self.fleet.members[index].link {
             self.post(index, AgentEvent::LinkLost { link });
             self.on_master_link_lost(link);
         }
@@ -257,7 +257,9 @@ impl Cluster {
                 self.step_master(event_of(LinkId(link.0), *body));
             }
         }
-        if let Some(link) = effects.closed_link.filter(|_| !self.partitioned.contains(&index)) {
+        if let Some(link) = effects.closed_link
+            && !self.partitioned.contains(&index)
+        {
             self.on_master_link_lost(link);
         }
         self.exited += usize::from(effects.exit_reason.is_some());

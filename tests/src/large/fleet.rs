@@ -262,8 +262,8 @@ impl Fleet {
             while work.peek().is_some() {
                 let part: Vec<_> = work.by_ref().take(size).collect();
                 let end = part.last().map_or(begin, |last| last.0 + 1);
-                let (own, others) = std::mem::take(&mut rest).split_at_mut(end - begin);
-                let step = move |(at, todo): (usize, _)| (at, own[at - begin].step(now, todo));
+                let (members, others) = std::mem::take(&mut rest).split_at_mut(end - begin);
+                let step = move |(at, todo): (usize, _)| (at, members[at - begin].step(now, todo));
                 parts.push(scope.spawn(move || part.into_iter().map(step).collect::<Vec<_>>()));
                 (rest, begin) = (others, end);
             }

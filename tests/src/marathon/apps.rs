@@ -52,7 +52,11 @@ pub(super) fn repaired(spec: &Spec) -> Spec {
     }
     let command = "run 100";
     match &mut repaired.pod {
-        Some(pod) => pod.containers.iter_mut().for_each(|one| one.exec = Some(exec(command.to_owned()))),
+        Some(pod) => {
+            for container in &mut pod.containers {
+                container.exec = Some(exec(command.to_owned()));
+            }
+        }
         None => repaired.cmd = Some(command.to_owned()),
     }
     repaired
@@ -138,11 +142,12 @@ impl Simulation {
 
     /// A pod that needs as much as this app. Its containers share that.
     fn pod_of(&mut self, app: Spec) -> Spec {
-        let (count, own) = (self.one_of(&[1, 2, 3]), Pod::EXECUTOR);
-        let share = |of: Milli, own: Milli| Milli::from_millis((of.millis() - own.millis()) / count);
+        let (count, executor) = (self.one_of(&[1, 2, 3]), Pod::EXECUTOR);
+        let share =
+            |of: Milli, overhead: Milli| Milli::from_millis((of.millis() - overhead.millis()) / count);
         let resources = PodResources {
-            cpus: share(app.cpus, own.cpus),
-            mem: share(app.mem, own.mem),
+            cpus: share(app.cpus, executor.cpus),
+            mem: share(app.mem, executor.mem),
             ..PodResources::default()
         };
         let command = app.cmd.unwrap_or_default();
@@ -160,7 +165,7 @@ impl Simulation {
             ..Endpoint::default()
         };
         containers[0].endpoints = ports.map(endpoint).collect();
-        let pod = Pod { containers, executor_resources: own, ..Pod::default() };
+        let pod = Pod { containers, executor_resources: executor, ..Pod::default() };
         let PodResources { cpus, mem, disk, .. } = pod.total();
         Spec {
             cmd: None,
@@ -186,8 +191,12 @@ impl Simulation {
 
     /// Random dependencies on earlier apps or on their group.
     fn dependencies(&mut self, app: &PathId) -> Vec<PathId> {
-        let earlier: Vec<PathId> = all().into_iter().take_while(|other| other != app).collect();
-        let mut dependencies: Vec<PathId> = earlier.into_iter().filter(|_| self.percent(30)).collect();
+        let mut dependencies = Vec::new();
+        for earlier in all().into_iter().take_while(|other| other != app) {
+            if self.percent(30) {
+                dependencies.push(earlier);
+            }
+        }
         let back = PathId::new("/back");
         if !back.contains(app) && self.percent(10) {
             dependencies.push(back);

@@ -151,11 +151,11 @@ impl Simulation {
         if goal.config != instance.config {
             return self.fail(format!("{id:?} is launched with another config than that of the active goal"));
         }
-        let of_app = || self.store.instances.iter().filter(|(id, _)| id.app == *app);
+        let app_instances = || self.store.instances.iter().filter(|(id, _)| id.app == *app);
         let is_known = |(_, instance): &(_, &Instance)| {
             self.is_connected_for(host_of(instance), Some(&instance.agent.id), FAULT_DETECTION)
         };
-        let stored = of_app().filter(is_known).map(|(id, _)| id);
+        let stored = app_instances().filter(is_known).map(|(id, _)| id);
         let running = self.tasks.iter().filter(|(id, task)| id.app == *app && self.runs(task));
         let is_found = |task: &Task| {
             task.containers
@@ -164,7 +164,7 @@ impl Simulation {
         };
         let running = running.filter(|(_, task)| is_found(task)).map(|(id, _)| id);
         let present: BTreeSet<&InstanceId> = stored.chain(running).collect();
-        let replacing = self.may_move() || of_app().any(|(_, i)| i.config != goal.config);
+        let replacing = self.may_move() || app_instances().any(|(_, i)| i.config != goal.config);
         let ceiling = if replacing { bounds(&goal).1 } else { count(&goal) };
         let number = number(present.len()) + 1;
         if number > ceiling {

@@ -130,7 +130,12 @@ impl Simulation {
     /// A user kills instances, whose absence the checks then excuse.
     fn kill_some(&mut self) -> Request {
         let known: Vec<InstanceId> = self.store.instances.keys().cloned().collect();
-        let instances: Vec<InstanceId> = known.into_iter().filter(|_| self.below(4) == 0).collect();
+        let mut instances = Vec::new();
+        for instance in known {
+            if self.below(4) == 0 {
+                instances.push(instance);
+            }
+        }
         self.excuse(&instances);
         let scale = !self.is_predictable() && self.percent(50);
         Request::Kill { instances, scale, force: self.percent(50), author: Default::default() }
@@ -145,9 +150,9 @@ impl Simulation {
             return None;
         }
         let count = [0, 1, 1, 2, 2, 3, 4, limit][self.world.pick(8)];
-        let spec = match current.filter(|_| action < 5) {
-            Some(current) => (*current.spec).clone(),
-            None => {
+        let spec = match current {
+            Some(current) if action < 5 => (*current.spec).clone(),
+            _ => {
                 let spec = self.random_spec(app);
                 self.add_image(spec)
             }

@@ -90,7 +90,7 @@ impl Simulation {
             let key = TaskKey::new(framework, launch.id.task_id_of(first));
             // Otherwise the offer was invalid, and the task was never launched.
             let launched = self.world.masters.get(instance).and_then(|master| master.state.tasks.get(&key));
-            if let Some(info) = launched.filter(|_| is_current).map(|task| task.info.clone()) {
+            if is_current && let Some(info) = launched.map(|task| task.info.clone()) {
                 self.check_launched_digest(launch, &info);
                 self.check_launch(&launch.id, &launch.instance);
                 let task = Task {
@@ -167,7 +167,10 @@ impl Simulation {
         let Some(task) = self.tasks.get(id).filter(|task| self.runs(task)) else { return };
         let leftover = behaviour(&task.spec) != Behaviour::SoonFails;
         let live = self.live_containers(task).next().map(|(host, container)| (host, container.clone()));
-        let Some((host, container)) = live.filter(|_| self.is_chaotic() || !leftover) else { return };
+        let Some((host, container)) = live else { return };
+        if !self.is_chaotic() && leftover {
+            return;
+        }
         self.record_fault(&id.app);
         let exit = ContainerExit { status: ExitStatus::Code(1), shortage: None, killed: None };
         self.world.container(host, &container, ContainerEvent::Exited(exit));

@@ -68,11 +68,15 @@ impl Simulation {
 
     /// The time of an instance's launch, if one of its containers is still pulling its image.
     fn pulling_since(&self, task: &Task) -> Option<Instant> {
-        let (host, ids) = task.containers.as_ref().filter(|_| task.spec.images().next().is_some())?;
+        let has_image = task.spec.images().next().is_some();
+        if !has_image {
+            return None;
+        }
+        let (host, ids) = task.containers.as_ref()?;
         let containers = &self.world.agents[*host].host.containers;
-        let pulling = ids
-            .iter()
-            .find(|id| containers.get(*id).is_some_and(|one| matches!(one.stage, Stage::Preparing)))?;
+        let pulling = ids.iter().find(|id| {
+            containers.get(*id).is_some_and(|container| matches!(container.stage, Stage::Preparing))
+        })?;
         Some(self.world.launches.get(pulling)?.sent)
     }
 }

@@ -36,7 +36,10 @@ pub(super) fn clear_late(spec: &mut Spec) {
 impl Simulation {
     /// Resolves the tags of a change as Marathon's API does, at times with `--pull`.
     pub(super) fn resolve_tags(&mut self, change: &mut Change) {
-        let Some(process) = self.processes.get(&self.store.epoch).filter(|_| self.has_images) else { return };
+        if !self.has_images {
+            return;
+        }
+        let Some(process) = self.processes.get(&self.store.epoch) else { return };
         let view = process.state.view();
         for target in change.apps.values_mut().filter_map(|app| app.target.as_mut()) {
             target.spec.pins.open = target.spec.images().map(str::to_owned).collect();
@@ -44,11 +47,10 @@ impl Simulation {
         let pull = self.percent(40);
         for lookup in lookups(&view, change, pull).expect("all apps have digests") {
             let name = &lookup.order.image.name;
-            let resolution = match name == MISSPELT || self.percent(30) {
-                true => Resolution { message: "down".to_owned(), is_outage: true, ..Resolution::default() },
-                false => {
-                    Resolution { image: Some(self.digests.next_build("sha256")), ..Resolution::default() }
-                }
+            let resolution = if name == MISSPELT || self.percent(30) {
+                Resolution { message: "down".to_owned(), is_outage: true, ..Resolution::default() }
+            } else {
+                Resolution { image: Some(self.digests.next_build("sha256")), ..Resolution::default() }
             };
             let choice = resolution.choose(name, lookup.current.clone());
             if choice.is_moved && !pull {
@@ -82,9 +84,12 @@ impl Simulation {
 
     /// Checks the image in the task that the master has got.
     pub(super) fn check_launched_digest(&mut self, launch: &Launch, task: &v1::Task) {
-        let container = task.container.as_ref().filter(|_| self.has_images);
+        if !self.has_images {
+            return;
+        }
+        let container = task.container.as_ref();
         let Some(image) = container.and_then(|it| it.mesos.as_ref()?.image.as_ref()?.docker.as_ref()) else {
-            return assert!(!self.has_images, "{task:?} has no image");
+            panic!("{task:?} has no image");
         };
         let name = &image.name;
         let stored = self.digests.stored.get(&(launch.id.app.clone(), launch.instance.config)).cloned();

@@ -68,7 +68,9 @@ impl Simulation {
         for order in view.pull_orders(crate::clocks::steady(self.world.now)) {
             // A response may be lost, with the results that the master reports only once.
             let is_lost = self.is_chaotic() && self.percent(5);
-            if let Some(response) = self.send_order(&order).filter(|_| !is_lost) {
+            if let Some(response) = self.send_order(&order)
+                && !is_lost
+            {
                 self.deliver(leader, Event::Check(CheckEvent::Pull(order.into(), response)));
             }
         }

@@ -92,16 +92,12 @@ impl Simulation {
     /// Results of health checks that never took place.
     pub(super) fn assumed_healthy(&self, event: &Event) -> Vec<Event> {
         let Event::Status(status) = event else { return Vec::new() };
-        let instance = InstanceId::of_task(status.task.as_str());
-        match instance
-            .filter(|_| self.mutation == Some(Mutation::AssumedHealth) && status.state == TaskState::Running)
-        {
-            Some(instance) => {
-                let passed = |check| CheckEvent::Health { instance: instance.clone(), check, result: Ok(()) };
-                (0..2).map(passed).map(Event::Check).collect()
-            }
-            None => Vec::new(),
+        if self.mutation != Some(Mutation::AssumedHealth) || status.state != TaskState::Running {
+            return Vec::new();
         }
+        let Some(instance) = InstanceId::of_task(status.task.as_str()) else { return Vec::new() };
+        let passed = |check| CheckEvent::Health { instance: instance.clone(), check, result: Ok(()) };
+        (0..2).map(passed).map(Event::Check).collect()
     }
 }
 

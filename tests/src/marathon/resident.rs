@@ -75,8 +75,13 @@ impl Simulation {
     /// A user wipes some instances, also such that have ended.
     pub(super) fn wipe_some(&mut self) -> Request {
         let known: Vec<InstanceId> =
-            self.store.reservations.iter().map(|(id, one)| one.instance_id(id)).collect();
-        let instances: Vec<InstanceId> = known.into_iter().filter(|_| self.below(3) == 0).collect();
+            self.store.reservations.iter().map(|(id, reservation)| reservation.instance_id(id)).collect();
+        let mut instances = Vec::new();
+        for instance in known {
+            if self.below(3) == 0 {
+                instances.push(instance);
+            }
+        }
         self.wipe(instances)
     }
 
@@ -86,15 +91,16 @@ impl Simulation {
         let master = &self.world.leader()?.state;
         let resources = master.agents.values().flat_map(|agent| &agent.total);
         let present: BTreeSet<ReservationId> = resources.filter_map(reservation_of).collect();
-        let is_forgotten = |(id, one): &(&ReservationId, &Reservation)| {
-            let agent = &one.agent.id;
+        let is_forgotten = |(id, reservation): &(&ReservationId, &Reservation)| {
+            let agent = &reservation.agent.id;
             let is_known = master.agents.contains(agent)
                 || master.agents.recovered().contains(agent)
                 || master.agents.unreachable().contains(agent);
-            one.released.is_none() && !one.lost && !is_known && !present.contains(id)
+            reservation.released.is_none() && !reservation.lost && !is_known && !present.contains(id)
         };
         let forgotten = self.store.reservations.iter().filter(is_forgotten);
-        let instances: Vec<InstanceId> = forgotten.map(|(id, one)| one.instance_id(id)).collect();
+        let instances: Vec<InstanceId> =
+            forgotten.map(|(id, reservation)| reservation.instance_id(id)).collect();
         (!instances.is_empty()).then(|| self.wipe(instances))
     }
 
@@ -139,8 +145,11 @@ impl Simulation {
             (None, Some(_)) => {
                 let goal = app.and_then(|app| app.active.as_ref());
                 let others = self.store.reservations.iter().filter(|(other, _)| other.app == id.app);
-                let usable =
-                    others.filter(|(_, one)| one.released.is_none() && !one.lost && !one.replaced).count();
+                let usable = others
+                    .filter(|(_, reservation)| {
+                        reservation.released.is_none() && !reservation.lost && !reservation.replaced
+                    })
+                    .count();
                 goal.is_none_or(|goal| usable >= count(goal) as usize)
                     .then_some("is made, but its app has enough")
             }
@@ -195,8 +204,9 @@ impl Simulation {
     pub(super) fn check_final_reservations(&self, errors: &mut Vec<String>) {
         let Some(master) = self.world.leader() else { return };
         let resources = || master.state.agents.values().flat_map(|agent| &agent.total);
-        let is_kept =
-            |id: &ReservationId| self.store.reservations.get(id).is_some_and(|one| one.released.is_none());
+        let is_kept = |id: &ReservationId| {
+            self.store.reservations.get(id).is_some_and(|reservation| reservation.released.is_none())
+        };
         let volumes: BTreeSet<&str> = resources().filter_map(Resource::volume_id).collect();
         let is_orphan = |id: &ReservationId| {
             !self.store.reservations.contains_key(id) && volumes.contains(id.volume_id("data").as_str())

@@ -208,7 +208,7 @@ impl Cluster {
         let placement = self.known.map.place(&demand);
         let mut offers: Vec<_> = self.master.offers.values().cloned().collect();
         offers.retain(|offer| {
-            !follows_rule || placement.as_ref().is_ok_and(|one| one.allows(offer.agent.as_str()))
+            !follows_rule || placement.as_ref().is_ok_and(|placement| placement.allows(offer.agent.as_str()))
         });
         self.random.shuffle(&mut offers);
         let Some(agent) = offers.first().map(|offer| offer.agent.clone()) else { return };

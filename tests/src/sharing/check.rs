@@ -95,8 +95,8 @@ impl Cluster {
     /// The id under which the master registered a host whose link broke before the answer.
     fn undelivered_id(&self, index: usize) -> Option<&model::AgentId> {
         let hostname = format!("host{index}");
-        let own = self.registry.admitted.iter().filter(|(_, info)| info.hostname == hostname);
-        own.map(|(id, _)| id).find(|id| self.master.agents.contains(*id))
+        let host_agents = self.registry.admitted.iter().filter(|(_, info)| info.hostname == hostname);
+        host_agents.map(|(id, _)| id).find(|id| self.master.agents.contains(*id))
     }
 
     fn consumed(&self, role: &Role, name: &str) -> f64 {
@@ -140,8 +140,8 @@ impl Cluster {
     /// The amount that guarantees at and below a role need beyond tasks and reservations; none if a limit forbids it.
     fn need(&self, role: &Role, name: &str) -> Option<f64> {
         let (quota, consumed) = (self.quota(role), self.consumed(role, name));
-        let own = quota.guarantees.get(name).map_or(0.0, |guarantee| guarantee - consumed);
-        let need = self.need_below(Some(role), name)?.max(own);
+        let own_need = quota.guarantees.get(name).map_or(0.0, |guarantee| guarantee - consumed);
+        let need = self.need_below(Some(role), name)?.max(own_need);
         (need == 0.0 || quota.limits.get(name).is_none_or(|limit| consumed + need <= *limit)).then_some(need)
     }
 
@@ -159,7 +159,10 @@ impl Cluster {
         let began = self.now;
         self.wait(Duration::from_secs(2))?;
         let is_back = self.master.agents.recovered().is_empty() && self.writes.is_empty();
-        for name in NAMES.into_iter().filter(|_| is_back) {
+        if !is_back {
+            return Ok(());
+        }
+        for name in NAMES {
             let hosts = self.members().filter(|host| host.link.is_some());
             let free: f64 = hosts
                 .map(|host| (host.total.unreserved().scalar(name) - host.used().scalar(name)).as_f64())
