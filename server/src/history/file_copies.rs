@@ -106,41 +106,43 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn only_history_goes_oldest_first_and_only_as_far_as_it_helps(
-            secrets in vec(stored(), 0..30),
-            count in 1..4_usize,
-            bytes in 0..400_usize,
-        ) {
-            let applies = ["/shop", "/shop/blog"].map(|stack| (stack.to_owned(), APPLY_BEGAN));
-            let mut workloads = Workloads { applies: applies.into(), ..Workloads::default() };
-            let mut neighbours = Vec::new();
-            for (number, secret) in secrets.iter().enumerate() {
-                let path = secret.path(number);
-                let record = serde_json::json!({"source": path.as_str()}).to_string().into_bytes();
-                workloads.history.extend(secret.versions.iter().map(|version| (*version, record.clone())));
-                workloads.needed.extend(secret.is_needed.then(|| (String::new(), record)));
-                neighbours.push(SecretSize { path, bytes: secret.bytes, changed: secret.changed });
-            }
-            let path = "/shop/stack-new-0123456789abcdef".parse().unwrap();
-            let new = SecretSize { path, bytes: 1, changed: NOW };
-            let evicted = choose_evicted(&SecretShortage { new, count, bytes, neighbours }, &workloads);
-
-            let last_version = |secret: &Stored| secret.versions.iter().copied().max();
-            let is_enough = |secrets: &[&Stored]| {
-                secrets.len() >= count && secrets.iter().map(|secret| secret.bytes).sum::<usize>() >= bytes
-            };
-            let is_evicted = |(number, secret): &(usize, &Stored)| evicted.contains(&secret.path(*number));
-            let mut gone: Vec<&Stored> = secrets.iter().enumerate().filter(is_evicted).map(|pair| pair.1).collect();
-            let mut history: Vec<&Stored> = secrets.iter().filter(|secret| !secret.must_stay()).collect();
-            prop_assert!(gone.iter().all(|secret| !secret.must_stay()));
-            prop_assert_eq!(!gone.is_empty(), is_enough(&history));
-            let Some(newest) = gone.iter().map(|secret| last_version(secret)).max() else { return Ok(()) };
-            prop_assert!(is_enough(&gone));
-            history.retain(|secret| last_version(secret) <= newest);
-            prop_assert_eq!(history.len(), gone.len());
-            gone.retain(|secret| last_version(secret) < newest);
-            prop_assert!(!is_enough(&gone));
-        }
+            #[test]
+            fn only_history_goes_oldest_first_and_only_as_far_as_it_helps(
+                secrets in vec(stored(), 0..30),
+                count in 1..4_usize,
+                bytes in 0..400_usize,
+            ) {
+                let applies = ["/shop", "/shop/blog"].map(|stack| (stack.to_owned(), APPLY_BEGAN));
+                let mut workloads = Workloads { applies: applies.into(), ..Workloads::default() };
+                let mut neighbours = Vec::new();
+                for (number, secret) in secrets.iter().enumerate() {
+                    let path = secret.path(number);
+                    let record = serde_json::json!({"source": path.as_str()}).to_string().into_bytes();
+                    workloads.history.extend(secret.versions.iter().map(|version| (*version, record.clone())));
+                    if secret.is_needed {
+     workloads.needed.push((String::new(), record));
     }
+                    neighbours.push(SecretSize { path, bytes: secret.bytes, changed: secret.changed });
+                }
+                let path = "/shop/stack-new-0123456789abcdef".parse().unwrap();
+                let new = SecretSize { path, bytes: 1, changed: NOW };
+                let evicted = choose_evicted(&SecretShortage { new, count, bytes, neighbours }, &workloads);
+
+                let last_version = |secret: &Stored| secret.versions.iter().copied().max();
+                let is_enough = |secrets: &[&Stored]| {
+                    secrets.len() >= count && secrets.iter().map(|secret| secret.bytes).sum::<usize>() >= bytes
+                };
+                let is_evicted = |(number, secret): &(usize, &Stored)| evicted.contains(&secret.path(*number));
+                let mut gone: Vec<&Stored> = secrets.iter().enumerate().filter(is_evicted).map(|pair| pair.1).collect();
+                let mut history: Vec<&Stored> = secrets.iter().filter(|secret| !secret.must_stay()).collect();
+                prop_assert!(gone.iter().all(|secret| !secret.must_stay()));
+                prop_assert_eq!(!gone.is_empty(), is_enough(&history));
+                let Some(newest) = gone.iter().map(|secret| last_version(secret)).max() else { return Ok(()) };
+                prop_assert!(is_enough(&gone));
+                history.retain(|secret| last_version(secret) <= newest);
+                prop_assert_eq!(history.len(), gone.len());
+                gone.retain(|secret| last_version(secret) < newest);
+                prop_assert!(!is_enough(&gone));
+            }
+        }
 }

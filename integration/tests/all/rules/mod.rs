@@ -4,6 +4,7 @@
 
 mod dependencies;
 mod owners;
+mod style;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
