@@ -78,14 +78,15 @@ fn decide(
     let Some(registered) = registered else {
         return if prefers_mesos { look_up_mesos_name().unwrap_or(default_name) } else { default_name };
     };
-    // A name that only stood for a former address follows the new one.
+    // A registered name is outdated if it merely stood for an address that the agent no longer has.
     let is_outdated = match registered.parse::<IpAddr>() {
         Ok(former) => former != ip,
         Err(_) => is_loopback(&registered) && !ip.is_loopback(),
     };
     // On a Mesos configuration the name also survives a DNS outage.
+    let keeps_without_lookup = prefers_mesos && !is_outdated;
     if registered == default_name
-        || prefers_mesos && !is_outdated
+        || keeps_without_lookup
         || look_up_mesos_name().as_ref() == Some(&registered)
     {
         return registered;

@@ -44,7 +44,7 @@ pub(crate) struct Isolators {
 /// # Errors
 /// Mesos: a duplicate or unknown name stops the agent.
 pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
-    let mut all = Isolators {
+    let mut isolators = Isolators {
         runtime: nothing(),
         disk: false,
         users: false,
@@ -55,42 +55,42 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         without_effect: Vec::new(),
     };
     let mut seen = BTreeSet::new();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
         if !seen.insert(name) {
-            wrong.push(format!("'{name}' is listed twice"));
+            errors.push(format!("'{name}' is listed twice"));
         }
         match name {
-            "disk/du" | "posix/disk" => all.disk = true,
-            "namespaces/user" => all.users = true,
-            "network/cni" => all.cni = true,
-            "gpu/cdi" | "gpu/nvidia" => all.gpus = true,
+            "disk/du" | "posix/disk" => isolators.disk = true,
+            "namespaces/user" => isolators.users = true,
+            "network/cni" => isolators.cni = true,
+            "gpu/cdi" | "gpu/nvidia" => isolators.gpus = true,
             name => match ON_DEMAND.iter().find(|known| **known == name) {
-                Some(known) => all.without_effect.push(known),
-                None => wrong.extend(add(&mut all.runtime, name).err()),
+                Some(known) => isolators.without_effect.push(known),
+                None => errors.extend(add(&mut isolators.runtime, name).err()),
             },
         }
         if name == "cgroups/blkio" {
-            all.only_v1.push("cgroups/blkio");
+            isolators.only_v1.push("cgroups/blkio");
         }
     }
-    if !wrong.is_empty() {
-        return Err(wrong.join("; "));
+    if !errors.is_empty() {
+        return Err(errors.join("; "));
     }
     if seen.is_empty() {
         return Err("expected a list such as cgroups,namespaces".to_owned());
     }
-    all.nnp = seen.contains("linux/nnp");
-    let enabled = &all.runtime;
-    if all.gpus && !enabled.controllers.contains(&Controller::Devices) {
+    isolators.nnp = seen.contains("linux/nnp");
+    let enabled = &isolators.runtime;
+    if isolators.gpus && !enabled.controllers.contains(&Controller::Devices) {
         return Err("GPUs need cgroups or cgroups/devices as well".to_owned());
     }
-    if all.users && !(enabled.pid && enabled.ipc && enabled.uts && enabled.cgroup) {
+    if isolators.users && !(enabled.pid && enabled.ipc && enabled.uts && enabled.cgroup) {
         return Err(
             "'namespaces/user' needs the other namespaces as well: namespaces,namespaces/user".to_owned()
         );
     }
-    Ok(all)
+    Ok(isolators)
 }
 
 /// No isolation but the mount namespace, which every container has.
@@ -115,7 +115,9 @@ fn add(isolation: &mut Isolation, name: &str) -> Result<(), String> {
         // yet, and many kernels lack the controller.
         "cgroups" => {
             harden(isolation);
-            isolation.controllers.extend(Controller::ALL.into_iter().filter(|it| *it != Controller::Hugetlb));
+            isolation
+                .controllers
+                .extend(Controller::ALL.into_iter().filter(|controller| *controller != Controller::Hugetlb));
         }
         "namespaces" => {
             harden(isolation);

@@ -225,7 +225,7 @@ pub(crate) fn executor_name(task: &v1::TaskInfo) -> String {
         }
         None => String::new(),
     };
-    let cut = command_line.chars().take(64).collect::<String>();
-    let dots = if cut.len() < command_line.len() { "..." } else { "" };
-    format!("Command Executor (Task: {}) (Command: {cut}{dots})", task.task_id.value)
+    let prefix = command_line.chars().take(64).collect::<String>();
+    let dots = if prefix.len() < command_line.len() { "..." } else { "" };
+    format!("Command Executor (Task: {}) (Command: {prefix}{dots})", task.task_id.value)
 }

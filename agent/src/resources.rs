@@ -14,38 +14,39 @@ use crate::config::ConfiguredResources;
 const GB: u64 = 1 << 30;
 
 /// Adds detected amounts of cpus, mem, disk and ports where they are missing. Mesos: `cpus:0` is not missing.
-pub(crate) fn complete(given: &ConfiguredResources, work_dir: &Path) -> Resources {
-    let mut all = given.resources.clone();
-    let found = [
+pub(crate) fn complete(configured: &ConfiguredResources, work_dir: &Path) -> Resources {
+    let mut resources = configured.resources.clone();
+    let detected = [
         ("cpus", std::thread::available_parallelism().map_or(1, usize::from).to_string()),
         ("mem", megabytes(serving::system::System::read().total_memory(), GB, GB).to_string()),
         ("disk", megabytes(disk(work_dir), 5 * GB, 10 * GB).to_string()),
         ("ports", "[31000-32000]".to_owned()),
     ];
-    let role = given.role.clone().unwrap_or_else(Role::star);
-    for (name, amount) in found.iter().filter(|(name, _)| !given.names.contains(*name)) {
+    let role = configured.role.clone().unwrap_or_else(Role::star);
+    for (name, amount) in detected.iter().filter(|(name, _)| !configured.names.contains(*name)) {
         if let Ok(missing) = parse(&format!("{name}:{amount}"), &role) {
-            all.add(&missing);
+            resources.add(&missing);
         }
     }
-    all
+    resources
 }
 
 /// As [`complete`], for an agent that continues as `before`. Earlier versions didn't reserve the resources that they
 /// detected; these stay unreserved, because tasks use them.
 pub(crate) fn complete_as(
     before: Option<&v1::AgentInfo>,
-    given: &ConfiguredResources,
+    configured: &ConfiguredResources,
     work_dir: &Path,
 ) -> Resources {
-    let all = complete(given, work_dir);
-    let was = before.and_then(|before| Resources::from_wire(&before.resources).ok()).unwrap_or_default();
-    if given.role.is_none() || all.contains(&was) {
-        return all;
+    let reserved = complete(configured, work_dir);
+    let registered =
+        before.and_then(|before| Resources::from_wire(&before.resources).ok()).unwrap_or_default();
+    if configured.role.is_none() || reserved.contains(&registered) {
+        return reserved;
     }
-    let unreserved = complete(&ConfiguredResources { role: None, ..given.clone() }, work_dir);
-    if !unreserved.contains(&was) {
-        return all;
+    let unreserved = complete(&ConfiguredResources { role: None, ..configured.clone() }, work_dir);
+    if !unreserved.contains(&registered) {
+        return reserved;
     }
     tracing::warn!(
         "--default_role doesn't apply to detected resources, because this agent previously offered them \
@@ -55,7 +56,7 @@ pub(crate) fn complete_as(
     unreserved
 }
 
-/// Of `total` bytes, the part for tasks in MB; of the fallback if the total is unknown.
+/// The MB that are left for tasks: `total` bytes less `reserve`, but at least half. `fallback` if the total is unknown.
 fn megabytes(total: Option<u64>, reserve: u64, fallback: u64) -> u64 {
     let left = total.map_or(fallback, |total| if total > 2 * reserve { total - reserve } else { total / 2 });
     left >> 20

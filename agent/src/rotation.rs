@@ -36,8 +36,9 @@ pub(crate) fn read(
 ) -> Result<(Rotation, IgnoredOptions), InvalidSetting> {
     let (stdout, mut ignored) =
         read_stream(default.stdout, setting, "max_stdout_size", "logrotate_stdout_options")?;
-    let (stderr, more) = read_stream(default.stderr, setting, "max_stderr_size", "logrotate_stderr_options")?;
-    ignored.extend(more);
+    let (stderr, ignored_for_stderr) =
+        read_stream(default.stderr, setting, "max_stderr_size", "logrotate_stderr_options")?;
+    ignored.extend(ignored_for_stderr);
     Ok((Rotation { stdout, stderr, ..default }, ignored))
 }
 
@@ -49,8 +50,8 @@ pub(crate) fn for_task(
 ) -> Result<(Rotation, IgnoredOptions), String> {
     let variable = |name: &str| format!("{prefix}{}", name.to_ascii_uppercase());
     let setting = |name: &str| {
-        let named = environment.iter().rev().find(|(have, _)| *have == variable(name));
-        named.map(|(_, value)| value.as_str())
+        let last_definition = environment.iter().rev().find(|(key, _)| *key == variable(name));
+        last_definition.map(|(_, value)| value.as_str())
     };
     read(default, &setting).map_err(|InvalidSetting { name, value, why }| {
         format!("The environment variable {}={value} can't be used: {why}", variable(name))
@@ -70,20 +71,20 @@ pub(crate) struct InvalidSetting {
 fn read_stream(
     mut rotation: RotateBy,
     setting: Setting<'_>,
-    size: &'static str,
-    options: &'static str,
+    size_flag: &'static str,
+    options_flag: &'static str,
 ) -> Result<(RotateBy, IgnoredOptions), InvalidSetting> {
     let invalid = |name, value: &str, why: String| InvalidSetting { name, value: value.to_owned(), why };
-    if let Some(text) = setting(size) {
+    if let Some(text) = setting(size_flag) {
         let bytes = parse_bytes(text).filter(|bytes| *bytes >= MIN_BYTES);
         rotation.max_bytes = bytes.ok_or_else(|| {
             let least = format_bytes(MIN_BYTES);
-            invalid(size, text, format!("expected a size of at least {least}, such as 10MB"))
+            invalid(size_flag, text, format!("expected a size of at least {least}, such as 10MB"))
         })?;
     }
     let mut ignored = IgnoredOptions::new();
-    if let Some(text) = setting(options) {
-        rotation.keep = parse_options(text, &mut ignored).map_err(|why| invalid(options, text, why))?;
+    if let Some(text) = setting(options_flag) {
+        rotation.keep = parse_options(text, &mut ignored).map_err(|why| invalid(options_flag, text, why))?;
     }
     Ok((rotation, ignored))
 }

@@ -40,19 +40,23 @@ pub(super) fn admit(
         None => api.policy().confinement(&[Path::root()], caller.principal.as_deref()),
     };
     let confinement = confinement.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why))?;
-    let named = process.command.and_then(|command| command.user.as_deref()).filter(|user| !user.is_empty());
-    let in_executor = workload.as_ref().filter(|workload| process.is_session && workload.is_default_executor);
-    if let Some(user) = named.or(in_executor.map(|workload| workload.framework.user.as_str())) {
+    let requested_user =
+        process.command.and_then(|command| command.user.as_deref()).filter(|user| !user.is_empty());
+    let joined_default_executor =
+        workload.as_ref().filter(|workload| process.is_session && workload.is_default_executor);
+    if let Some(user) =
+        requested_user.or(joined_default_executor.map(|workload| workload.framework.user.as_str()))
+    {
         confinement.check_user(user).map_err(forbidden)?;
     }
     if let Some((parent, restrictions)) = process.parent.zip(confinement.restrictions()) {
-        let has_own_users = check_parent(view, parent, restrictions)?;
+        let has_user_namespace = check_parent(view, parent, restrictions)?;
         if !process.is_session && view.nested_count(parent) >= MAX_NESTED {
             let what = format_args!("The task would have more than {MAX_NESTED} nested containers");
             restrictions.require(Rule::BeyondQuota, what).map_err(forbidden)?;
         }
-        // Only in a user namespace does a default executor have an empty root filesystem.
-        if in_executor.is_some() && !has_own_users {
+        // A default executor has an empty root filesystem only if it runs in a user namespace.
+        if joined_default_executor.is_some() && !has_user_namespace {
             let what = "a session in a default executor would expose the host's files";
             restrictions.require(Rule::NoImage, what).map_err(forbidden)?;
         }
@@ -78,7 +82,7 @@ pub(super) async fn without_foreign_addresses(api: &Api, mut call: ExecutorCall)
     {
         let paths = view.paths_of_executor(&call.framework, &call.executor);
         let mut restrictions = paths.iter().filter_map(|path| grants.restrictions_at(path));
-        if restrictions.any(|it| !it.allows(Rule::ClusterAccess)) {
+        if restrictions.any(|rules| !rules.allows(Rule::ClusterAccess)) {
             for status in statuses {
                 status.container_status = None;
             }
@@ -88,7 +92,7 @@ pub(super) async fn without_foreign_addresses(api: &Api, mut call: ExecutorCall)
 }
 
 /// Refuses a parent that was started before its policy was set or tightened: a new process would share its privileges.
-/// Returns whether it has a user namespace.
+/// Returns whether the parent has its own user namespace.
 fn check_parent(
     view: &View,
     id: &ContainerId,
@@ -99,15 +103,17 @@ fn check_parent(
         return Err(bad_request(format!("Parent container {id} is not running")));
     };
     let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/user")).ok();
-    let has_own_users = namespace(&pid.to_string())
+    let has_user_namespace = namespace(&pid.to_string())
         .is_some_and(|parent_namespace| Some(parent_namespace) != namespace("self"));
-    let mut checked = view.check_running(id, restrictions);
-    if !has_own_users {
-        checked = checked
+    let mut verdict = view.check_running(id, restrictions);
+    if !has_user_namespace {
+        verdict = verdict
             .and_then(|()| restrictions.require(Rule::HostUsers, "the container uses the host's user ids"));
     }
     let why = format!("Container {id} is older than its workload policy; restart its task.");
-    checked.map(|()| has_own_users).map_err(|violation| forbidden(format!("{why} Until then {violation}")))
+    verdict
+        .map(|()| has_user_namespace)
+        .map_err(|violation| forbidden(format!("{why} Until then {violation}")))
 }
 
 fn forbidden(why: impl ToString) -> ErrorResponse {

@@ -36,17 +36,19 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         let run = api.context.reader.find_sandbox(name).await.ok_or_else(containers::agent_ending)?;
         if let Some(run) = run {
             check_sandbox(api, caller, &run.container).await?;
-            let mut found = AttachedPaths::from([(path(length), paths.sandbox(&run).into())]);
+            let mut attached_paths = AttachedPaths::from([(path(length), paths.sandbox(&run).into())]);
             if let [TASKS, name, ..] = segments[length..] {
                 let container = container_of_task(&*api.view(caller).await?, &run, name);
                 let sandbox = container.map(|container| paths.sandbox_of_group_task(&run, &container));
-                found.extend(sandbox.map(|sandbox| (path(length + 2), sandbox.into())));
+                attached_paths.extend(sandbox.map(|sandbox| (path(length + 2), sandbox.into())));
             }
             if let [CONTAINERS, _, ..] = segments[length..] {
-                let inner = client_within(&*api.view(caller).await?, &run, &segments[length..]);
-                found.extend(inner.map(|(more, name)| (path(length + more), locate(paths, &name))));
+                let nested = client_within(&*api.view(caller).await?, &run, &segments[length..]);
+                attached_paths.extend(
+                    nested.map(|(extra_length, name)| (path(length + extra_length), locate(paths, &name))),
+                );
             }
-            return Ok(found);
+            return Ok(attached_paths);
         }
     }
     Ok(AttachedPaths::new())
@@ -79,7 +81,7 @@ fn all_executors(view: &View) -> impl Iterator<Item = &Executor> {
 }
 
 /// A container that an API call launched, named by a path below the sandbox of a run. Returns the number of segments
-/// that name it, and its sandbox. Earlier releases created that outside the parent's.
+/// that name it, and its sandbox. Earlier releases created such a sandbox outside the parent's sandbox.
 fn client_within(view: &View, run: &RunId, path: &[&str]) -> Option<(usize, SandboxName)> {
     let mut container = run.container.clone();
     let mut found = None;
@@ -128,11 +130,11 @@ fn run_names(segments: &[&str], paths: &Paths) -> Option<(usize, Vec<RunName>)> 
 /// Maps every virtual path to a path on disk. Mesos: three for each run, and the log under `/slave/log`.
 pub(super) async fn all(api: &Api, caller: &Caller) -> Result<AttachedPaths, ErrorResponse> {
     let view = api.view(caller).await?;
-    let mut all = AttachedPaths::new();
-    all.extend(log(api));
-    // `latest` leads to the newest run, since that comes last.
-    all_executors(&view).for_each(|executor| attach(&mut all, &executor.run, &api.context.paths));
-    Ok(all)
+    let mut attached_paths = AttachedPaths::new();
+    attached_paths.extend(log(api));
+    // The newest run is attached last, so `latest` ends up pointing to it.
+    all_executors(&view).for_each(|executor| attach(&mut attached_paths, &executor.run, &api.context.paths));
+    Ok(attached_paths)
 }
 
 fn log(api: &Api) -> Option<(String, AttachedPath)> {
@@ -140,17 +142,19 @@ fn log(api: &Api) -> Option<(String, AttachedPath)> {
     Some(("/slave/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone()).into()))
 }
 
-fn attach(all: &mut AttachedPaths, run: &RunId, paths: &Paths) {
+fn attach(attached_paths: &mut AttachedPaths, run: &RunId, paths: &Paths) {
     let sandbox = paths.sandbox(run);
     let Some(runs) = sandbox.parent() else { return };
     let latest = runs.join("latest");
     for path in [&sandbox, &latest] {
-        all.insert(path.to_string_lossy().into_owned(), sandbox.clone().into());
+        attached_paths.insert(path.to_string_lossy().into_owned(), sandbox.clone().into());
     }
     let framework = run.framework.as_str();
     let executor = run.executor.as_str();
-    all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.clone().into());
+    attached_paths
+        .insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.clone().into());
     let framework = encode(framework);
     let executor = encode(executor);
-    all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.into());
+    attached_paths
+        .insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.into());
 }

@@ -201,7 +201,7 @@ impl Api {
         let check = route.check(uri);
         let mut admitted = self.context.policy.now().admit(&caller.subject(), check, route.endpoint());
         if let (Check::Filter(_), Some(endpoint)) = (check, route.endpoint()) {
-            // Grants filter such a page, so only the ACL file closes it.
+            // Grants only filter the content of such a page. Only the ACL file can deny access to it.
             let object = Object::named(endpoint, Path::root());
             admitted = admitted.and_then(|()| self.require_by_acls(caller, Action::GetEndpoint, &object));
         }
@@ -240,7 +240,7 @@ impl Api {
                 if kind == Type::LaunchNestedContainerSession {
                     self.audit.open_session(caller, id.as_str());
                 } else if kind == Type::AttachContainerInput && self.is_own_session(caller, &id).await? {
-                    // The session has its entry, and the console sends a request for each keystroke.
+                    // The session already has an audit entry, and the console sends a request for each keystroke.
                     serving::audit::set_is_change(false);
                 }
                 Ok(permit)
@@ -258,7 +258,7 @@ impl Api {
         let Some(framework) = view.workload_of(id).map(|workload| workload.framework) else {
             return Ok(false);
         };
-        let mut labels = framework.labels.iter().flat_map(|all| &all.labels);
+        let mut labels = framework.labels.iter().flat_map(|list| &list.labels);
         Ok(view.is_task(id)
             && framework.name.starts_with(RUN_FRAMEWORK_PREFIX)
             && framework.principal == caller.principal

@@ -53,11 +53,11 @@ pub(super) async fn wait(
     id: ContainerId,
     connection: &ConnectionHandle,
 ) -> Result<Option<i32>, ErrorResponse> {
-    let known = tokio::select! {
+    let ending = tokio::select! {
         known = api.context.reader.ending(id.clone()) => known,
         () = connection.server_ends() => None,
     };
-    match known.ok_or_else(agent_ending)? {
+    match ending.ok_or_else(agent_ending)? {
         Ending::Ended(exit) => {
             api.context.reader.send(Event::ExitReported { container: id }).await;
             Ok(exit.map(ContainerExit::wait_status))
@@ -80,12 +80,12 @@ pub(super) async fn kill(
         let message = format!("Container '{id}' cannot be found (or is already killed)");
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, &message));
     }
-    let failed = |why: &str| {
+    let signal_error = |why: &str| {
         let message = format!("Unable to send signal to container: {why}");
         ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &message)
     };
     if !(0..=SIGRTMAX).contains(&signal) {
-        return Err(failed("Invalid argument"));
+        return Err(signal_error("Invalid argument"));
     }
     if api.context.sessions.signal(&id, signal) {
         return Ok(empty(StatusCode::OK));
@@ -97,7 +97,7 @@ pub(super) async fn kill(
         SIGTERM if !is_of_client => None,
         other => {
             let sent = api.context.containers.signal(&id, other).await;
-            return sent.map(|()| empty(StatusCode::OK)).map_err(|error| failed(&error.to_string()));
+            return sent.map(|()| empty(StatusCode::OK)).map_err(|error| signal_error(&error.to_string()));
         }
     };
     request(api, Event::KillContainer { container: id, grace, caller }).await
@@ -116,14 +116,14 @@ pub(super) async fn remove(
     caller: &Caller,
 ) -> Result<Response<Body>, ErrorResponse> {
     let view = api.view(caller).await?;
-    let failed = |why: &str| Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, why));
+    let internal_error = |why: &str| Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, why));
     if view.is_live(&id) {
-        return failed("Nested container has not terminated yet");
+        return internal_error("Nested container has not terminated yet");
     }
     if let Some((root, _)) = id.as_str().split_once('.')
         && !view.containers.contains_key(root)
     {
-        return failed("Unknown root container");
+        return internal_error("Unknown root container");
     }
     request(api, Event::RemoveContainer { container: id }).await
 }

@@ -12,19 +12,20 @@ use crate::service::{Confinement, refusals};
 
 pub(super) async fn check(api: &Api, caller: &Caller, body: &[u8]) -> Result<Response<Body>, ErrorResponse> {
     serving::audit::set_is_change(false);
-    let all: Vec<Needs> = serde_json::from_slice(body).map_err(bad_request)?;
-    if all.len() > MAX_WORKLOADS {
+    let workloads: Vec<Needs> = serde_json::from_slice(body).map_err(bad_request)?;
+    if workloads.len() > MAX_WORKLOADS {
         return Err(bad_request(format!("Expecting up to {MAX_WORKLOADS} workloads")));
     }
     // A client that may deploy at a path learns the same by trying.
     let object = |needs: &Needs| (Action::EditApp, Object::named(&needs.path, Path::of(&needs.path)));
-    api.permit(caller, all.iter().map(object).collect())?;
+    api.permit(caller, workloads.iter().map(object).collect())?;
     let policy = api.context.policy.now();
     let config = api.config.clone();
     let check = move |needs: &Needs| {
         let paths = [Path::of(&needs.path)];
         refusals(&config, &Confinement::new(policy.grants.clone(), policy.acls.clone(), &paths, None), needs)
     };
-    let found: Vec<Vec<Refusal>> = blocking(move || all.iter().map(check).collect()).await?;
-    Ok(with_type(StatusCode::OK, media::JSON, json!(found).to_string().into()))
+    let refusals_per_workload: Vec<Vec<Refusal>> =
+        blocking(move || workloads.iter().map(check).collect()).await?;
+    Ok(with_type(StatusCode::OK, media::JSON, json!(refusals_per_workload).to_string().into()))
 }

@@ -40,9 +40,9 @@ pub(super) async fn handle(
         blocking(move || store.recheck_blob(&image, &blob)).await?;
         return Ok(empty(StatusCode::OK));
     }
-    let from =
+    let offset =
         range_start(&request.headers).ok_or_else(|| bad_request("Expected a Range such as bytes=1024-"))?;
-    match store.serve(image, blob, from).await {
+    match store.serve(image, blob, offset).await {
         Served::Missing => Err(not_found()),
         Served::Waiting => {
             let mut response = empty(StatusCode::SERVICE_UNAVAILABLE);
@@ -53,9 +53,10 @@ pub(super) async fn handle(
         Served::Content { size, pieces } => {
             let mut response = Response::new(Body::records(pieces));
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-            if from > 0 {
+            if offset > 0 {
                 *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-                let range = HeaderValue::try_from(format!("bytes {from}-{}/{size}", size.saturating_sub(1)));
+                let range =
+                    HeaderValue::try_from(format!("bytes {offset}-{}/{size}", size.saturating_sub(1)));
                 response.headers_mut().extend(range.map(|range| (CONTENT_RANGE, range)));
             }
             Ok(response)

@@ -175,7 +175,7 @@ impl Api {
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let found = serving::routes::find(ROUTES, PROCESS, request.uri().path());
         let route = found.as_ref().ok().map(|found| found.route);
-        // Requests through the master have no credentials. It watches them itself.
+        // Requests through the master carry no credentials: the master watches those for revocation itself.
         let revocation = serving::Revocation::of_credentials(self.guard.authenticator(), request.headers());
         let respond = |request: Request<RequestBody>| async {
             audit::set_is_change(route.is_some_and(|route| route.may_change(request.uri())));
@@ -202,9 +202,9 @@ impl Api {
         // Following the logs of many tasks takes many reads. Operator calls and searches are counted when their
         // type or size is known.
         let is_read = matches!(found.route, Route::Process(process_api::ProcessPage::Read) | Route::Search);
-        if !is_read
-            && !matches!(found.route, Route::Operator | Route::Executor | Route::Health | Route::Images)
-        {
+        let is_exempt =
+            matches!(found.route, Route::Operator | Route::Executor | Route::Health | Route::Images);
+        if !is_read && !is_exempt {
             self.admit_restricted(&caller)?;
         }
         self.check_route(found.route, request.uri(), &caller)?;
@@ -225,7 +225,7 @@ impl Api {
             Route::Page(page) => self.page(page, &query, &caller).await,
             Route::Network { takes_name } => {
                 if takes_name {
-                    // Pages of other sites can't send such requests.
+                    // Requiring POST keeps pages of other sites from sending this request.
                     need_post(request.method())?;
                 }
                 network::handle(self, &query, takes_name, &caller).await
@@ -265,28 +265,31 @@ impl Api {
         }
     }
 
-    /// Checks that the client may use the route.
+    /// Checks that the client may use the route. A direct client is authenticated here; for a request through the
+    /// master, `client` has what the master found out.
     fn admit(
         &self,
         request: &Request<RequestBody>,
-        found: Option<Route>,
+        route: Option<Route>,
         client: Option<ClientRights>,
         connection: &ConnectionHandle,
     ) -> Result<Caller, ErrorResponse> {
-        let same = |listed: &str| {
+        let disables_route = |listed: &str| {
             let listed = serving::routes::find(ROUTES, PROCESS, listed);
-            listed.is_ok_and(|listed| found.is_some_and(|found| found.is_disabled_with(listed.route)))
+            listed.is_ok_and(|listed| route.is_some_and(|route| route.is_disabled_with(listed.route)))
         };
-        let realm = found.and_then(Route::realm);
+        let realm = route.and_then(Route::realm);
         let Some(client) = client else {
-            // The audit log needs credentials even if only the realm for changes does.
-            let realm = if found == Some(Route::Audit) && !self.guard.protects(READONLY) {
+            // Reading the audit log needs credentials even if only the read-write realm is protected.
+            let realm = if route == Some(Route::Audit) && !self.guard.protects(READONLY) {
                 Some(READWRITE)
             } else {
                 realm
             };
-            let principal =
-                self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
+            let principal = self
+                .guard
+                .admit(request, realm, disables_route)
+                .map_err(serving::refusals::unauthenticated)?;
             // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
             let is_open = self.context.policy.now().grants.is_open();
             let principal = match principal {
@@ -295,16 +298,16 @@ impl Api {
             };
             let caller = Caller::of(principal, connection.peer().ip());
             audit::set_caller(&caller);
-            if !matches!(found, Some(Route::Executor | Route::Health | Route::Images)) {
+            if !matches!(route, Some(Route::Executor | Route::Health | Route::Images)) {
                 self.limits.admit(caller.principal.as_deref(), connection.peer().ip())?;
             }
             return Ok(caller);
         };
         // The master has counted the request against its limit.
         audit::set_caller(&client.caller);
-        self.guard.admit(request, None, same)?;
+        self.guard.admit(request, None, disables_route)?;
         let refused = |why: &str| Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
-        if found == Some(Route::Executor) {
+        if route == Some(Route::Executor) {
             return refused("Executors must call their local agent directly, not through the master");
         }
         if realm == Some(READWRITE) && !client.may_write {
@@ -326,11 +329,11 @@ impl Api {
         query: &Query,
         caller: &Caller,
     ) -> Result<Response<Body>, ErrorResponse> {
-        let function = jsonp::callback(query).map_err(bad_request)?;
+        let callback = jsonp::callback(query).map_err(bad_request)?;
         let json = match page {
             Page::State => {
                 let permit = self.encoders.permit().await;
-                return Ok(permit.held_by(jsonp::response(function.as_deref(), self.state(caller).await?)));
+                return Ok(permit.held_by(jsonp::response(callback.as_deref(), self.state(caller).await?)));
             }
             Page::Containers => usage::containers(self, query, caller).await?,
             Page::History => usage::history(self, query, caller).await?,
@@ -344,7 +347,7 @@ impl Api {
                 json!({ "pending": pulls.iter().map(pending).collect::<Vec<_>>() }).to_string().into_bytes()
             }
         };
-        Ok(jsonp::response(function.as_deref(), json))
+        Ok(jsonp::response(callback.as_deref(), json))
     }
 
     async fn state(&self, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
@@ -357,10 +360,10 @@ impl Api {
 
     async fn prometheus(&self, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
         let view = self.view(caller).await?;
-        let mut all = metrics::snapshot(&self.about, &view, &self.context);
+        let mut snapshot = metrics::snapshot(&self.about, &view, &self.context);
         // Usage of each container, which Mesos' own keys don't have.
-        self.recent_usage.add_to(self, &view, &mut all).await;
-        let text = all.prometheus(metrics::descriptions::DESCRIPTIONS);
+        self.recent_usage.add_to(self, &view, &mut snapshot).await;
+        let text = snapshot.prometheus(metrics::descriptions::DESCRIPTIONS);
         Ok(with_type(StatusCode::OK, PROMETHEUS, text.into()))
     }
 

@@ -25,13 +25,13 @@ use crate::logic::View;
 
 /// Timeout for reading a file of the container.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest such file in bytes that is read.
+/// Maximum number of bytes that are read from a file of the container.
 const MAX_FILE_SIZE: u64 = 64 << 10;
-/// Maximum number of ports that a request has tested.
+/// Maximum number of ports that one request may test.
 const MAX_PORTS: usize = 100;
 
-/// Tests the network of a container, or with `ports` only whether servers listen on those. Only with `takes_name` the
-/// client may name a server.
+/// Tests the network of a container. If the query has `ports`, it only tests whether servers listen on these ports.
+/// The client may name a server to probe only if `takes_name` is set.
 pub(super) async fn handle(
     api: &Api,
     query: &Query,
@@ -49,16 +49,16 @@ pub(super) async fn handle(
     let (container, target) = find_target(api, &*api.view(caller).await?, id)?;
     let containerizer = &*api.context.containers;
     let network = containerizer.network().ok_or_else(|| not_running(&container))?;
-    let failed = |why: String| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why);
-    let tested = match query.get("ports").map(parse_ports).transpose()? {
+    let internal_error = |why: String| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why);
+    let report = match query.get("ports").map(parse_ports).transpose()? {
         Some(ports) => network.check_listeners(target, ports).await,
         None => {
             let read = |path| Box::pin(read_file(containerizer, &container, path));
             network.diagnose(Target { server, ..target }, read("/etc/hosts"), read("/etc/resolv.conf")).await
         }
     };
-    let tested = tested.map_err(|error| failed(error_chain(&error)))?;
-    let json = serde_json::to_vec(&tested).map_err(|error| failed(error.to_string()))?;
+    let report = report.map_err(|error| internal_error(error_chain(&error)))?;
+    let json = serde_json::to_vec(&report).map_err(|error| internal_error(error.to_string()))?;
     Ok(with_type(StatusCode::OK, media::JSON, json.into()))
 }
 

@@ -125,8 +125,8 @@ async fn respond(
         }
         kind => {
             // Responses to other calls are small.
-            let large = [Type::GetState, Type::GetTasks, Type::GetFrameworks, Type::GetExecutors];
-            let permit = if large.contains(&kind) { Some(api.encoders.permit().await) } else { None };
+            let large_calls = [Type::GetState, Type::GetTasks, Type::GetFrameworks, Type::GetExecutors];
+            let permit = if large_calls.contains(&kind) { Some(api.encoders.permit().await) } else { None };
             let mut message = empty_response(kind);
             show::fill_in(&mut message, kind, &api.view(&caller).await?.visible(View::visible_to))?;
             let response = encoded(media, &message);

@@ -18,13 +18,13 @@ const FAMILY: &str = "container/pressure_seconds_total";
 
 /// Pressure by resource; leaves out what the kernel doesn't report.
 fn reported(measured: &Statistics) -> impl Iterator<Item = (&'static str, Pressure)> {
-    let all = [("cpu", measured.psi_cpu), ("memory", measured.psi_memory), ("io", measured.psi_io)];
-    all.into_iter().filter_map(|(name, pressure)| Some((name, pressure?)))
+    let by_resource = [("cpu", measured.psi_cpu), ("memory", measured.psi_memory), ("io", measured.psi_io)];
+    by_resource.into_iter().filter_map(|(name, pressure)| Some((name, pressure?)))
 }
 
 /// Pressure in the JSON of a container; `None` if the kernel reports none.
 pub(super) fn json(measured: &Statistics) -> Option<Value> {
-    let all: Map<String, Value> = reported(measured)
+    let by_resource: Map<String, Value> = reported(measured)
         .map(|(name, pressure)| {
             let mut lines = json!({ "some": line(pressure.some) });
             if let Some(full) = pressure.full {
@@ -33,7 +33,7 @@ pub(super) fn json(measured: &Statistics) -> Option<Value> {
             (name.to_owned(), lines)
         })
         .collect();
-    (!all.is_empty()).then_some(Value::Object(all))
+    (!by_resource.is_empty()).then_some(Value::Object(by_resource))
 }
 
 /// Shares of time in percent, as in the kernel's files, and times in seconds, as in Mesos' statistics.
@@ -53,14 +53,14 @@ fn seconds(line: PressureLine) -> f64 {
 }
 
 /// Adds a container's pressure to the metrics for Prometheus.
-pub(super) fn add(all: &mut Snapshot, labels: Labels<'_>, measured: &Statistics) {
+pub(super) fn add(metrics: &mut Snapshot, labels: Labels<'_>, measured: &Statistics) {
     let [container, executor, framework] = labels;
     for (name, pressure) in reported(measured) {
         let full = pressure.full.map(|line| ("full", line));
         for (kind, line) in [("some", pressure.some)].into_iter().chain(full) {
             let key = format!("containers/{}/pressure/{name}/{kind}", container.1);
             let labels = [container, executor, framework, ("kind", kind), ("resource", name)];
-            all.labelled(key, (MetricKind::Counter, seconds(line)), FAMILY, &labels);
+            metrics.labelled(key, (MetricKind::Counter, seconds(line)), FAMILY, &labels);
         }
     }
 }

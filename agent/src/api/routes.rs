@@ -78,7 +78,7 @@ impl Route {
 
     /// Whether a firewall rule for the route `listed` disables this one. A search reveals what a read does.
     pub(super) fn is_disabled_with(self, listed: Route) -> bool {
-        self == listed || self == Route::Search && listed == Route::Process(ProcessPage::Read)
+        self == listed || (self == Route::Search && listed == Route::Process(ProcessPage::Read))
     }
 
     /// The realm in which the client may have to authenticate. Mesos: endpoints that show nothing of the tasks are

@@ -49,20 +49,20 @@ pub(super) fn fill_in(message: &mut Message, kind: Type, view: &ClientView) -> R
 }
 
 fn tasks(view: &View) -> response::GetTasks {
-    let mut all = response::GetTasks::default();
+    let mut lists = response::GetTasks::default();
     for task in view.tasks() {
         let list = match task.stage {
-            Stage::Saving => &mut all.pending_tasks,
-            Stage::Queued => &mut all.queued_tasks,
-            Stage::Launching if task.statuses.is_empty() => &mut all.queued_tasks,
-            Stage::Launching | Stage::Running => &mut all.launched_tasks,
-            Stage::Ended => &mut all.terminated_tasks,
+            Stage::Saving => &mut lists.pending_tasks,
+            Stage::Queued => &mut lists.queued_tasks,
+            Stage::Launching if task.statuses.is_empty() => &mut lists.queued_tasks,
+            Stage::Launching | Stage::Running => &mut lists.launched_tasks,
+            Stage::Ended => &mut lists.terminated_tasks,
         };
         list.push(task.to_wire());
     }
     let completed = all_frameworks(view).flat_map(|framework| framework.completed_tasks());
-    all.completed_tasks = completed.map(|task| task.to_wire()).collect();
-    all
+    lists.completed_tasks = completed.map(|task| task.to_wire()).collect();
+    lists
 }
 
 fn all_frameworks(view: &View) -> impl Iterator<Item = &Framework> {

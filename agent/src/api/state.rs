@@ -37,7 +37,7 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.message_if("domain", settings.info.domain.as_ref());
         if view.rights.may(Action::ViewFlags, &access::Object::cluster()) {
             o.flags(&about.config.flags);
-            // Mesos: repeated here. There is no `log_dir`, since the agent logs only to standard error.
+            // Mesos: this flag is repeated at the top level. There is no `log_dir`, since the agent logs only to standard error.
             let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
             o.text_if("external_log_file", log.as_deref());
         }
@@ -79,14 +79,14 @@ fn executor(o: &mut Object<'_>, executor: &Executor, view: &View, paths: &Paths)
     o.resources("resources", &resources);
     o.text_if("role", resources.allocated_role().map(Role::as_str));
     let info = executor.kind.info();
-    // Mesos: unless the framework has left it out.
+    // Mesos: the type is shown only if the framework has set it.
     o.text_if("type", info.and_then(|info| info.r#type.map(|_| info.r#type().as_str_name())));
     o.labels(executor.labels());
     let (ended, live): (Vec<_>, Vec<_>) =
         view.tasks_of(executor).partition(|task| task.stage == Stage::Ended);
-    let (waiting, given): (Vec<_>, Vec<_>) =
+    let (waiting, launched): (Vec<_>, Vec<_>) =
         live.into_iter().partition(|task| task.stage != Stage::Running && task.statuses.is_empty());
-    o.objects("tasks", given, |o, task| started(o, task));
+    o.objects("tasks", launched, |o, task| started(o, task));
     o.objects("queued_tasks", waiting, |o, task| queued(o, task, info.map(|_| run.executor.as_str())));
     o.objects("completed_tasks", executor.completed.iter().chain(ended), |o, task| started(o, task));
 }

@@ -26,11 +26,12 @@ async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, 
     Ok(entries)
 }
 
-/// The roles of another cluster say nothing about the owners here, so no team sees these.
+/// The orphaned directories that the caller may see. No team sees any: their roles are those of another cluster, and
+/// say nothing about the owners here.
 async fn visible_orphans(
     api: &Api,
     caller: &Caller,
-    measured: Option<String>,
+    id_to_measure: Option<String>,
 ) -> Result<Vec<Orphan>, ErrorResponse> {
     let may_see = api.context.policy.now().rights(caller.subject()).may(Action::EditApp, &Object::cluster());
     if !may_see || api.need_recovered().is_err() {
@@ -39,11 +40,11 @@ async fn visible_orphans(
     let Some(view) = api.context.reader.view().await else { return Ok(Vec::new()) };
     let paths = api.context.paths.clone();
     let list = move || {
-        let mut all = orphans::list(&paths, &view.total);
-        if let Some(id) = measured {
-            all.iter_mut().for_each(|orphan| orphan.measure(&id));
+        let mut directories = orphans::list(&paths, &view.total);
+        if let Some(id) = id_to_measure {
+            directories.iter_mut().for_each(|orphan| orphan.measure(&id));
         }
-        all
+        directories
     };
     blocking(list).await
 }
@@ -75,7 +76,7 @@ pub(super) async fn change(
     // Both actions take the data out of the trash.
     let owner = Object { name: entry.principal.clone(), ..Object::role(&entry.role) };
     let mut needs = vec![(Action::DestroyVolume, owner)];
-    let done = match required(query.get("action"), "action")? {
+    let outcome = match required(query.get("action"), "action")? {
         "purge" => {
             api.permit(caller, needs)?;
             let why = format!("{} has purged it", caller.name);
@@ -100,7 +101,7 @@ pub(super) async fn change(
         }
         _ => return Err(bad_request("'action' must be purge or restore")),
     };
-    match done {
+    match outcome {
         Ok(true) => Ok(empty(StatusCode::OK)),
         Ok(false) => Err(missing()),
         Err(error) => Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &error.chain())),

@@ -119,22 +119,22 @@ fn check_container(call: &Call, kind: Type, id: &v1::ContainerId) -> Result<(), 
         return Err(format!("'{name}.container' is invalid: {why}"));
     }
     let is_deep = id.parent.as_ref().is_some_and(|parent| parent.parent.is_some());
-    let shares = container.and_then(|container| container.linux_info.as_ref()?.share_cgroups);
-    let deep = "containers nested at the second level or greater cannot";
+    let shares_cgroups = container.and_then(|container| container.linux_info.as_ref()?.share_cgroups);
+    let deep_prefix = "containers nested at the second level or greater cannot";
     let why = match (kind, &call.launch_container) {
-        (Type::LaunchNestedContainerSession, _) if shares == Some(false) => {
+        (Type::LaunchNestedContainerSession, _) if shares_cgroups == Some(false) => {
             let why = "'share_cgroups' cannot be set to 'false' for nested container sessions";
             return Err(format!("'{name}.container.linux_info' is invalid: {why}"));
         }
-        (Type::LaunchNestedContainer, _) if is_deep && shares == Some(false) => {
-            format!("{deep} set 'share_cgroups' to 'false'")
+        (Type::LaunchNestedContainer, _) if is_deep && shares_cgroups == Some(false) => {
+            format!("{deep_prefix} set 'share_cgroups' to 'false'")
         }
         (Type::LaunchContainer, Some(launch)) => {
             check_resources(launch)?;
-            match shares {
-                Some(false) if is_deep => format!("{deep} set 'share_cgroups' to 'false'"),
-                _ if is_deep && !launch.resources.is_empty() => format!("{deep} specify resources"),
-                _ if is_deep && !launch.limits.is_empty() => format!("{deep} specify resource limits"),
+            match shares_cgroups {
+                Some(false) if is_deep => format!("{deep_prefix} set 'share_cgroups' to 'false'"),
+                _ if is_deep && !launch.resources.is_empty() => format!("{deep_prefix} specify resources"),
+                _ if is_deep && !launch.limits.is_empty() => format!("{deep_prefix} specify resource limits"),
                 Some(true) if id.parent.is_none() => {
                     "containers without a parent cannot set 'share_cgroups' to 'true'".to_owned()
                 }
@@ -147,7 +147,8 @@ fn check_container(call: &Call, kind: Type, id: &v1::ContainerId) -> Result<(), 
 }
 
 fn check_resources(launch: &LaunchContainer) -> Result<(), String> {
-    let all = Resources::from_wire(&launch.resources).map_err(|why| format!("Invalid resources: {why}"))?;
+    let resources =
+        Resources::from_wire(&launch.resources).map_err(|why| format!("Invalid resources: {why}"))?;
     if launch.container_id.parent.is_some() {
         return Ok(());
     }
@@ -155,9 +156,9 @@ fn check_resources(launch: &LaunchContainer) -> Result<(), String> {
         resource.kind.disk.as_ref().is_some_and(|disk| disk.persistence.is_some())
     };
     let rules = [
-        (all.iter().any(|resource| !resource.kind.reservations.is_empty()), "must be unreserved"),
-        (all.iter().any(is_persistent), "may not use persistent volumes"),
-        (all.iter().any(|resource| resource.kind.revocable), "must be non-revocable"),
+        (resources.iter().any(|resource| !resource.kind.reservations.is_empty()), "must be unreserved"),
+        (resources.iter().any(is_persistent), "may not use persistent volumes"),
+        (resources.iter().any(|resource| resource.kind.revocable), "must be non-revocable"),
     ];
     match rules.into_iter().find(|(is_broken, _)| *is_broken) {
         Some((_, rule)) => Err(format!("'launch_container.resources' {rule}")),

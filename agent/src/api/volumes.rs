@@ -40,18 +40,20 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     NamedVolumes::request_scan();
     let store = NamedVolumes::new(&api.context.paths);
     let list = move || {
-        store.list().map(|all| all.into_iter().filter(|(path, _)| !store.is_provisional(path)).collect())
+        store
+            .list()
+            .map(|volumes| volumes.into_iter().filter(|(path, _)| !store.is_provisional(path)).collect())
     };
-    let all: Vec<(VolumePath, usize)> = blocking(list).await?.map_err(|error| refusal(&error))?;
+    let volumes: Vec<(VolumePath, usize)> = blocking(list).await?.map_err(|error| refusal(&error))?;
     let rights = api.context.policy.now().rights(caller.subject());
-    let visible = all.iter().filter(|(path, _)| rights.may(Action::ViewRole, &Object::role(path.role())));
+    let visible = volumes.iter().filter(|(path, _)| rights.may(Action::ViewRole, &Object::role(path.role())));
     let rows = visible
         .map(|(path, users)| json!({"volume": path.to_string(), "role": path.role(), "containers": users}));
     let answer = json!({"volumes": rows.collect::<Vec<_>>(), "is_reported": true});
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
-/// `action=compare&volume=PATH` with a [`Listing`]. The response says something about the data, so viewers get none.
+/// `action=compare&volume=PATH` with a [`Listing`]. The response reveals volume data, so viewers are refused.
 /// `action=overwrite` also decides the conflicts for the project. `action=list` and `inspect` return the copied files.
 pub(super) async fn compare(
     api: &Api,
@@ -123,7 +125,7 @@ pub(super) async fn change(
     }
     let object = Object::role(path.role());
     let store = NamedVolumes::new(&api.context.paths);
-    let done = match required(query.get("action"), "action")? {
+    let outcome = match required(query.get("action"), "action")? {
         "create" => {
             api.permit(caller, vec![(Action::CreateVolume, object)])?;
             blocking(move || store.create(&path)).await?
@@ -142,7 +144,7 @@ pub(super) async fn change(
                     Err(NamedVolumeError::InUse(_)) if Instant::now() < deadline => {
                         sleep(POLL_INTERVAL).await;
                     }
-                    done => break done,
+                    outcome => break outcome,
                 }
             }
         }
@@ -152,5 +154,5 @@ pub(super) async fn change(
             ));
         }
     };
-    done.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
+    outcome.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
 }

@@ -54,11 +54,11 @@ impl Edits {
     fn add_directory(&mut self, host: &Path, container: &Path, access: DeviceAccess) -> io::Result<()> {
         for entry in fs::read_dir(host)? {
             let entry = entry?;
-            let found = entry.metadata()?;
+            let metadata = entry.metadata()?;
             let path = container.join(entry.file_name());
-            if found.is_dir() {
+            if metadata.is_dir() {
                 self.add_directory(&entry.path(), &path, access)?;
-            } else if is_device(&found) {
+            } else if is_device(&metadata) {
                 self.add_node(&entry.path(), &path, access)?;
             }
         }
@@ -66,13 +66,13 @@ impl Edits {
     }
 
     fn add_node(&mut self, host: &Path, container: &Path, access: DeviceAccess) -> io::Result<()> {
-        let found = fs::metadata(host)?;
-        if !is_device(&found) {
+        let metadata = fs::metadata(host)?;
+        if !is_device(&metadata) {
             return Err(io::Error::other("not a device node"));
         }
         // Every user gets the owner's permissions: /dev is the container's own, so no groups or id maps are needed.
-        let mode = (found.mode() & FILE_TYPE_BITS) | (((found.mode() >> 6) & 0o6) * 0o111);
-        let node = Device { path: container.to_owned(), mode, number: found.rdev(), access };
+        let mode = (metadata.mode() & FILE_TYPE_BITS) | (((metadata.mode() >> 6) & 0o6) * 0o111);
+        let node = Device { path: container.to_owned(), mode, number: metadata.rdev(), access };
         push_new(&mut self.devices.nodes, node, |node| &node.path);
         Ok(())
     }
@@ -112,8 +112,8 @@ impl Edits {
                     }
                 }
                 HookAction::LibraryDirs(dirs) => {
-                    let all = self.devices.library_dirs.get_or_insert_default();
-                    dirs.into_iter().for_each(|dir| push_new(all, PathBuf::from(dir), |dir| dir));
+                    let library_dirs = self.devices.library_dirs.get_or_insert_default();
+                    dirs.into_iter().for_each(|dir| push_new(library_dirs, PathBuf::from(dir), |dir| dir));
                 }
                 HookAction::Unnecessary | HookAction::Skipped(_) => {}
             }
@@ -122,8 +122,8 @@ impl Edits {
     }
 }
 
-fn is_device(found: &Metadata) -> bool {
-    found.file_type().is_char_device() || found.file_type().is_block_device()
+fn is_device(metadata: &Metadata) -> bool {
+    metadata.file_type().is_char_device() || metadata.file_type().is_block_device()
 }
 
 fn state(error: &io::Error) -> String {

@@ -104,11 +104,11 @@ impl Registry {
     /// All devices, each name once.
     fn devices(&self) -> impl Iterator<Item = CdiDevice<'_>> {
         let mut seen = BTreeSet::new();
-        let all = self
+        let devices = self
             .specs
             .iter()
             .flat_map(|spec| spec.devices.iter().map(move |device| CdiDevice { spec, device }));
-        all.filter(move |device| seen.insert(device.name()))
+        devices.filter(move |device| seen.insert(device.name()))
     }
 
     /// The device with a qualified name.

@@ -41,7 +41,7 @@ pub(super) struct ContainerEdits {
     intel_rdt: Option<serde_json::Value>,
 }
 
-/// Its numbers in the file are not read: the major of `nvidia-uvm` changes between boots.
+/// A device node. Its major and minor numbers in the spec are ignored: the major of `nvidia-uvm` changes between boots.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DeviceNode {
@@ -87,7 +87,7 @@ impl Spec {
         let spec: Spec = if file.extension().is_some_and(|extension| extension == "json") {
             serde_json::from_str(text)?
         } else {
-            // Further lines quote the file.
+            // The other lines of a YAML error only quote the file.
             let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
             serde_saphyr::from_str(text).map_err(|error| io::Error::other(first_line(error.to_string())))?
         };

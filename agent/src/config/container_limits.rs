@@ -31,32 +31,32 @@ impl FlagLimits {
 }
 
 /// Splits the limits by the flags that set them.
-pub(super) fn limits_by_flag(flags: &Flags, all: &Limits) -> impl Iterator<Item = FlagLimits> + use<> {
+pub(super) fn limits_by_flag(flags: &Flags, limits: &Limits) -> impl Iterator<Item = FlagLimits> + use<> {
     let parts = [
         FlagLimits::new(
             &flags.container_cpuset_cpus,
-            Limits { cpuset_cpus: all.cpuset_cpus.clone(), ..no_limits() },
+            Limits { cpuset_cpus: limits.cpuset_cpus.clone(), ..no_limits() },
             "specify CPUs of this host (lscpu shows them)",
         ),
         FlagLimits::new(
             &flags.container_cpuset_mems,
-            Limits { cpuset_mems: all.cpuset_mems.clone(), ..no_limits() },
+            Limits { cpuset_mems: limits.cpuset_mems.clone(), ..no_limits() },
             "specify memory nodes of this host (lscpu shows them)",
         ),
         FlagLimits::new(
             &flags.container_io_weight,
-            Limits { io_weight: all.io_weight, ..no_limits() },
+            Limits { io_weight: limits.io_weight, ..no_limits() },
             "enable the bfq I/O scheduler (echo bfq >/sys/block/DISK/queue/scheduler), or use a kernel \
              with CONFIG_BLK_CGROUP_IOCOST and pure cgroup v2",
         ),
         FlagLimits::new(
             &flags.container_io_max,
-            Limits { io_max: all.io_max.clone(), ..no_limits() },
+            Limits { io_max: limits.io_max.clone(), ..no_limits() },
             "specify whole disks, not partitions (lsblk shows them), and non-zero limits",
         ),
         FlagLimits::new(
             &flags.container_hugetlb,
-            Limits { hugetlb: all.hugetlb.clone(), ..no_limits() },
+            Limits { hugetlb: limits.hugetlb.clone(), ..no_limits() },
             "specify sizes listed in /sys/kernel/mm/hugepages, on a host with pure cgroup v2 or the v1 \
              controller hugetlb",
         ),
@@ -76,8 +76,8 @@ fn pids_max(flags: &Flags, isolators: &Isolators) -> Result<u64, BadFlag> {
     if !isolators.runtime.controllers.contains(&Controller::Pids) {
         return Err(refuse("it needs cgroups/pids in --isolation"));
     }
-    let given = text.parse().ok().filter(|most| PIDS_MAX_RANGE.contains(most));
-    given.ok_or_else(|| refuse("expected a number from 10 to 4194304"))
+    let limit = text.parse().ok().filter(|limit_value| PIDS_MAX_RANGE.contains(limit_value));
+    limit.ok_or_else(|| refuse("expected a number from 10 to 4194304"))
 }
 
 /// Resources that containers get beyond their tasks' requests.
@@ -92,10 +92,14 @@ pub struct Overhead {
 pub(super) fn overhead(flags: &Flags) -> Result<Overhead, BadFlag> {
     let text = flags.task_overhead.text().unwrap_or_default();
     let refuse = |why: &str| flags.task_overhead.invalid(why);
-    let all = model::resources::parse(text, &Role::star()).map_err(|why| refuse(&why.to_string()))?;
-    let overhead = Overhead { cpus: all.cpus(), mem: all.mem() };
-    let only: Resources = all.filter(|resource| !matches!(&*resource.name, "cpus" | "mem"));
-    if only.is_empty() { Ok(overhead) } else { Err(refuse("expected cpus and mem, such as cpus:0.1;mem:32")) }
+    let resources = model::resources::parse(text, &Role::star()).map_err(|why| refuse(&why.to_string()))?;
+    let overhead = Overhead { cpus: resources.cpus(), mem: resources.mem() };
+    let other_resources: Resources = resources.filter(|resource| !matches!(&*resource.name, "cpus" | "mem"));
+    if other_resources.is_empty() {
+        Ok(overhead)
+    } else {
+        Err(refuse("expected cpus and mem, such as cpus:0.1;mem:32"))
+    }
 }
 
 pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, BadFlag> {
@@ -121,12 +125,12 @@ pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, Bad
 
 fn read<T>(
     flag: &Setting<Option<String>>,
-    between: char,
+    separator: char,
     parse_part: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, BadFlag> {
-    let all =
-        flag.parse(|text| text.split(between).map(|part| parse_part(part.trim())).collect::<Result<_, _>>())?;
-    Ok(all.unwrap_or_default())
+    let values = flag
+        .parse(|text| text.split(separator).map(|part| parse_part(part.trim())).collect::<Result<_, _>>())?;
+    Ok(values.unwrap_or_default())
 }
 
 fn io_max(text: &str) -> Result<IoMax, String> {
@@ -160,16 +164,17 @@ fn device(text: &str) -> Result<(u32, u32), String> {
         None if text.starts_with('/') => {
             let metadata = std::fs::metadata(text).map_err(|error| format!("can't stat {text}: {error}"))?;
             let number = metadata.rdev();
-            let block = metadata.file_type().is_block_device();
+            let is_block_device = metadata.file_type().is_block_device();
             let numbers = (rustix::fs::major(number), rustix::fs::minor(number));
-            block.then_some(numbers).ok_or_else(|| format!("{text} is not a block device"))
+            is_block_device.then_some(numbers).ok_or_else(|| format!("{text} is not a block device"))
         }
         None => Err(format!("expected a disk such as /dev/sda or 8:0 first, not '{text}'")),
     }
 }
 
 fn hugetlb(text: &str) -> Result<HugetlbLimit, String> {
-    let sizes = text.split_once('=').and_then(|(page, most)| Some((parse_bytes(page)?, parse_bytes(most)?)));
+    let sizes =
+        text.split_once('=').and_then(|(page, limit)| Some((parse_bytes(page)?, parse_bytes(limit)?)));
     let usable = sizes.filter(|(page, _)| page.is_power_of_two() && *page >= 1 << 10);
     let (page_bytes, limit_bytes) =
         usable.ok_or_else(|| format!("expected sizes such as 2MB=64MB, not '{text}'"))?;

@@ -29,12 +29,12 @@ pub(super) fn dirs(flag: &Setting<Option<String>>, separator: char) -> Result<Op
     let Some(text) = flag.text() else { return Ok(None) };
     let dirs = text.split(separator).map(str::trim).filter(|dir| !dir.is_empty()).map(|dir| {
         let path = Path::new(dir);
-        let plain = path.is_absolute() && path.components().all(|c| c != Component::ParentDir);
-        plain.then(|| path.components().collect())
+        let is_plain = path.is_absolute() && path.components().all(|c| c != Component::ParentDir);
+        is_plain.then(|| path.components().collect())
     });
     let dirs: Option<Vec<PathBuf>> = dirs.collect();
-    let between = if separator == ':' { "colons" } else { "commas" };
-    let why = format!("expected absolute paths separated by {between}");
+    let separator_name = if separator == ':' { "colons" } else { "commas" };
+    let why = format!("expected absolute paths separated by {separator_name}");
     dirs.map(Some).ok_or_else(|| flag.invalid(why))
 }
 

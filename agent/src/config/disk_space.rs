@@ -32,13 +32,13 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
         }
     };
     // Tasks override these settings by name, so `rotation` looks them up by name.
-    let given = [
+    let flag_values = [
         (flags.max_stdout_size.name(), Some(flags.max_stdout_size.text())),
         (flags.max_stderr_size.name(), Some(flags.max_stderr_size.text())),
         (flags.logrotate_stdout_options.name(), flags.logrotate_stdout_options.given()),
         (flags.logrotate_stderr_options.name(), flags.logrotate_stderr_options.given()),
     ];
-    let setting = |name: &str| given.iter().find(|(flag, _)| *flag == name)?.1;
+    let setting = |name: &str| flag_values.iter().find(|(flag, _)| *flag == name)?.1;
     // Validated even when rotation is off.
     let (rotation, ignored) = rotation::read(default.unwrap_or(rotation::DEFAULT), &setting)
         .map_err(|InvalidSetting { name, value, why }| invalid_flag(name, &value, &why))?;
@@ -94,8 +94,8 @@ impl MinFreeDisk {
 }
 
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-fn share(percent: f64, of: u64) -> u64 {
-    (of as f64 * percent / 100.0) as u64
+fn share(percent: f64, total: u64) -> u64 {
+    (total as f64 * percent / 100.0) as u64
 }
 
 pub(super) fn min_free_disk(flags: &Flags) -> Result<MinFreeDisk, BadFlag> {
@@ -106,14 +106,14 @@ pub(super) fn min_free_disk(flags: &Flags) -> Result<MinFreeDisk, BadFlag> {
     };
     let mut limit = MinFreeDisk { percent: None, bytes: None };
     for part in text.split(',').map(str::trim) {
-        let is_new = if let Some(percent) = part.strip_suffix('%') {
+        let is_accepted = if let Some(percent) = part.strip_suffix('%') {
             let percent: f64 = percent.trim_end().parse().map_err(|_| bad())?;
             (0.0..=100.0).contains(&percent) && limit.percent.replace(percent).is_none()
         } else {
             let bytes = if part == "0" { Some(0) } else { parse_bytes(part) };
             limit.bytes.replace(bytes.ok_or_else(bad)?).is_none()
         };
-        if !is_new {
+        if !is_accepted {
             return Err(bad());
         }
     }

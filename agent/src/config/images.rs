@@ -86,19 +86,19 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
 
 /// Mesos takes a URL or a directory of saved images; here directories have their own flag.
 fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
-    let plain = text.strip_prefix("http://");
-    let bare = plain.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
+    let http_address = text.strip_prefix("http://");
+    let address = http_address.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
     // Parsed in the same way as a task's short image name.
-    let usable = !bare.is_empty() && ImageName::parse("name", bare).is_ok();
-    if !usable || text.starts_with('/') {
+    let is_usable = !address.is_empty() && ImageName::parse("name", address).is_ok();
+    if !is_usable || text.starts_with('/') {
         let why = "expected a registry such as registry.example.com:5000; for images in a directory name them \
                    oci:/directory or docker-archive:/file.tar";
         return Err(flags.docker_registry.invalid_value(&without_login(text), why));
     }
-    if plain.is_some() {
-        insecure.push(bare.to_owned());
+    if http_address.is_some() {
+        insecure.push(address.to_owned());
     }
-    Ok(bare.to_owned())
+    Ok(address.to_owned())
 }
 
 fn blob_cache(flags: &Flags) -> Result<u64, BadFlag> {
@@ -150,7 +150,7 @@ fn collection(flags: &Flags) -> Result<Option<ImageCollection>, BadFlag> {
     let name = |image: &serde_json::Value| image["docker"]["name"].as_str().map(str::to_owned);
     let excluded: Option<Vec<String>> = excluded.iter().map(name).collect();
     let excluded = excluded.ok_or_else(|| refuse("expected excluded_images with a docker.name each"))?;
-    // The disk can't fill up much in less.
+    // The disk can't fill up much in less than a second.
     let interval = interval.max(Duration::from_secs(1));
     Ok(Some(ImageCollection { headroom, interval, excluded }))
 }

@@ -222,7 +222,7 @@ impl Config {
         let tls = flags.tls.settings()?;
         let guard = guard(flags)?;
         let is_guarded = tls.as_ref().is_some_and(TlsSettings::is_client_cert_required)
-            || guard.protects(READONLY) && guard.protects(READWRITE);
+            || (guard.protects(READONLY) && guard.protects(READWRITE));
         let limits = container_limits::limits(flags, &isolators)?;
         let by_flag = container_limits::limits_by_flag(flags, &limits);
         Ok(Config {
@@ -357,9 +357,9 @@ fn master(flags: &Flags) -> Result<Option<MasterLocator>, BadFlag> {
 fn absolute<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     let text = flag.required()?;
     let path = Path::new(text);
-    let plain = path.components().all(|part| !matches!(part, std::path::Component::ParentDir));
+    let has_no_parent_dir = path.components().all(|part| !matches!(part, std::path::Component::ParentDir));
     // Overlayfs separates the layers in its options with colons and commas.
-    if !path.is_absolute() || !plain || text.contains([':', ',', '\\', '\n']) {
+    if !path.is_absolute() || !has_no_parent_dir || text.contains([':', ',', '\\', '\n']) {
         return Err(flag.invalid("expected an absolute path without '..', ':', ',' and '\\'"));
     }
     Ok(path.components().collect())
@@ -370,9 +370,9 @@ fn absolute<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
 fn seen_by_tasks<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     let path = absolute(flag)?;
     // Symbolic links may lead there, and the last directories may not exist yet.
-    let real = path.ancestors().find_map(|above| above.canonicalize().ok()).unwrap_or_default();
+    let resolved = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok()).unwrap_or_default();
     let private_mounts = ["/dev", "/proc", "/sys"];
-    if private_mounts.iter().any(|mount| path.starts_with(mount) || real.starts_with(mount)) {
+    if private_mounts.iter().any(|mount| path.starts_with(mount) || resolved.starts_with(mount)) {
         let why = "every container has its own /dev, /proc and /sys, so tasks wouldn't find their files there; choose a \
                    directory elsewhere";
         return Err(flag.invalid(why));
@@ -390,8 +390,8 @@ fn default_cgroups_root() -> String {
 fn cgroups_root(flags: &Flags) -> Result<String, BadFlag> {
     let Some(text) = flags.cgroups_root.text() else { return Ok(default_cgroups_root()) };
     let text = text.trim_matches('/');
-    let fits = |part: &str| !part.is_empty() && part != "." && part != "..";
-    if !text.split('/').all(fits) || text.contains(['\0', '\n']) {
+    let is_valid_component = |part: &str| !part.is_empty() && part != "." && part != "..";
+    if !text.split('/').all(is_valid_component) || text.contains(['\0', '\n']) {
         return Err(flags.cgroups_root.invalid_value(text, "expected the name of a cgroup such as mesos"));
     }
     Ok(text.to_owned())

@@ -31,7 +31,7 @@ pub(super) fn privileges(flags: &Flags, isolators: &Isolators) -> Result<Privile
             allow_privileged,
         });
     }
-    // Mesos lets a task request any unless the second flag is given.
+    // Unlike here, Mesos lets a task request any capability unless --bounding_capabilities is given.
     let bounding = bounding.or_else(|| default.clone()).unwrap_or_else(Capability::defaults);
     let default =
         default.unwrap_or_else(|| Capability::defaults().intersection(&bounding).copied().collect());

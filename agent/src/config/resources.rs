@@ -20,47 +20,49 @@ pub struct ConfiguredResources {
 
 pub(super) fn resources(flags: &Flags) -> Result<ConfiguredResources, BadFlag> {
     let role = flags.default_role.parse(Role::new)?;
-    let reserved = Some(role.clone()).filter(|role| *role != Role::star());
+    let reserved_role = Some(role.clone()).filter(|role| *role != Role::star());
     let Some(text) = flags.resources.text() else {
-        return Ok(ConfiguredResources { role: reserved, ..ConfiguredResources::default() });
+        return Ok(ConfiguredResources { role: reserved_role, ..ConfiguredResources::default() });
     };
     if text.trim_start().starts_with('[') {
-        let given = of_json(text, &role).map_err(|why| flags.resources.invalid(why))?;
-        return Ok(ConfiguredResources { role: reserved, ..given });
+        let configured = of_json(text, &role).map_err(|why| flags.resources.invalid(why))?;
+        return Ok(ConfiguredResources { role: reserved_role, ..configured });
     }
     let one_line = one_line(text);
     let resources = model::resources::parse(&one_line, &role).map_err(|why| flags.resources.invalid(why))?;
-    Ok(ConfiguredResources { resources, names: model::resources::names(&one_line), role: reserved })
+    Ok(ConfiguredResources { resources, names: model::resources::names(&one_line), role: reserved_role })
 }
 
 /// Joins the lines of a resources file, one resource a line, and removes comments.
 fn one_line(text: &str) -> String {
-    let plain = |line: &'_ str| {
+    let strip_comment = |line: &'_ str| {
         let end = line.find(" #").unwrap_or(line.len());
         line[..end].trim().to_owned()
     };
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let mut all = String::new();
-    let mut is_open = false;
-    for line in lines.map(plain).filter(|line| !line.is_empty()) {
+    let mut joined = String::new();
+    let mut is_in_list = false;
+    for line in lines.map(strip_comment).filter(|line| !line.is_empty()) {
         // Ranges and sets may continue on the next line.
-        if !is_open && !all.is_empty() {
-            all.push(';');
+        if !is_in_list && !joined.is_empty() {
+            joined.push(';');
         }
-        all.push_str(&line);
-        let (goes_on, last) =
-            line.rsplit_once(';').map_or((is_open, line.as_str()), |(_, last)| (false, last));
-        let begins =
-            last.split_once(':').is_some_and(|(_, value)| value.trim_start().starts_with(['[', '{']));
-        is_open = (goes_on || begins) && !last.ends_with([']', '}']);
+        joined.push_str(&line);
+        let (continues_list, last_resource) = line
+            .rsplit_once(';')
+            .map_or((is_in_list, line.as_str()), |(_, last_resource)| (false, last_resource));
+        let opens_list = last_resource
+            .split_once(':')
+            .is_some_and(|(_, value)| value.trim_start().starts_with(['[', '{']));
+        is_in_list = (continues_list || opens_list) && !last_resource.ends_with([']', '}']);
     }
-    all
+    joined
 }
 
 fn of_json(text: &str, role: &Role) -> Result<ConfiguredResources, String> {
     let list: Vec<serde_json::Value> =
         serde_json::from_str(text).map_err(|why| format!("not a valid JSON array of resources: {why}"))?;
-    let mut given = ConfiguredResources::default();
+    let mut configured = ConfiguredResources::default();
     for value in list {
         let mut message: v1::Resource =
             wire::json::from_slice(value.to_string().as_bytes()).map_err(|why| why.to_string())?;
@@ -68,26 +70,26 @@ fn of_json(text: &str, role: &Role) -> Result<ConfiguredResources, String> {
             message.role = Some(role.to_string());
         }
         refuse_dynamic(&message)?;
-        given.names.insert(message.name.clone());
-        given.resources.add(&Resources::from_wire(&[message]).map_err(|why| why.to_string())?);
+        configured.names.insert(message.name.clone());
+        configured.resources.add(&Resources::from_wire(&[message]).map_err(|why| why.to_string())?);
     }
-    Ok(given)
+    Ok(configured)
 }
 
 /// Mesos: reservations and volumes that frameworks create with calls can't be set by a flag.
 fn refuse_dynamic(message: &v1::Resource) -> Result<(), String> {
     let dynamic = v1::resource::reservation_info::Type::Dynamic;
-    let reserved =
+    let is_reserved =
         message.reservation.is_some() || message.reservations.iter().any(|r| r.r#type() == dynamic);
-    let wrong = [
-        (reserved, "a dynamic reservation; only static ones can be given by a flag"),
+    let checks = [
+        (is_reserved, "a dynamic reservation; only static ones can be given by a flag"),
         (message.disk.as_ref().is_some_and(|d| d.persistence.is_some()), "a persistent volume"),
         (message.revocable.is_some(), "'revocable'"),
         (message.shared.is_some(), "'shared'"),
         (message.provider_id.is_some(), "'provider_id'"),
         (message.allocation_info.is_some(), "'allocation_info'"),
     ];
-    match wrong.iter().find(|(found, _)| *found) {
+    match checks.iter().find(|(found, _)| *found) {
         None => Ok(()),
         Some((_, what)) => Err(format!("the resource '{}' has {what}", message.name)),
     }
@@ -95,8 +97,9 @@ fn refuse_dynamic(message: &v1::Resource) -> Result<(), String> {
 
 pub(super) fn attributes(flags: &Flags) -> Result<Vec<v1::Attribute>, BadFlag> {
     let text = flags.attributes.text().unwrap_or_default();
-    let all = model::attributes::parse(&one_line(text)).map_err(|why| flags.attributes.invalid(why))?;
-    for attribute in &all {
+    let attributes =
+        model::attributes::parse(&one_line(text)).map_err(|why| flags.attributes.invalid(why))?;
+    for attribute in &attributes {
         let value = attribute.text.as_ref().map_or("", |text| text.value.as_str());
         if attribute.name.contains(['"', '\'']) || value.contains(['"', '\'']) {
             tracing::warn!(
@@ -106,5 +109,5 @@ pub(super) fn attributes(flags: &Flags) -> Result<Vec<v1::Attribute>, BadFlag> {
             );
         }
     }
-    Ok(all)
+    Ok(attributes)
 }

@@ -11,10 +11,10 @@ pub fn refuse_unsupported(values: &FlagValues) -> Result<(), BadFlag> {
     let flags = &Flags::from(values);
     let table = [UnsupportedSwitches::table(), UnsupportedFlags::table()].concat();
     // A value may be a secret, so it isn't shown.
-    let mut wrong = unsupported(values, &table, |name, value| invalid_flag(name, "…", advice(name, value)))?;
-    wrong.extend(flags.isolation.parse(isolation::parse).err());
-    wrong.extend(disk_space::logger(flags).err());
-    refuse_all(wrong)
+    let mut errors = unsupported(values, &table, |name, value| invalid_flag(name, "…", advice(name, value)))?;
+    errors.extend(flags.isolation.parse(isolation::parse).err());
+    errors.extend(disk_space::logger(flags).err());
+    refuse_all(errors)
 }
 
 fn advice(name: &str, value: &str) -> &'static str {

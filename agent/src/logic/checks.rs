@@ -31,10 +31,10 @@ impl State {
     pub(super) fn queue_check_results(&mut self, key: &TaskKey) {
         let is_behind = self.streams.get(key).is_some_and(UpdateStream::is_long);
         // Mesos: no more check results for a task that is being killed.
-        let runs = |task: &&Arc<Task>| {
+        let is_running = |task: &&Arc<Task>| {
             task.stage == Stage::Running && task.state == TaskState::Running && task.kill.is_none()
         };
-        let Some(task) = self.task(key).filter(runs) else { return };
+        let Some(task) = self.task(key).filter(is_running) else { return };
         let container = task.container.as_ref().and_then(|container| self.containers.get(container));
         let results = container.and_then(|container| container.checked.clone());
         let Some(results) = results.filter(|results| !is_behind || results.kills()) else { return };

@@ -66,14 +66,15 @@ impl Container {
 impl State {
     /// Checks whether a container can be launched now.
     pub fn check_client_launch(&self, id: &ContainerId) -> Result<(), ClientLaunchError> {
-        if self.containers.get(id).is_some_and(|found| !found.is_of_client() || !found.is_closed) {
+        if self.containers.get(id).is_some_and(|container| !container.is_of_client() || !container.is_closed)
+        {
             return Err(ClientLaunchError::Exists);
         }
-        let runs = |parent: &ContainerId| {
-            let found = self.containers.get(parent);
-            found.is_some_and(|found| !found.has_ended() && !found.is_session())
+        let is_running = |parent: &ContainerId| {
+            let container = self.containers.get(parent);
+            container.is_some_and(|container| !container.has_ended() && !container.is_session())
         };
-        if outer_id(id).is_some_and(|parent| !runs(&parent)) {
+        if outer_id(id).is_some_and(|parent| !is_running(&parent)) {
             return Err(ClientLaunchError::NoParent);
         }
         Ok(())
@@ -90,14 +91,14 @@ impl State {
         self.take_from_garbage(&id);
         let parent = outer_id(&id);
         let run = Arc::new(RunId::of_client(id.clone()));
-        let outer = parent.as_ref().and_then(|parent| sandbox_of(&self.containers, parent));
-        let around = self.executor_around(parent.as_ref());
+        let parent_sandbox = parent.as_ref().and_then(|parent| sandbox_of(&self.containers, parent));
+        let enclosing = self.executor_around(parent.as_ref());
         let launch = Launch {
             run: run.clone(),
-            framework: Arc::new(framework_of(around, caller)),
-            paths: around
+            framework: Arc::new(framework_of(enclosing, caller)),
+            paths: enclosing
                 .map_or_else(|| vec![Path::root()], |(executor, framework)| framework.paths_of(executor)),
-            program: Program::Client { parent: outer, task: task.clone() },
+            program: Program::Client { parent: parent_sandbox, task: task.clone() },
             // Validated with the call.
             resources: Resources::from_wire(&task.resources).unwrap_or_default(),
             grace: DEFAULT_GRACE,
@@ -125,7 +126,7 @@ impl State {
         match &container.state {
             ContainerState::Running => container.has_started.then_some(Ok(())),
             ContainerState::Exited(_) => Some(Ok(())),
-            // Mesos: the command is executed only after the answer.
+            // Mesos executes the command only after it has answered, so a missing program doesn't fail the launch.
             ContainerState::Failed(LaunchFailure { kind: LaunchFailureKind::Program, .. }) => Some(Ok(())),
             ContainerState::Failed(failure) => Some(Err(failure.clone())),
             ContainerState::Lost(why) => {
@@ -136,8 +137,9 @@ impl State {
 
     /// Records an exec session. If it has just exited, its exit event follows.
     pub(super) fn session_started(&mut self, id: &ContainerId, pid: u32) {
-        let is_free = self.containers.get(id).is_none_or(|found| found.is_of_client() && found.is_closed);
-        let Some(parent) = outer_id(id).filter(|parent| is_free && self.containers.contains_key(parent))
+        let is_id_free =
+            self.containers.get(id).is_none_or(|existing| existing.is_of_client() && existing.is_closed);
+        let Some(parent) = outer_id(id).filter(|parent| is_id_free && self.containers.contains_key(parent))
         else {
             return;
         };
@@ -148,7 +150,7 @@ impl State {
         }
     }
 
-    /// Nothing runs in a container anymore that an API call launched.
+    /// Releases an API container in which nothing runs anymore, and queues its sandbox for garbage collection.
     pub(super) fn client_container_closed(&mut self, container: &Container, client: &ClientContainer) {
         self.effects.push(Effect::Release { container: container.id.clone() });
         self.garbage.push_back((self.now.instant, client.run.clone()));
@@ -163,14 +165,16 @@ impl State {
         }
         let Some(oldest) = self.ended_clients.pop_front() else { return };
         // The id may have been reused since.
-        let has_ended =
-            self.containers.get(&oldest).is_some_and(|found| found.is_of_client() && found.is_closed);
+        let has_ended = self
+            .containers
+            .get(&oldest)
+            .is_some_and(|container| container.is_of_client() && container.is_closed);
         if has_ended && !self.ended_clients.contains(&oldest) {
             self.forget_container(&oldest);
         }
     }
 
-    /// Removes the records of containers that API calls have launched in one.
+    /// Removes the records of the API containers directly within `container` that `is_forgotten` selects.
     pub(super) fn forget_clients_in(
         &mut self,
         container: &Container,
@@ -185,7 +189,8 @@ impl State {
 
     /// Removes the record and the sandbox of an exited API container.
     pub(super) fn remove_container(&mut self, id: &ContainerId) {
-        if self.containers.get(id).is_some_and(|found| !found.is_of_client() || !found.is_closed) {
+        if self.containers.get(id).is_some_and(|container| !container.is_of_client() || !container.is_closed)
+        {
             return;
         }
         self.forget_container(id);
@@ -203,49 +208,52 @@ impl State {
 
     /// A client has received a container's exit status. Mesos: a standalone container's status can be read only once.
     pub(super) fn exit_reported(&mut self, id: &ContainerId) {
-        let is_standalone = |found: &Container| found.parent.is_none() && found.is_of_client();
-        if self.containers.get(id).is_some_and(|found| found.is_closed && is_standalone(found)) {
+        let is_standalone = |container: &Container| container.parent.is_none() && container.is_of_client();
+        if self.containers.get(id).is_some_and(|container| container.is_closed && is_standalone(container)) {
             self.forget_container(id);
         }
     }
 
-    /// Restores the standalone containers of an earlier process, which it finds by their sandboxes. Removes the
-    /// sandboxes of all known containers from the list.
+    /// Restores the standalone containers of an earlier process, which are found by their sandboxes. Then removes the
+    /// sandboxes of all known API containers from `sandboxes`.
     pub(super) fn recover_standalone(
         &mut self,
         sandboxes: &mut Vec<(Instant, Arc<RunId>)>,
-        found: &mut BTreeMap<ContainerId, ContainerState>,
+        found_containers: &mut BTreeMap<ContainerId, ContainerState>,
     ) {
         let client_sandboxes = sandboxes.iter().filter(|(_, run)| run.is_of_client());
         let standalone =
             client_sandboxes.map(|(_, run)| run.container.clone()).filter(|id| outer_id(id).is_none());
         for id in standalone.collect::<Vec<_>>() {
-            let Some(state) = found.remove(&id) else { continue };
+            let Some(state) = found_containers.remove(&id) else { continue };
             self.recover_client_container(&id, state);
-            let inner = self.recover_clients_in(&id, found);
-            self.settle_recovered(&inner);
+            let nested = self.recover_clients_in(&id, found_containers);
+            self.settle_recovered(&nested);
             self.settle_recovered(&[id]);
         }
         sandboxes.retain(|(_, run)| !run.is_of_client() || !self.containers.contains_key(&run.container));
     }
 
-    /// Restores all containers that API calls have launched in this one before a restart. Returns them, each after the
-    /// parent container.
+    /// Restores all containers that API calls have launched in `outer` before a restart. Returns them, each after its
+    /// parent.
     pub(super) fn recover_clients_in(
         &mut self,
         outer: &ContainerId,
-        found: &mut BTreeMap<ContainerId, ContainerState>,
+        found_containers: &mut BTreeMap<ContainerId, ContainerState>,
     ) -> Vec<ContainerId> {
         let prefix = format!("{outer}.");
-        let inner = found.range(ContainerId::new(prefix.as_str())..).map(|(id, _)| id.clone());
-        let mut inner: Vec<ContainerId> = inner.take_while(|id| id.as_str().starts_with(&prefix)).collect();
-        inner.retain(|id| {
+        let nested = found_containers.range(ContainerId::new(prefix.as_str())..).map(|(id, _)| id.clone());
+        let mut nested: Vec<ContainerId> = nested.take_while(|id| id.as_str().starts_with(&prefix)).collect();
+        nested.retain(|id| {
             let has_parent = outer_id(id).is_some_and(|parent| self.containers.contains_key(&parent));
-            let Some(state) = has_parent.then(|| found.remove(id)).flatten() else { return false };
+            if !has_parent {
+                return false;
+            }
+            let Some(state) = found_containers.remove(id) else { return false };
             self.recover_client_container(id, state);
             true
         });
-        inner
+        nested
     }
 
     fn recover_client_container(&mut self, id: &ContainerId, state: ContainerState) {
@@ -272,8 +280,8 @@ impl State {
 
 /// The framework of the enclosing executor, with the executor's user. Mesos: nested containers default to that user,
 /// and standalone ones to the agent's. For a standalone container the caller stands in for the framework.
-fn framework_of(around: Option<(&Executor, &Framework)>, caller: Caller) -> v1::FrameworkInfo {
-    let Some((executor, framework)) = around else {
+fn framework_of(enclosing: Option<(&Executor, &Framework)>, caller: Caller) -> v1::FrameworkInfo {
+    let Some((executor, framework)) = enclosing else {
         return v1::FrameworkInfo {
             user: OWN_USER.to_owned(),
             principal: caller.principal,

@@ -108,7 +108,7 @@ pub(super) fn wire_id(
     v1::ContainerId { value: value.to_owned(), parent }
 }
 
-/// The root container of one, or that itself.
+/// The outermost ancestor of `container`, or `container` itself if it has no parent.
 pub(super) fn root_of<'a>(
     containers: &'a BTreeMap<ContainerId, Arc<Container>>,
     container: &'a Container,
@@ -125,16 +125,16 @@ pub(super) fn within<'a>(
     containers: &'a BTreeMap<ContainerId, Arc<Container>>,
     id: &ContainerId,
 ) -> Vec<&'a Arc<Container>> {
-    let mut all: Vec<&Arc<Container>> = containers.get(id).into_iter().collect();
-    let mut next = 0;
-    while let Some(outer) = all.get(next).copied() {
-        all.extend(outer.children.iter().filter_map(|child| containers.get(child)));
-        next += 1;
+    let mut subtree: Vec<&Arc<Container>> = containers.get(id).into_iter().collect();
+    let mut index = 0;
+    while let Some(parent) = subtree.get(index).copied() {
+        subtree.extend(parent.children.iter().filter_map(|child| containers.get(child)));
+        index += 1;
     }
-    all
+    subtree
 }
 
-/// The sandbox of a container; none for a command in one.
+/// The sandbox of a container; none for an exec session.
 pub(super) fn sandbox_of(
     containers: &BTreeMap<ContainerId, Arc<Container>>,
     id: &ContainerId,
@@ -247,7 +247,7 @@ impl State {
         }
     }
 
-    /// The same for a client that has waited: the record may have been removed in the last step.
+    /// Like [`State::ending`], for a client that has waited: the record may have been removed in the last step.
     pub fn awaited_ending(&self, id: &ContainerId) -> Ending {
         match self.ending(id) {
             Ending::Unknown => Ending::Ended(self.forgotten.get(id).and_then(|container| container.exit())),
@@ -327,18 +327,19 @@ impl State {
         let is_open = |child: &ContainerId| {
             self.containers.get(child).is_some_and(|child| !child.is_closed && !child.is_session())
         };
-        let Some(container) = self.containers.get(id).filter(|container| {
-            container.has_ended() && !container.is_closed && !container.children.iter().any(is_open)
-        }) else {
+        let Some(container) = self.containers.get(id) else { return };
+        let can_close =
+            container.has_ended() && !container.is_closed && !container.children.iter().any(is_open);
+        if !can_close {
             return;
-        };
+        }
         let container = container.clone();
         if let Some(container) = self.container_mut(id) {
             container.is_closed = true;
         }
         match &container.owner {
             Owner::Executor(run) => {
-                // Mesos: then nothing is known of the containers that API calls have launched in it.
+                // Mesos: once an executor has exited, its nested API containers are unknown.
                 self.forget_clients_in(&container, |child| !child.is_session());
                 self.close_executor(run);
             }

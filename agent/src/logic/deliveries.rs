@@ -29,21 +29,21 @@ impl State {
 
     /// Starts the container once the first tasks are on disk. If all of them have terminated, the executor is closed.
     fn launch_executor(&mut self, run: &RunId) {
-        let next = self.next_delivery(run);
+        let delivery = self.next_delivery(run);
         let Some(executor) = self.executor_mut(run) else { return };
         let is_command = executor.kind.is_command();
         let is_custom = executor.kind.is_custom();
-        let Some(next) = next else {
+        let Some(delivery) = delivery else {
             if executor.queue.is_empty() {
                 self.close_executor(run);
             }
             return;
         };
         executor.stage = ExecutorStage::Starting;
-        let launch = match next {
+        let launch = match delivery {
             Delivery::Tasks(tasks) if is_command => self.launch_of_command(run, &tasks),
-            next => {
-                executor.queue.push_front(next);
+            delivery => {
+                executor.queue.push_front(delivery);
                 self.launch_of_executor(run)
             }
         };
@@ -91,20 +91,20 @@ impl State {
         Some(Launch { run: executor.run.clone(), framework, paths, program, resources, grace, epoch })
     }
 
-    /// Takes the front of the queue if it can be handed out. Tasks that have terminated are left out. All others wait
+    /// Pops the front of an executor's queue if it can be delivered. Terminated tasks are left out. Other tasks wait
     /// for the disk, for their resources, and until the containers of an earlier process are gone.
     fn next_delivery(&mut self, run: &RunId) -> Option<Delivery> {
         let is_held = self.has_leftovers() || self.holds_tasks_of(run);
         let framework = self.frameworks.get_mut(&run.framework)?;
         let executor = Arc::make_mut(framework.executors.get_mut(&run.key())?);
         let stage = |key: &LaunchKey| framework.tasks.get(key).map_or(Stage::Ended, |task| task.stage);
-        let waits = |key: &LaunchKey| match stage(key) {
+        let must_wait = |key: &LaunchKey| match stage(key) {
             Stage::Ended => false,
             stage => is_held || stage == Stage::Saving,
         };
         loop {
             if let Delivery::Tasks(tasks) = executor.queue.front()?
-                && tasks.iter().any(waits)
+                && tasks.iter().any(must_wait)
             {
                 return None;
             }
@@ -136,7 +136,7 @@ impl State {
         }
     }
 
-    /// Gives tasks to their executor, whose container grows first; or starts their containers within it.
+    /// Sends tasks to a custom executor after resizing its container, or starts their containers in a default executor.
     fn deliver_tasks(&mut self, run: &RunId, tasks: &[LaunchKey]) {
         self.resize(run);
         let Some(executor) = self.executor(run).cloned() else { return };
@@ -235,12 +235,12 @@ pub(super) fn executor_event(kind: EventType) -> v1::executor::Event {
 /// LAUNCH with one task, or LAUNCH_GROUP. Mesos: each task names its executor.
 fn launch_event(tasks: &[Arc<Task>], executor: &v1::ExecutorInfo) -> v1::executor::Event {
     let is_group = tasks.iter().any(|task| !task.group.is_empty());
-    let described = |task: &Arc<Task>| {
+    let with_executor = |task: &Arc<Task>| {
         let mut info = (*task.info).clone();
         info.executor.get_or_insert_with(|| executor.clone());
         info
     };
-    let mut tasks: Vec<v1::TaskInfo> = tasks.iter().map(described).collect();
+    let mut tasks: Vec<v1::TaskInfo> = tasks.iter().map(with_executor).collect();
     if is_group {
         let task_group = v1::TaskGroupInfo { tasks };
         let launch_group = Some(event::LaunchGroup { task_group });

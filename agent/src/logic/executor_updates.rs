@@ -15,7 +15,7 @@ use super::effect::{RunId, Write};
 use super::report::{log_end, record_status, state_of};
 use super::state::{AfterCheckpoint, Framework, LaunchId, LaunchKey, Stage, State, TaskKey};
 
-/// Maximum number of updates of a run by which repeated ones are recognized.
+/// Maximum number of uuids that are kept per run to recognize repeated updates.
 const MAX_RECEIVED: usize = 10_000;
 
 /// The uuids of the newest updates that an executor has sent.
@@ -81,6 +81,7 @@ impl State {
         let launches = executor.tasks.range((id.clone(), LaunchId::new(""))..);
         let launches = launches.take_while(|key| key.0 == id).map(|key| (run.framework.clone(), key.clone()));
         let launches: Vec<TaskKey> = launches.collect();
+        // A repeated update is only acknowledged again, unless the original is still being written to disk.
         if executor.received.contains(&uuid) {
             let is_unsaved =
                 |key: &TaskKey| self.streams.get(key).is_some_and(|stream| stream.waits_for_disk(&uuid));
@@ -90,11 +91,13 @@ impl State {
             return;
         }
         let stage = |key: &&TaskKey| self.task(key).map_or(Stage::Ended, |task| task.stage);
-        let live = launches.iter().find(|key| stage(key).is_delivered()).cloned();
-        let ended = launches.iter().rfind(|key| stage(key) == Stage::Ended).and_then(|key| self.task(key));
-        let ended = ended.or_else(|| executor.completed.iter().rfind(|task| task.run.task == id));
-        let ended = ended.map(|task| task.run.clone());
-        match (live, ended) {
+        let live_launch = launches.iter().find(|key| stage(key).is_delivered()).cloned();
+        let ended_launch =
+            launches.iter().rfind(|key| stage(key) == Stage::Ended).and_then(|key| self.task(key));
+        let ended_launch =
+            ended_launch.or_else(|| executor.completed.iter().rfind(|task| task.run.task == id));
+        let ended_launch = ended_launch.map(|task| task.run.clone());
+        match (live_launch, ended_launch) {
             (Some(key), _) => self.queue_executor_update(&key, status),
             (None, Some(task)) => self.save_late_update(&task, status),
             // The executor never got this task. Mesos: the scheduler gets the update, the executor no ACKNOWLEDGED.
@@ -164,11 +167,11 @@ impl State {
         run: &RunId,
         reported: Option<v1::ContainerStatus>,
     ) -> v1::ContainerStatus {
-        let known = self.status_of_container(&run.container).unwrap_or_default();
+        let agent_status = self.status_of_container(&run.container).unwrap_or_default();
         let reported = reported.unwrap_or_default();
         let has_network = !reported.network_infos.is_empty();
-        let network_infos = if has_network { reported.network_infos } else { known.network_infos };
-        v1::ContainerStatus { network_infos, cgroup_info: reported.cgroup_info, ..known }
+        let network_infos = if has_network { reported.network_infos } else { agent_status.network_infos };
+        v1::ContainerStatus { network_infos, cgroup_info: reported.cgroup_info, ..agent_status }
     }
 
     /// Writes an update that came after the termination of its task, which is final: the update isn't sent to the
@@ -187,7 +190,7 @@ impl State {
         self.acknowledge_to_executor(task, &task.task, uuid);
     }
 
-    /// An update is on disk, if it has to be. If it came from a custom executor, that gets ACKNOWLEDGED.
+    /// Sends ACKNOWLEDGED if an update came from a custom executor. Called once the update is on disk, if it has to be.
     pub(super) fn confirm_update(&mut self, key: &TaskKey, status: &v1::TaskStatus) {
         let is_custom = |run: &Arc<RunId>| self.executor(run).is_some_and(|e| e.kind.is_custom());
         let run = self.task(key).map(|task| task.run.clone()).filter(is_custom);

@@ -23,7 +23,7 @@ use super::updates::UpdateStream;
 const KILLED: i32 = 9;
 /// Wait status of a container that could not be started. Mesos: as if a program had exited with status 1.
 const NOT_STARTED: i32 = 1 << 8;
-/// Mesos: this instead of an unknown status.
+/// Wait status that Mesos reports when the real one is unknown.
 const UNKNOWN_STATUS: i32 = -1;
 
 impl State {
@@ -48,9 +48,9 @@ impl State {
 
     /// An executor's non-terminal tasks.
     pub(super) fn live_tasks(&self, run: &RunId) -> Vec<TaskKey> {
-        let all = self.executor(run).into_iter().flat_map(|executor| &executor.tasks);
-        let all = all.map(|key| (run.framework.clone(), key.clone()));
-        all.filter(|key| self.task(key).is_some_and(|task| task.stage != Stage::Ended)).collect()
+        let keys = self.executor(run).into_iter().flat_map(|executor| &executor.tasks);
+        let keys = keys.map(|key| (run.framework.clone(), key.clone()));
+        keys.filter(|key| self.task(key).is_some_and(|task| task.stage != Stage::Ended)).collect()
     }
 
     /// The scheduler shuts an executor down.
@@ -107,21 +107,21 @@ impl State {
         }
     }
 
-    /// Kills the container of an executor at once. One that hasn't subscribed is too late.
+    /// Kills the container of an executor at once. If a custom executor hasn't subscribed yet, its tasks report a timeout.
     pub(super) fn kill_executor(&mut self, run: &RunId) {
         let settings = self.settings.clone();
         let Some(executor) = self.executor_mut(run) else { return };
         if executor.stage == ExecutorStage::Starting && executor.kind.is_custom() {
-            // Without an update of it, it may have been starting when the agent was restarted.
-            let has_worked = executor.recovered && !executor.received.is_empty();
-            let (state, reason, what, limit) = if has_worked {
+            // A recovered executor that never sent an update may still have been starting when the agent restarted.
+            let has_sent_updates = executor.recovered && !executor.received.is_empty();
+            let (state, reason, verb, limit) = if has_sent_updates {
                 let limit = settings.executor_reregistration_timeout;
                 (TaskState::Gone, Reason::ExecutorReregistrationTimeout, "reregister", limit)
             } else {
                 let limit = settings.executor_registration_timeout;
                 (TaskState::Failed, Reason::ExecutorRegistrationTimeout, "register", limit)
             };
-            let why = format!("Executor did not {what} within {}", format_duration(limit));
+            let why = format!("Executor did not {verb} within {}", format_duration(limit));
             executor.end_reason = Some(StatusDraft::agent(state, reason, why));
         }
         (executor.stage, executor.deadline) = (ExecutorStage::Ending, None);
@@ -171,7 +171,7 @@ impl State {
         if executor.tasks.iter().any(|key| is_needed(&(run.framework.clone(), key.clone()))) {
             return;
         }
-        let is_over = executor.tasks.is_empty();
+        let has_no_tasks = executor.tasks.is_empty();
         let is_reported = executor.reported;
         let is_being_killed = executor.stage == ExecutorStage::Ending && executor.deadline.is_none();
         match executor.stage {
@@ -179,7 +179,7 @@ impl State {
                 if !is_reported {
                     self.report_end(run);
                 }
-                if is_over {
+                if has_no_tasks {
                     self.complete_executor(run);
                 }
             }

@@ -35,17 +35,23 @@ impl State {
         }
     }
 
-    /// Marks the waiting tasks that use a kind of resources which failed operations would have `given`. The agent may
+    /// Marks the waiting tasks that use a kind of resources which failed operations would have `produced`. The agent may
     /// have more of that kind, but the master has given it to others.
-    pub(super) fn fail_tasks_using(&mut self, given: &Resources) {
-        let uses = |resources: &Resources| {
-            resources.allocated_to(None).iter().any(|used| given.iter().any(|it| it.kind == used.kind))
+    pub(super) fn fail_tasks_using(&mut self, produced: &Resources) {
+        let uses_produced = |resources: &Resources| {
+            resources
+                .allocated_to(None)
+                .iter()
+                .any(|used| produced.iter().any(|resource| resource.kind == used.kind))
         };
         let mut failed = Vec::new();
         for executor in self.executors() {
-            let is_affected = executor.stage == ExecutorStage::Saving && uses(&executor.own_resources());
+            let is_affected =
+                executor.stage == ExecutorStage::Saving && uses_produced(&executor.own_resources());
             let waiting = self.undelivered(executor).filter(|(key, _)| self.awaits_operations(key));
-            failed.extend(waiting.filter(|(_, task)| is_affected || uses(&task.resources)).map(|it| it.0));
+            failed.extend(
+                waiting.filter(|(_, task)| is_affected || uses_produced(&task.resources)).map(|(key, _)| key),
+            );
         }
         self.held.after_failure.extend(failed);
     }
@@ -74,6 +80,7 @@ impl State {
         self.held.after_operations.retain(|_, count| *count > dequeued);
         for key in std::mem::take(&mut self.held.after_failure) {
             match self.task(&key).map(|task| task.stage) {
+                // The task can be dropped only after its checkpoint is written.
                 Some(Stage::Saving) => _ = self.held.after_failure.insert(key),
                 Some(Stage::Queued) => self.drop_without_resources(&key),
                 _ => {}
@@ -87,7 +94,7 @@ impl State {
                     && self.lacks(key, &needed(&executor, task))
             };
             let hopeless: Vec<TaskKey> =
-                self.undelivered(&executor).filter(is_hopeless).map(|it| it.0).collect();
+                self.undelivered(&executor).filter(is_hopeless).map(|(key, _)| key).collect();
             for key in hopeless {
                 self.drop_without_resources(&key);
             }
@@ -119,6 +126,7 @@ impl State {
         self.held.after_operations.get(key).is_some_and(|count| *count > self.operations.dequeued)
     }
 
+    /// Whether a task needs the result of a failed operation, or resources that the agent doesn't have.
     fn lacks(&self, key: &TaskKey, needed: &Resources) -> bool {
         self.held.after_failure.contains(key) || !self.operations.total.contains(needed)
     }
@@ -143,15 +151,17 @@ impl State {
                 .filter(|key| (&executor.run.framework, *key) != (&claimant.0, &claimant.1));
             let mut tasks = others.filter_map(|key| framework?.tasks.get(key));
             // A custom executor has the volumes of its first tasks before it gets the tasks.
-            let has_it = |task: &Task| {
-                task.stage.is_delivered() || task.stage != Stage::Ended && executor.mounted.has_volume(volume)
+            let holds_its_volumes = |task: &Task| {
+                task.stage.is_delivered()
+                    || (task.stage != Stage::Ended && executor.mounted.has_volume(volume))
             };
             executor.own_resources().has_volume(volume)
-                || tasks.any(|task| has_it(task) && task.resources.has_volume(volume))
+                || tasks.any(|task| holds_its_volumes(task) && task.resources.has_volume(volume))
         };
         needed.volumes().filter(|volume| !volume.kind.shared).any(|volume| {
-            let is_started =
-                |it: &&Arc<Executor>| !matches!(it.stage, ExecutorStage::Saving | ExecutorStage::Ended);
+            let is_started = |executor: &&Arc<Executor>| {
+                !matches!(executor.stage, ExecutorStage::Saving | ExecutorStage::Ended)
+            };
             self.executors().filter(is_started).any(|executor| uses(volume, executor))
         })
     }

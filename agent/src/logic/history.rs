@@ -59,7 +59,7 @@ impl State {
     }
 }
 
-/// As many of these, newest first, as fit into one message; returned oldest first.
+/// Takes as many tasks as fit into one message. The input is newest first, the result oldest first.
 fn newest_that_fit<'a>(newest: impl Iterator<Item = &'a Arc<Task>>) -> Vec<v1::Task> {
     let mut bytes = 0;
     let fits = |message: &v1::Task| {

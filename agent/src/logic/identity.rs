@@ -33,18 +33,19 @@ impl State {
     ) -> Result<Identity, String> {
         let Some(before) = before else { return Ok(Identity::Same) };
         let Some(id) = before.id.as_ref() else { return Ok(Identity::Same) };
-        let mut now = self.settings.info.clone();
-        now.id = Some(id.clone());
+        let mut current = self.settings.info.clone();
+        current.id = Some(id.clone());
         let has_volumes = self.operations.total.volumes().next().is_some();
-        let may_rename = before.hostname.parse::<IpAddr>().is_ok() || rebooted && has_volumes;
+        let was_named_by_address = before.hostname.parse::<IpAddr>().is_ok();
+        let may_rename = was_named_by_address || (rebooted && has_volumes);
         let mut expected = before.clone();
-        if self.settings.has_host_id || may_rename && !has_running_containers {
-            expected.hostname.clone_from(&now.hostname);
+        if self.settings.has_host_id || (may_rename && !has_running_containers) {
+            expected.hostname.clone_from(&current.hostname);
         }
-        match self.settings.reconfiguration.allow(&expected, &now) {
+        match self.settings.reconfiguration.allow(&expected, &current) {
             Ok(()) => {
                 self.agent = Some(id.into());
-                Ok(if before == now { Identity::Same } else { Identity::Changed(Box::new(now)) })
+                Ok(if before == current { Identity::Same } else { Identity::Changed(Box::new(current)) })
             }
             Err(why) if rebooted => Ok(Identity::Another(format!(
                 "This agent was {} before the host was rebooted and registers as a new one, because {why}",

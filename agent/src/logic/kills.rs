@@ -84,8 +84,9 @@ impl State {
             // A task that has exited keeps its own status, and one whose executor has exited gets that reason.
             let own_container_runs =
                 task.container.as_ref().is_some_and(|container| !self.has_container_ended(container));
-            let runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();
-            if is_queued || runs && !self.has_container_ended(&task.run.container) {
+            let task_runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();
+            let executor_runs = !self.has_container_ended(&task.run.container);
+            if is_queued || (task_runs && executor_runs) {
                 self.kill(&key, None, format!("the exit of task '{}' of its group", ended.1.0));
             }
         }
@@ -93,10 +94,10 @@ impl State {
 
     /// Reports that a running task is being killed, if its framework supports that state.
     pub(super) fn report_killing(&mut self, key: &TaskKey) {
-        let is_known =
+        let accepts_killing =
             |f: &Framework| has_capability(&f.info, Capability::TaskKillingState) && !f.terminating;
-        let runs = self.task(key).is_some_and(|task| task.state == TaskState::Running);
-        if runs && self.frameworks.get(&key.0).is_some_and(is_known) {
+        let is_running = self.task(key).is_some_and(|task| task.state == TaskState::Running);
+        if is_running && self.frameworks.get(&key.0).is_some_and(accepts_killing) {
             self.report_status(key, StatusDraft::executor(TaskState::Killing));
         }
     }
@@ -104,14 +105,14 @@ impl State {
     pub(super) fn shut_down_framework(&mut self, framework: &str) {
         let id = FrameworkId::new(framework);
         // Updates of tasks that never ran here are no longer needed either.
-        let strays = self.streams.keys().filter(|(f, _)| *f == id).cloned().collect::<Vec<_>>();
+        let stream_keys = self.streams.keys().filter(|(f, _)| *f == id).cloned().collect::<Vec<_>>();
         let Some(framework) = self.frameworks.get_mut(&id) else {
-            strays.iter().for_each(|key| drop(self.streams.remove(key)));
+            stream_keys.iter().for_each(|key| drop(self.streams.remove(key)));
             return;
         };
         framework.terminating = true;
         let runs = framework.executors.values().map(|executor| executor.run.clone()).collect::<Vec<_>>();
-        for key in strays {
+        for key in stream_keys {
             if self.task(&key).is_none_or(|t| t.stage == Stage::Ended) {
                 self.streams.remove(&key);
             }

@@ -38,9 +38,9 @@ pub(super) fn check(task: &v1::TaskInfo, requests: &Resources) -> Result<(), Str
 ///
 /// Mesos: disk with a source or a volume on it has its own quota.
 pub fn disk_quota(resources: &Resources) -> Option<u64> {
-    let plain = resources.iter().filter(|r| &*r.name == "disk" && r.kind.disk.is_none());
+    let sandbox_disks = resources.iter().filter(|r| &*r.name == "disk" && r.kind.disk.is_none());
     let amounts =
-        plain.filter_map(|r| if let Amount::Scalar(amount) = r.amount { Some(amount) } else { None });
+        sandbox_disks.filter_map(|r| if let Amount::Scalar(amount) = r.amount { Some(amount) } else { None });
     amounts.reduce(|a, b| a + b).map(to_bytes)
 }
 

@@ -217,11 +217,12 @@ impl State {
         let unsaved = self.frameworks.values().filter(|f| !f.checkpoints());
         let executors = unsaved.flat_map(|framework| framework.executors.values());
         let executors = executors.filter(|executor| executor.stage != ExecutorStage::Ended);
-        let all =
+        let unsaved_ids =
             executors.flat_map(|executor| containers::within(&self.containers, &executor.run.container));
-        let all = all.filter(|container| !container.is_session()).map(|container| container.id.clone());
-        let earlier = self.leftovers.iter().flat_map(|leftovers| leftovers.containers.iter().cloned());
-        all.chain(earlier).collect()
+        let unsaved_ids =
+            unsaved_ids.filter(|container| !container.is_session()).map(|container| container.id.clone());
+        let leftover_ids = self.leftovers.iter().flat_map(|leftovers| leftovers.containers.iter().cloned());
+        unsaved_ids.chain(leftover_ids).collect()
     }
 
     fn checkpoint(&mut self, waiting: AfterCheckpoint, write: Write) {

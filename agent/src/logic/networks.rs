@@ -7,7 +7,7 @@ use super::effect::Effect;
 use super::state::State;
 
 impl State {
-    /// The service needs something else in overlay networks. It waits for the answer before it changes its needs again.
+    /// Sends the service's new overlay network needs to the master. The service awaits the answer before its next change.
     pub(super) fn networks_needed(&mut self, needs: link::NetworkNeeds) {
         self.network_needs = Some(needs);
         self.send_network_needs();

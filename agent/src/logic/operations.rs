@@ -117,7 +117,8 @@ impl State {
         }
     }
 
-    /// Starts the next write, unless one is in progress.
+    /// Starts the next checkpoint write, unless one is in progress. The write has the result of the first queued
+    /// operation, or only removes acknowledged operations if the queue is empty.
     fn write_resources(&mut self) {
         if self.operations.is_writing {
             return;
@@ -172,9 +173,9 @@ impl State {
     fn fail_operation(&mut self, why: String) {
         let queue = std::mem::take(&mut self.operations.queue);
         let steps = queue.iter().filter_map(|operation| Conversion::of(&operation.info, None).ok()).flatten();
-        let mut given = Resources::none();
-        steps.for_each(|step| given.add(&step.given));
-        self.fail_tasks_using(&given);
+        let mut produced = Resources::none();
+        steps.for_each(|step| produced.add(&step.given));
+        self.fail_tasks_using(&produced);
         self.operations.dequeued += queue.len() as u64;
         let Some(operation) = queue.into_iter().next() else { return };
         self.warn(format!("{} failed: {why}", operation.info.r#type().as_str_name()));

@@ -28,8 +28,8 @@ impl Framework {
         executor.tasks.iter().filter_map(|key| self.tasks.get(key)).chain(&executor.completed)
     }
 
-    /// The objects of an executor: one for each path of its tasks, since these share its sandbox. With `container` of
-    /// one of its tasks they have that task's user.
+    /// The objects of an executor: one for each path of its tasks, since these share its sandbox. If `container`
+    /// belongs to one of its tasks, the objects have that task's user.
     fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {
         let task =
             container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
@@ -160,14 +160,15 @@ impl View {
 
     /// The owner of a container, which may have exited. An unknown container has its parent's owner.
     pub fn owner_of(&self, container: &ContainerId, grants: &AccessRecord) -> ContainerOwner {
-        let outer: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
-        let known = outer.iter().find_map(|id| self.containers.get(id));
-        let root = match known.map(|known| root_of(&self.containers, known)) {
+        let id_chain: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
+        let innermost_known = id_chain.iter().find_map(|id| self.containers.get(id));
+        // A top-level API container is standalone. If no executor's root is known, the top of the id stands in for it.
+        let root = match innermost_known.map(|innermost_known| root_of(&self.containers, innermost_known)) {
             Some(root) if root.is_of_client() && outer_id(&root.id).is_none() => {
                 return ContainerOwner::Standalone;
             }
             Some(root) if !root.is_of_client() => &root.id,
-            _ => outer.last().unwrap_or(container),
+            _ => id_chain.last().unwrap_or(container),
         };
         for framework in self.frameworks.values().chain(&self.completed_frameworks) {
             let is_owner = |executor: &&Arc<Executor>| {
@@ -175,7 +176,7 @@ impl View {
                     || framework.tasks_of(executor).any(|task| task.container.as_ref() == Some(root))
             };
             if let Some(executor) = framework.executors.values().chain(&framework.completed).find(is_owner) {
-                let mut objects = framework.objects_of(executor, outer.last());
+                let mut objects = framework.objects_of(executor, id_chain.last());
                 // A deleted team's sandboxes pass to the cluster, not to a later team with the same name.
                 let statuses = framework.tasks_of(executor).flat_map(|task| &task.statuses);
                 let started =
@@ -204,7 +205,7 @@ impl View {
             rights.acls_allow(Action::ViewFramework, user.as_deref()).then_some(row)
         });
         let is_shown = |role: &str| role == "*" || rights.may(Action::ViewRole, &Object::role(role));
-        let shows =
+        let shows_resource =
             |resource: &Resource| resource.kind.reservations.iter().all(|by| is_shown(by.role.as_str()));
         let shows_message = |resource: &v1::Resource| {
             let reserved = resource.reservations.iter().map(|by| by.role());
@@ -213,14 +214,14 @@ impl View {
                 .chain([resource.role()])
                 .all(is_shown)
         };
-        view.total = view.total.filter(shows).into();
+        view.total = view.total.filter(shows_resource).into();
         let settings = Arc::make_mut(&mut view.settings);
-        settings.total = settings.total.filter(shows);
+        settings.total = settings.total.filter(shows_resource);
         settings.info.resources.retain(shows_message);
         let shows_operation = |operation: &v1::Operation| {
             let mut info = operation.info.clone();
             resources_of_operation(&mut info)
-                .is_some_and(|all| all.into_iter().all(|resource| shows_message(resource)))
+                .is_some_and(|resources| resources.into_iter().all(|resource| shows_message(resource)))
         };
         Arc::make_mut(&mut view.ended_operations).retain(shows_operation);
         view.pending_operations.retain(shows_operation);

@@ -22,8 +22,9 @@ impl Reconfiguration {
     /// Whether an agent may continue as `before` with the info `now`.
     pub(super) fn allow(self, before: &v1::AgentInfo, now: &v1::AgentInfo) -> Result<(), String> {
         // An agent that was registered under the name of the loopback address had no real host name yet.
-        let unnamed = matches!(&*before.hostname, "localhost" | "::1") || before.hostname.starts_with("127.");
-        if before.hostname != now.hostname && !unnamed {
+        let was_unnamed =
+            matches!(&*before.hostname, "localhost" | "::1") || before.hostname.starts_with("127.");
+        if before.hostname != now.hostname && !was_unnamed {
             return Err(format!("its hostname changed from {} to {}", before.hostname, now.hostname));
         }
         if before.port() != now.port() {
@@ -31,25 +32,25 @@ impl Reconfiguration {
         }
         let before =
             &v1::AgentInfo { attributes: before.attributes.iter().map(reparse).collect(), ..before.clone() };
-        let was = Resources::from_wire(&before.resources).unwrap_or_default();
-        let is = Resources::from_wire(&now.resources).unwrap_or_default();
+        let old = Resources::from_wire(&before.resources).unwrap_or_default();
+        let new = Resources::from_wire(&now.resources).unwrap_or_default();
         match self {
             Reconfiguration::Equal => {
                 same(before.domain == now.domain, "its domain changed".to_owned())?;
                 // Resources are compared in any order.
-                let equal = was.contains(&is) && is.contains(&was);
-                same(equal, format!("its resources changed from {was} to {is}"))?;
-                // Mesos: attributes as well, as many as before and each of them on either side.
-                let was = &before.attributes;
-                let is = &now.attributes;
-                let equal = was.len() == is.len() && all_of(was, is) && all_of(is, was);
+                let equal = old.contains(&new) && new.contains(&old);
+                same(equal, format!("its resources changed from {old} to {new}"))?;
+                // Mesos: attributes are also compared in any order, and their number must not change.
+                let old = &before.attributes;
+                let new = &now.attributes;
+                let equal = old.len() == new.len() && all_of(old, new) && all_of(new, old);
                 same(equal, attributes(before, now))
             }
             Reconfiguration::Additive => {
                 let kept = before.domain.is_none() || before.domain == now.domain;
                 same(kept, "its domain changed".to_owned())?;
-                same(is.contains(&was), format!("its resources shrank from {was} to {is}"))?;
-                let kept = |was: &v1::Attribute| now.attributes.iter().any(|is| extends(is, was));
+                same(new.contains(&old), format!("its resources shrank from {old} to {new}"))?;
+                let kept = |old: &v1::Attribute| now.attributes.iter().any(|new| extends(new, old));
                 same(before.attributes.iter().all(kept), attributes(before, now))
             }
         }
@@ -58,12 +59,13 @@ impl Reconfiguration {
 
 /// Parses an old attribute as the flag is parsed today: earlier versions kept blanks in texts, and read `-1` as a
 /// number.
-fn reparse(was: &v1::Attribute) -> v1::Attribute {
-    if was.text.is_none() && was.scalar.is_none() {
-        return was.clone();
+fn reparse(old: &v1::Attribute) -> v1::Attribute {
+    if old.text.is_none() && old.scalar.is_none() {
+        return old.clone();
     }
-    let read = model::attributes::parse(&format_attribute(was)).ok().and_then(|mut all| all.pop());
-    read.unwrap_or_else(|| was.clone())
+    let reparsed =
+        model::attributes::parse(&format_attribute(old)).ok().and_then(|mut attributes| attributes.pop());
+    reparsed.unwrap_or_else(|| old.clone())
 }
 
 /// Whether each attribute of one list is in the other; the order of a set's items doesn't matter.
@@ -72,26 +74,26 @@ fn all_of(some: &[v1::Attribute], others: &[v1::Attribute]) -> bool {
         .all(|attribute| others.iter().any(|other| extends(attribute, other) && extends(other, attribute)))
 }
 
-fn same(it_is: bool, otherwise: String) -> Result<(), String> {
-    if it_is { Ok(()) } else { Err(otherwise) }
+fn same(condition: bool, error: String) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(error) }
 }
 
 /// Whether one attribute includes the whole value of another.
-fn extends(is: &v1::Attribute, was: &v1::Attribute) -> bool {
-    if is.name != was.name || is.r#type != was.r#type {
+fn extends(new: &v1::Attribute, old: &v1::Attribute) -> bool {
+    if new.name != old.name || new.r#type != old.r#type {
         return false;
     }
-    match (is, was) {
-        (v1::Attribute { scalar: Some(is), .. }, v1::Attribute { scalar: Some(was), .. }) => {
-            is.value >= was.value
+    match (new, old) {
+        (v1::Attribute { scalar: Some(new), .. }, v1::Attribute { scalar: Some(old), .. }) => {
+            new.value >= old.value
         }
-        (v1::Attribute { ranges: Some(is), .. }, v1::Attribute { ranges: Some(was), .. }) => {
-            ranges(is).contains(&ranges(was))
+        (v1::Attribute { ranges: Some(new), .. }, v1::Attribute { ranges: Some(old), .. }) => {
+            ranges(new).contains(&ranges(old))
         }
-        (v1::Attribute { set: Some(is), .. }, v1::Attribute { set: Some(was), .. }) => {
-            was.item.iter().all(|item| is.item.contains(item))
+        (v1::Attribute { set: Some(new), .. }, v1::Attribute { set: Some(old), .. }) => {
+            old.item.iter().all(|item| new.item.contains(item))
         }
-        _ => is == was,
+        _ => new == old,
     }
 }
 
@@ -101,8 +103,8 @@ fn ranges(message: &v1::value::Ranges) -> Ranges {
 
 fn attributes(before: &v1::AgentInfo, now: &v1::AgentInfo) -> String {
     let names = |info: &v1::AgentInfo| {
-        let all: Vec<String> = info.attributes.iter().map(format_attribute).collect();
-        all.join("; ")
+        let formatted: Vec<String> = info.attributes.iter().map(format_attribute).collect();
+        formatted.join("; ")
     };
     format!("its attributes changed from [{}] to [{}]", names(before), names(now))
 }

@@ -83,12 +83,13 @@ impl State {
     /// Adds a framework with its finished runs; returns the unfinished ones.
     fn recover_framework(&mut self, id: &FrameworkId, framework: RecoveredFramework) -> Vec<RecoveredRun> {
         let mut entry = Framework::new(id.clone(), framework.info);
-        let mut open: Vec<RecoveredRun> = Vec::new();
+        let mut unfinished: Vec<RecoveredRun> = Vec::new();
         let mut runs = framework.runs;
         runs.sort_by(|a, b| a.touched.cmp(&b.touched).then_with(|| a.run.cmp(&b.run)));
         for run in runs {
             let is_command = run.executor.is_none();
-            if run.done || is_command && run.tasks.iter().all(RecoveredTask::is_over) {
+            let is_finished = run.done || (is_command && run.tasks.iter().all(RecoveredTask::is_over));
+            if is_finished {
                 let executor = completed(&run, &entry.info);
                 for task in &executor.completed {
                     self.recently_completed.add(self.now.past_instant_of(run.touched), task.clone());
@@ -99,22 +100,23 @@ impl State {
             }
             // A command task's id is reused only after its terminal update is acknowledged, so the older run is
             // complete.
-            let is_same =
-                |have: &RecoveredRun| is_command && have.executor.is_none() && have.run.task == run.run.task;
-            if let Some(older) = open.iter().position(is_same) {
-                let older = open.remove(older);
+            let is_same = |other: &RecoveredRun| {
+                is_command && other.executor.is_none() && other.run.task == run.run.task
+            };
+            if let Some(older) = unfinished.iter().position(is_same) {
+                let older = unfinished.remove(older);
                 // Otherwise a restart after the later run would report this one's terminal state again.
                 self.checkpoint_completion(older.run.clone());
                 entry.completed.push_back(Arc::new(completed(&older, &entry.info)));
                 self.garbage.push_back((self.now.past_instant_of(older.touched), older.run));
             }
-            open.push(run);
+            unfinished.push(run);
         }
         while entry.completed.len() > self.settings.max_completed_executors {
             entry.completed.pop_front();
         }
         self.frameworks.insert(id.clone(), entry);
-        open
+        unfinished
     }
 
     /// Resumes an unfinished run: reattaches to its containers, or reports their exits.
@@ -127,7 +129,7 @@ impl State {
         let run = &found.run;
         let container_state = containers.remove(&found.run.container);
         let is_gone = container_state.is_none();
-        let runs = container_state == Some(ContainerState::Running);
+        let is_running = container_state == Some(ContainerState::Running);
         let tasks = self.restore_run(found, container_state);
         // All containers are restored before the first exit is handled, and reattached before any is killed.
         tasks.iter().for_each(|key| self.recover_container(key, containers));
@@ -136,7 +138,7 @@ impl State {
             // Only the last updates of the command task have to be delivered.
             return self.executor_mut(run).into_iter().for_each(|e| e.stage = ExecutorStage::Ended);
         }
-        if runs {
+        if is_running {
             self.effects.push(Effect::Reattach { run: run.clone() });
         }
         let mut client_containers = self.recover_clients_in(&run.container, containers);
@@ -145,12 +147,15 @@ impl State {
         }
         for key in &live {
             let Some(task) = self.task(key) else { continue };
-            let within = task.container.as_ref().filter(|container| **container != run.container);
-            if within.map_or(is_gone, |container| !self.containers.contains_key(container)) {
+            let nested_container = task.container.as_ref().filter(|container| **container != run.container);
+            let is_missing =
+                nested_container.map_or(is_gone, |container| !self.containers.contains_key(container));
+            if is_missing {
                 let draft = not_found(task.state, rebooted);
                 self.end_alone(key, draft);
             }
         }
+        // A task that has terminated without finishing takes the rest of its group with it.
         for task in found.tasks.iter().filter(|task| !task.group.is_empty()) {
             let key = (run.framework.clone(), (TaskId::from(&task.info.task_id), task.launch.clone()));
             let state = self.task(&key).map_or_else(|| task.state(), |task| task.state);
@@ -166,7 +171,7 @@ impl State {
                 self.settle_container(launch);
             }
         }
-        if !runs {
+        if !is_running {
             self.settle_container(&run.container);
         }
         self.settle_recovered(&client_containers);
@@ -187,7 +192,7 @@ impl State {
             return Vec::new();
         };
         let mut executor = restore_executor(found);
-        let mut open = Vec::new();
+        let mut unfinished = Vec::new();
         for task in &found.tasks {
             let row = restore(found, task, &framework);
             if task.is_over() {
@@ -195,12 +200,12 @@ impl State {
                 self.recently_completed.add(self.now.past_instant_of(found.touched), row.clone());
                 executor.completed.push_back(row);
             } else {
-                open.push((row, task));
+                unfinished.push((row, task));
             }
         }
         let is_custom = executor.kind.is_custom();
         let is_default = executor.kind.is_default();
-        let has_worked = !executor.received.is_empty();
+        let has_sent_updates = !executor.received.is_empty();
         self.add_executor(executor);
         let updates = found.tasks.last().map(|task| &*task.updates).unwrap_or_default();
         if let Some(container) = self.container_mut(&found.run.container) {
@@ -213,8 +218,8 @@ impl State {
             container.state = container_state.unwrap_or_else(|| ContainerState::Lost(GONE.to_owned()));
         }
         if is_custom {
-            // Without an update of it, it may still be starting.
-            let limit = if has_worked {
+            // An executor that never sent an update may still be starting.
+            let limit = if has_sent_updates {
                 self.settings.executor_reregistration_timeout
             } else {
                 self.settings.executor_registration_timeout
@@ -222,7 +227,7 @@ impl State {
             self.set_deadline(&found.run, Some(self.now + limit));
         }
         let mut keys = Vec::new();
-        for (row, task) in open {
+        for (row, task) in unfinished {
             let key = (row.run.framework.clone(), (row.run.task.clone(), row.launch.clone()));
             if let Some(stream) = UpdateStream::recovered(&row.run, &task.updates) {
                 self.streams.insert(key.clone(), stream);
@@ -315,18 +320,18 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
     executor.ran = updates().any(|update| state_of(&update.status) == TaskState::Running);
     (executor.stage, executor.recovered) = (ExecutorStage::Starting, true);
     if executor.kind.is_custom() {
-        // Unknown: it is set with the next change.
+        // The container's size is unknown until the next resize sets it.
         executor.size = Some(Default::default());
         let task_resources =
             found.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
         for resources in task_resources.chain([executor.own_resources()]) {
             executor.mounted.add(&resources.volumes().cloned().collect());
         }
-        // It may have more, but tasks that have terminated may have used the same ones in turn.
+        // The container may have more GPUs, but terminated tasks aren't counted: they may have used the same ones in turn.
         let live = found
             .tasks
             .iter()
-            .filter(|task| !task.updates.iter().any(|it| state_of(&it.status).is_terminal()));
+            .filter(|task| !task.updates.iter().any(|update| state_of(&update.status).is_terminal()));
         executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live.map(|task| &*task.info));
         let earlier = found.tasks.iter().flat_map(|task| &task.earlier);
         earlier.for_each(|uuid| executor.received.insert(uuid));
@@ -336,6 +341,7 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
     executor
 }
 
+/// Rebuilds a task from its checkpoint and its updates.
 fn restore(found: &RecoveredRun, task: &RecoveredTask, framework: &v1::FrameworkInfo) -> Task {
     let run = match &found.executor {
         None => found.run.clone(),

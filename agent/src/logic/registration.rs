@@ -38,7 +38,7 @@ impl State {
 
     /// Registers at once: the back-off before the first try was waited for before the connection was made.
     pub(super) fn link_up(&mut self, link: LinkId) {
-        // The registration message won't name those executors.
+        // The new registration message omits executors that have exited, so their exits need no report.
         self.unsent_ends.clear();
         self.registration = RegistrationState::Connected { link, tries: 0, next: self.now.instant };
     }
@@ -117,17 +117,17 @@ impl State {
     }
 
     fn registered(&mut self, link: LinkId, message: &link::Registered) {
-        if let Err(other) = link::check_protocol(message.protocol) {
+        if let Err(mismatch) = link::check_protocol(message.protocol) {
             // Retried with back-off: another master may be elected soon, or this one upgraded.
-            return self.warn(format!("Not registering with this master: {other}"));
+            return self.warn(format!("Not registering with this master: {mismatch}"));
         }
         // The master resends a drain that is still in progress.
         self.drain = None;
         let id = AgentId::new(message.agent_id.as_str());
         match &self.agent {
             // Mesos: an agent that gets another id than it has exits.
-            Some(have) if *have != id => {
-                let why = format!("The master registered this agent as {id}, but its id is {have}");
+            Some(current_id) if *current_id != id => {
+                let why = format!("The master registered this agent as {id}, but its id is {current_id}");
                 return self.exit(false, why);
             }
             Some(_) => {}
@@ -157,6 +157,7 @@ impl State {
         self.send_to_master(link, pong);
         let RegistrationState::Registered { pinged, .. } = &mut self.registration else { return };
         *pinged = self.now.instant;
+        // The master considers this agent disconnected, so register again on the same link.
         if !message.connected {
             self.disconnect();
             let next = self.now + self.backoff(0);

@@ -194,11 +194,11 @@ pub(super) fn container_status(
     frameworks: &BTreeMap<FrameworkId, Framework>,
     host_ip: &str,
 ) -> v1::ContainerStatus {
-    let outer = root_of(containers, container);
-    let network_infos = match outer.networks.as_slice() {
+    let root = root_of(containers, container);
+    let network_infos = match root.networks.as_slice() {
         [] => vec![v1::NetworkInfo { ip_addresses: vec![ip_address(host_ip)], ..Default::default() }],
         networks => {
-            let requested = requested_networks(outer, frameworks);
+            let requested = requested_networks(root, frameworks);
             networks.iter().map(|network| with_request(network, requested)).collect()
         }
     };
@@ -229,10 +229,10 @@ fn requested_networks<'a>(
 /// An interface of a container, with the name, labels and groups of the request for its network.
 fn with_request(network: &v1::NetworkInfo, requested: &[v1::NetworkInfo]) -> v1::NetworkInfo {
     let mut network = network.clone();
-    let same = requested.iter().find(|requested| requested.name == network.name);
+    let same_name = requested.iter().find(|requested| requested.name == network.name);
     // The bridge network may be requested by its name or without one.
     let fallback = if network.name.is_none() { requested.first() } else { None };
-    if let Some(requested) = same.or(fallback) {
+    if let Some(requested) = same_name.or(fallback) {
         network.name.clone_from(&requested.name);
         network.labels.clone_from(&requested.labels);
         network.groups.clone_from(&requested.groups);

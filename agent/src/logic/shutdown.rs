@@ -53,7 +53,9 @@ impl State {
     pub(super) fn lost_by_leaving(&self, key: &TaskKey, state: TaskState) -> Option<StatusDraft> {
         let is_leaving = self.shutdown.as_ref().is_some_and(|shutdown| shutdown.unregister);
         let is_stopped = is_leaving && matches!(state, TaskState::Killed | TaskState::Failed);
-        (is_stopped && self.task(key)?.kill.as_ref().is_none_or(|kill| kill.by == BY)).then(|| {
+        let is_caused_by_shutdown =
+            is_stopped && self.task(key)?.kill.as_ref().is_none_or(|kill| kill.by == BY);
+        is_caused_by_shutdown.then(|| {
             let message = format!("Agent {} removed: the agent unregistered", self.settings.info.hostname);
             StatusDraft::agent(TaskState::Lost, Reason::AgentRemoved, message)
         })
@@ -77,24 +79,27 @@ impl State {
     /// Exits once all executors have exited, all writes are on disk and schedulers have acknowledged the last updates,
     /// or at the deadline.
     pub(super) fn finish_shutdown(&mut self) {
-        let runs = self.executors().any(|executor| executor.stage != ExecutorStage::Ended);
-        let busy = runs || !self.tickets.is_empty();
+        let has_running_executors = self.executors().any(|executor| executor.stage != ExecutorStage::Ended);
+        let is_busy = has_running_executors || !self.tickets.is_empty();
         let is_unacknowledged = self.registered_link().is_some() && !self.streams.is_empty();
         let Some(shutdown) = &mut self.shutdown else { return };
-        if !busy && is_unacknowledged && shutdown.unregister {
-            let soon = self.now + self.settings.last_acknowledgements;
-            shutdown.deadline = shutdown.deadline.min(*shutdown.ended.get_or_insert(soon));
+        let awaits_acknowledgements = is_unacknowledged && shutdown.unregister;
+        if !is_busy && awaits_acknowledgements {
+            // Only acknowledgements are missing, and the wait for those has a shorter deadline.
+            let acknowledgement_deadline = self.now + self.settings.last_acknowledgements;
+            shutdown.deadline =
+                shutdown.deadline.min(*shutdown.ended.get_or_insert(acknowledgement_deadline));
         }
-        if (busy || is_unacknowledged && shutdown.unregister) && self.now < shutdown.deadline {
+        if (is_busy || awaits_acknowledgements) && self.now < shutdown.deadline {
             if shutdown.unregister {
-                // The master stops its offers, whose launches would be dropped.
+                // Reporting a problem makes the master stop offering this agent, where launches would be dropped.
                 self.problem.get_or_insert_with(|| "it is leaving the cluster".to_owned());
                 self.report_problem();
             }
             return;
         }
         let ShutdownState { unregister, keeps_id, why, .. } = shutdown.clone();
-        if let (true, Some(link)) = (unregister, self.registered_link()) {
+        if unregister && let Some(link) = self.registered_link() {
             self.send_to_master(link, link::Unregister {});
         }
         // Mesos: an agent that was marked gone, or whose machine is down, keeps its id.

@@ -58,11 +58,11 @@ impl State {
         if !self.frameworks.contains_key(framework) {
             return Err(ExecutorCallError::UnknownFramework);
         }
-        let is_meant = |executor: &&Arc<Executor>| {
+        let matches_caller = |executor: &&Arc<Executor>| {
             executor.kind.is_custom()
                 && container.is_none_or(|container| executor.run.container == *container)
         };
-        let found = self.current_run(framework, executor).filter(is_meant);
+        let found = self.current_run(framework, executor).filter(matches_caller);
         match found.ok_or(ExecutorCallError::UnknownExecutor)? {
             executor if is_subscribe || executor.subscribed => Ok(()),
             executor if executor.recovered => Err(ExecutorCallError::Recovering),
@@ -86,15 +86,15 @@ impl State {
         };
         let Some(executor) = self.executor_mut(&run) else { return };
         executor.subscribed = true;
-        let before = executor.connection.replace(connection);
-        self.effects.extend(before.map(|connection| Effect::CloseExecutor { connection }));
-        let named = self.named_tasks(&run, &unacknowledged);
-        self.drop_undelivered(&run, &named);
-        let is_useless = unacknowledged.unacknowledged_updates.is_empty()
+        let old_connection = executor.connection.replace(connection);
+        self.effects.extend(old_connection.map(|connection| Effect::CloseExecutor { connection }));
+        let claimed_tasks = self.named_tasks(&run, &unacknowledged);
+        self.drop_undelivered(&run, &claimed_tasks);
+        let never_had_work = unacknowledged.unacknowledged_updates.is_empty()
             && self.live_tasks(&run).is_empty()
             && self.executor(&run).is_some_and(|executor| executor.received.is_empty());
         let is_ending = self.executor(&run).is_none_or(|executor| executor.stage == ExecutorStage::Ending);
-        if !is_ending && !is_useless {
+        if !is_ending && !never_had_work {
             self.greet_executor(&run);
         }
         for update in unacknowledged.unacknowledged_updates {
@@ -102,7 +102,7 @@ impl State {
         }
         if is_ending {
             self.send_to_executor(&run, executor_event(EventType::Shutdown));
-        } else if is_useless {
+        } else if never_had_work {
             // Mesos: SHUTDOWN instead of SUBSCRIBED for an executor that never had work and has none.
             self.shut_down_executor(&run, "the agent, which has no task for its executor");
         } else {
@@ -118,8 +118,8 @@ impl State {
         let is_known = |uuid: &[u8]| executor.is_some_and(|executor| executor.received.contains(uuid));
         let updates = unacknowledged.unacknowledged_updates.iter().map(|update| &update.status);
         let updated = updates.filter(|status| !is_known(status.uuid())).map(|status| &status.task_id);
-        let named = unacknowledged.unacknowledged_tasks.iter().map(|task| &task.task_id);
-        named.chain(updated).map(TaskId::from).collect()
+        let listed = unacknowledged.unacknowledged_tasks.iter().map(|task| &task.task_id);
+        listed.chain(updated).map(TaskId::from).collect()
     }
 
     /// Sends SUBSCRIBED. From then on the executor has no deadline.
@@ -141,10 +141,12 @@ impl State {
     }
 
     /// Drops tasks whose LAUNCH was lost with a stream: the executor doesn't name them and has sent no update of them.
-    fn drop_undelivered(&mut self, run: &RunId, named: &BTreeSet<TaskId>) {
+    fn drop_undelivered(&mut self, run: &RunId, claimed_tasks: &BTreeSet<TaskId>) {
         for key in self.live_tasks(run) {
             let is_lost = self.task(&key).is_some_and(|task| {
-                task.stage.is_delivered() && task.state == TaskState::Staging && !named.contains(&key.1.0)
+                task.stage.is_delivered()
+                    && task.state == TaskState::Staging
+                    && !claimed_tasks.contains(&key.1.0)
             });
             if is_lost {
                 // Same message as in Mesos, even without a restart.

@@ -45,7 +45,7 @@ impl State {
         let is_checkpointed = framework.checkpoints();
         self.recently_completed.add(self.now.instant, task.clone());
         let run = task.run.clone();
-        // The container of a command task goes with its executor.
+        // A command task shares its executor's container, which is forgotten when the executor completes.
         if let Some(container) = &task.container
             && *container != run.container
         {
@@ -65,21 +65,21 @@ impl State {
 
     /// Moves a run of an executor to the completed ones, after the last of its tasks.
     pub(super) fn complete_executor(&mut self, run: &RunId) {
-        let most = self.settings.max_completed_executors;
+        let max_completed = self.settings.max_completed_executors;
         let Some(framework) = self.frameworks.get_mut(&run.framework) else { return };
         let Some(executor) = framework.executors.remove(&run.key()) else { return };
         let run = executor.run.clone();
-        let saved = framework.checkpoints();
-        let used = executor.has_files();
+        let is_checkpointed = framework.checkpoints();
+        let has_files = executor.has_files();
         framework.completed.push_back(executor);
-        while framework.completed.len() > most {
+        while framework.completed.len() > max_completed {
             framework.completed.pop_front();
         }
         self.forget_container(&run.container);
-        if saved {
+        if is_checkpointed {
             self.checkpoint_completion(run.clone());
         }
-        if used {
+        if has_files {
             self.garbage.push_back((self.now.instant, run.clone()));
         } else {
             // The sandbox is empty.
@@ -94,8 +94,8 @@ impl State {
 
     /// Handles the result of checkpointing a run's completion. Without it a restart would report the terminal state
     /// again, so failed writes are retried: one at a time, and all of them once one succeeds.
-    pub(super) fn completion_checkpointed(&mut self, run: Arc<RunId>, done: bool) {
-        if !done {
+    pub(super) fn completion_checkpointed(&mut self, run: Arc<RunId>, is_written: bool) {
+        if !is_written {
             self.unsaved_completions.push_back(run);
             self.completion_retry_due.get_or_insert(self.now + FIRST_RETRY);
             return;
@@ -133,7 +133,7 @@ impl State {
         }
         let Some(mut framework) = self.frameworks.remove(id) else { return };
         if std::mem::take(&mut framework.terminating) {
-            self.streams.retain(|(of, _), _| of != id);
+            self.streams.retain(|(owner, _), _| owner != id);
         }
         self.completed_frameworks.push_back(framework);
         while self.completed_frameworks.len() > self.settings.max_completed_frameworks {
@@ -182,25 +182,26 @@ impl State {
     pub(super) fn launch_of(&self, framework: &str, task: &str, launch: &str) -> TaskKey {
         let framework = FrameworkId::new(framework);
         let task = TaskId::new(task);
-        let named = (task, LaunchId::new(launch));
+        let requested_key = (task, LaunchId::new(launch));
         if !launch.is_empty() {
-            return (framework, named);
+            return (framework, requested_key);
         }
-        let tasks = self.frameworks.get(&framework).into_iter().flat_map(|f| f.tasks.range(named.clone()..));
+        let tasks =
+            self.frameworks.get(&framework).into_iter().flat_map(|f| f.tasks.range(requested_key.clone()..));
         let mut ended = None;
-        for (key, row) in tasks.take_while(|(key, _)| key.0 == named.0) {
+        for (key, row) in tasks.take_while(|(key, _)| key.0 == requested_key.0) {
             if row.stage != Stage::Ended {
                 return (framework, key.clone());
             }
             ended = Some(key);
         }
-        let first = (framework, named);
-        let stream = self.streams.range(first.clone()..).next().map(|(key, _)| key);
-        let stream = stream.filter(|key| key.0 == first.0 && key.1.0 == first.1.0);
+        let lower_bound = (framework, requested_key);
+        let stream = self.streams.range(lower_bound.clone()..).next().map(|(key, _)| key);
+        let stream = stream.filter(|key| key.0 == lower_bound.0 && key.1.0 == lower_bound.1.0);
         match (ended, stream) {
-            (Some(key), _) => (first.0, key.clone()),
+            (Some(key), _) => (lower_bound.0, key.clone()),
             (None, Some(key)) => key.clone(),
-            (None, None) => first,
+            (None, None) => lower_bound,
         }
     }
 

@@ -31,13 +31,13 @@ impl State {
         let (Some(info), Some(task)) = (message.framework, message.task) else { return };
         let Some(framework) = info.id.as_ref().map(FrameworkId::from) else { return };
         let id = TaskId::from(&task.task_id);
-        let known = self.launch_of(framework.as_str(), id.as_str(), &message.launch_id);
-        if self.knows_task(&known) {
+        let key = self.launch_of(framework.as_str(), id.as_str(), &message.launch_id);
+        if self.knows_task(&key) {
             self.warn(format!("Ignoring task '{id}': it was launched already"));
             return;
         }
         if let Some(why) = self.refusal(&framework) {
-            return self.drop_task(&known, why);
+            return self.drop_task(&key, why);
         }
         // Older masters leave the choice to the agent.
         let launch = if message.launch_id.is_empty() {
@@ -137,7 +137,7 @@ impl State {
         let keys: Vec<LaunchKey> = tasks.iter().map(key_of).collect();
         let group: Arc<[LaunchKey]> = if is_group { keys.as_slice().into() } else { Arc::default() };
         let has_containers = self.executor(run).is_some_and(|executor| !executor.kind.is_custom());
-        let mut invalid = None;
+        let mut first_error = None;
         for (new, key) in tasks.into_iter().zip(&keys) {
             let run = if run.task == key.0 {
                 run.clone()
@@ -149,15 +149,15 @@ impl State {
             (task.group, task.epoch) = (group.clone(), self.epoch);
             if let Err(why) = validate(&mut task) {
                 let reason = if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid };
-                invalid.get_or_insert((reason, why));
+                first_error.get_or_insert((reason, why));
             }
             if let Err(why) = self.check_launch(&framework, &task) {
                 let reason = if is_group { Reason::TaskGroupUnauthorized } else { Reason::TaskUnauthorized };
-                invalid.get_or_insert((reason, why));
+                first_error.get_or_insert((reason, why));
             }
             self.insert_task(key, task);
         }
-        if let Some((reason, why)) = invalid {
+        if let Some((reason, why)) = first_error {
             for key in keys {
                 let draft = StatusDraft::agent(TaskState::Error, reason, why.as_str());
                 self.report_status_unsaved(&(run.framework.clone(), key), draft);
@@ -231,8 +231,8 @@ impl State {
     fn draft_of_exit(&self, key: &TaskKey, container: &Container) -> Option<StatusDraft> {
         let task = self.task(key)?;
         let was_killed = task.kill.is_some();
-        let outer = container.parent.as_ref().and_then(|id| self.containers.get(id));
-        let ended_executor = outer.filter(|outer| outer.has_ended() && !was_killed);
+        let parent = container.parent.as_ref().and_then(|id| self.containers.get(id));
+        let ended_executor = parent.filter(|parent| parent.has_ended() && !was_killed);
         Some(match &container.state {
             ContainerState::Running => return None,
             ContainerState::Failed(failure) if was_killed || failure.kind == LaunchFailureKind::Killed => {

@@ -134,14 +134,15 @@ impl State {
         self.saved_update(key, &status);
     }
 
+    /// Continues once an update is on disk or needs no checkpoint: confirms it to the executor, and sends the queue's head.
     fn saved_update(&mut self, key: &TaskKey, status: &v1::TaskStatus) {
-        let is_end = state_of(status).is_terminal();
+        let is_terminal = state_of(status).is_terminal();
         self.confirm_update(key, status);
-        if is_end {
+        if is_terminal {
             self.end_checkpointed(key);
         }
         self.send_head(key);
-        if is_end && let Some(run) = self.task(key).map(|task| task.run.clone()) {
+        if is_terminal && let Some(run) = self.task(key).map(|task| task.run.clone()) {
             self.finish_executor(&run);
         }
     }
@@ -156,15 +157,16 @@ impl State {
         let Some(link) = self.registered_link() else { return };
         // Mesos: no updates of a framework that is being shut down. A new master doesn't learn of its tasks either,
         // because the registration leaves them out.
-        let ends = |framework: &Framework| framework.terminating && framework.tasks.contains_key(&key.1);
-        if self.frameworks.get(&key.0).is_some_and(ends) {
+        let is_terminating =
+            |framework: &Framework| framework.terminating && framework.tasks.contains_key(&key.1);
+        if self.frameworks.get(&key.0).is_some_and(is_terminating) {
             return;
         }
         let end_reason = self.task(key).and_then(|task| task.end_reason());
         let Some(stream) = self.streams.get_mut(key) else { return };
         let latest = stream.latest();
-        let idle = stream.retry.is_none() && !stream.acknowledging;
-        let Some(head) = stream.queue.front().filter(|head| head.saved && idle) else { return };
+        let is_idle = stream.retry.is_none() && !stream.acknowledging;
+        let Some(head) = stream.queue.front().filter(|head| head.saved && is_idle) else { return };
         let message = link::Status {
             framework_id: key.0.as_str().to_owned(),
             status: Some((*head.status).clone()),
@@ -198,17 +200,18 @@ impl State {
         }
     }
 
-    /// The launch whose update is acknowledged. Without a launch id, the update itself shows that: of two launches with
-    /// the same task id, the earlier one may still wait for this.
+    /// The launch whose update is acknowledged. Without a launch id, it is found by the update's uuid: of two launches with
+    /// the same task id, the earlier one may still wait for its acknowledgement.
     fn acknowledged_launch(&self, message: &link::Acknowledge) -> Option<TaskKey> {
         let framework = FrameworkId::new(message.framework_id.as_str());
         let task = TaskId::new(message.task_id.as_str());
-        let named = (framework, (task, LaunchId::new(message.launch_id.as_str())));
+        let requested_key = (framework, (task, LaunchId::new(message.launch_id.as_str())));
         if !message.launch_id.is_empty() {
-            return Some(named);
+            return Some(requested_key);
         }
-        let later_streams = self.streams.range(named.clone()..);
-        let mut task_streams = later_streams.take_while(|(key, _)| key.0 == named.0 && key.1.0 == named.1.0);
+        let later_streams = self.streams.range(requested_key.clone()..);
+        let mut task_streams =
+            later_streams.take_while(|(key, _)| key.0 == requested_key.0 && key.1.0 == requested_key.1.0);
         task_streams.find(|(_, stream)| stream.is_head(&message.uuid)).map(|(key, _)| key.clone())
     }
 
@@ -218,14 +221,14 @@ impl State {
         let uuid = &message.uuid;
         let Some(stream) = self.streams.get_mut(&key) else { return };
         // An update that is not on disk yet was never sent, so the acknowledgement is invalid.
-        let sent = stream.queue.front().is_some_and(|head| head.saved);
-        if !sent || !stream.is_head(uuid) || stream.acknowledging {
+        let was_sent = stream.queue.front().is_some_and(|head| head.saved);
+        if !was_sent || !stream.is_head(uuid) || stream.acknowledging {
             return;
         }
-        let ends = stream.queue.len() == 1 && stream.latest().is_terminal();
+        let is_last_update = stream.queue.len() == 1 && stream.latest().is_terminal();
         let Some(run) = stream.run.clone() else { return self.acknowledged(&key, uuid) };
         let write = Write::Acknowledged { run, uuid: uuid.clone() };
-        if ends {
+        if is_last_update {
             // The scheduler may reuse the id at once. Writes for the new run come after this one on disk, so a restart
             // never confuses the two runs.
             self.checkpoint(AfterCheckpoint::Nothing, write);

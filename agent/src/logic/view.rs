@@ -148,13 +148,17 @@ impl View {
         wire_id(&self.containers, container)
     }
 
-    /// The container that an id in a call names. A task's container within an executor's is named with the latter's id
-    /// (`parent.task`), but has only its own here.
+    /// The container that an id in a call names. Calls name the container of a group's task as `executor.task`,
+    /// while the state knows it as `task` alone.
     pub fn resolve(&self, id: &ContainerId) -> ContainerId {
         let Some((parent, rest)) = id.as_str().split_once('.') else { return id.clone() };
         let child = rest.split('.').next().unwrap_or(rest);
-        let outer = self.containers.get(child).and_then(|found| found.parent.as_ref());
-        if outer.is_some_and(|outer| outer.as_str() == parent) { ContainerId::new(rest) } else { id.clone() }
+        let actual_parent = self.containers.get(child).and_then(|found| found.parent.as_ref());
+        if actual_parent.is_some_and(|actual_parent| actual_parent.as_str() == parent) {
+            ContainerId::new(rest)
+        } else {
+            id.clone()
+        }
     }
 
     /// Whether a container's main command is a task.
@@ -162,7 +166,7 @@ impl View {
         self.tasks().any(|task| task.container.as_ref() == Some(container))
     }
 
-    /// The sandbox of a container; none for a command in one.
+    /// The sandbox of a container; none for an exec session.
     pub fn sandbox_of(&self, container: &ContainerId) -> Option<SandboxName> {
         sandbox_of(&self.containers, container)
     }
@@ -174,8 +178,8 @@ impl View {
 
     /// Running API containers, each with whether its root is a standalone container.
     pub fn client_containers(&self) -> impl Iterator<Item = (&Arc<Container>, bool)> {
-        let all = self.containers.values().filter(|found| found.is_of_client() && found.is_running());
-        all.map(move |container| (container, root_of(&self.containers, container).is_of_client()))
+        let running = self.containers.values().filter(|found| found.is_of_client() && found.is_running());
+        running.map(move |container| (container, root_of(&self.containers, container).is_of_client()))
     }
 
     pub fn container_status(&self, container: &ContainerId) -> Option<v1::ContainerStatus> {

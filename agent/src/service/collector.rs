@@ -19,7 +19,7 @@ pub(crate) enum Job {
     Notify(oneshot::Sender<()>),
 }
 
-/// Has sandboxes deleted before their time.
+/// Requests the deletion of sandboxes before their garbage collection is due.
 pub(super) struct Collector {
     pub(super) reader: Handle,
     pub(super) jobs: UnboundedSender<Job>,

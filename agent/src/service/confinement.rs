@@ -74,7 +74,10 @@ impl Confinement {
             let names = names.filter(|name| self.check_user(name).is_ok() == is_allowed);
             names.filter_map(HostUser::find).map(|user| user.uid).collect()
         };
-        let mut forbidden = &uids(false) - &uids(true);
+        // A uid stays usable if one of its names is allowed.
+        let denied_uids = uids(false);
+        let allowed_uids = uids(true);
+        let mut forbidden = &denied_uids - &allowed_uids;
         forbidden.insert(0);
         forbidden.into_iter().collect()
     }

@@ -44,7 +44,7 @@ pub(crate) enum Input {
     ExecutorCall(Box<ExecutorCall>, oneshot::Sender<Result<(), CallRefusal>>),
 }
 
-/// Receives how the start of a container exits.
+/// Receives the result of a container's start.
 type Started = oneshot::Receiver<Result<(), LaunchFailure>>;
 
 /// Why a container could not be launched for a client.
@@ -251,7 +251,8 @@ impl EventLoop {
             self.agent_id.send_replace(id.cloned());
         }
         let is_registered = self.state.is_registered();
-        self.registered.send_if_modified(|have| std::mem::replace(have, is_registered) != is_registered);
+        self.registered
+            .send_if_modified(|current| std::mem::replace(current, is_registered) != is_registered);
     }
 
     /// Executes the effects in order, up to one that exits the loop.
@@ -291,10 +292,16 @@ impl EventLoop {
                 Effect::Destroy { container } => self.containers.destroy(&container),
                 Effect::Release { container } => self.containers.release(&container),
                 Effect::DeleteSandbox { container } => self.containers.delete_sandbox(&container),
-                Effect::AssignNetworks(message) => self.with_network(|it| it.update_assignments(*message)),
-                Effect::SetVirtualAddresses(message) => self.with_network(|it| it.update_vips(*message)),
-                Effect::SetServices(message) => self.with_network(|it| it.update_services(*message)),
-                Effect::Isolate(message) => self.with_network(|it| it.update_isolation(*message)),
+                Effect::AssignNetworks(message) => {
+                    self.with_network(|network| network.update_assignments(*message));
+                }
+                Effect::SetVirtualAddresses(message) => {
+                    self.with_network(|network| network.update_vips(*message));
+                }
+                Effect::SetServices(message) => {
+                    self.with_network(|network| network.update_services(*message));
+                }
+                Effect::Isolate(message) => self.with_network(|network| network.update_isolation(*message)),
                 Effect::Collect { run } => drop(self.garbage.send(Job::Delete(run))),
                 Effect::Warn(text) => tracing::warn!("{text}"),
                 Effect::Exit { clean, why } => return Some(End::Exit { clean, why }),

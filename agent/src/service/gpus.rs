@@ -15,11 +15,12 @@ const SPEC_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) async fn discover(config: &mut Config) -> Result<(), AgentError> {
-    let given = config.resources.names.contains("gpus").then(|| config.resources.resources.scalar("gpus"));
-    if !config.devices.offers_gpus || given == Some(Milli::ZERO) {
-        return match given.filter(|given| *given > Milli::ZERO) {
-            Some(given) => Err(AgentError::Gpus(format!(
-                "--resources has gpus:{given}, but --isolation lacks gpu/cdi, so tasks would get no device"
+    let configured =
+        config.resources.names.contains("gpus").then(|| config.resources.resources.scalar("gpus"));
+    if !config.devices.offers_gpus || configured == Some(Milli::ZERO) {
+        return match configured.filter(|configured| *configured > Milli::ZERO) {
+            Some(configured) => Err(AgentError::Gpus(format!(
+                "--resources has gpus:{configured}, but --isolation lacks gpu/cdi, so tasks would get no device"
             ))),
             None => Ok(()),
         };
@@ -57,7 +58,7 @@ async fn wait_for_specs(devices: &Devices) -> Result<Registry, AgentError> {
 fn add_gpus(
     registry: &Registry,
     devices: &Devices,
-    given: &mut ConfiguredResources,
+    configured: &mut ConfiguredResources,
 ) -> Result<(), AgentError> {
     let gpus = registry.gpus(devices.chosen_gpus.as_deref());
     let refuse = |why: String| Err(AgentError::Gpus(format!("{why} ({})", registry.searched())));
@@ -66,13 +67,14 @@ fn add_gpus(
     {
         return refuse(format!("--nvidia_gpu_devices has '{name}', which is not a GPU of a CDI spec"));
     }
-    if given.names.insert("gpus".to_owned()) {
-        let role = given.role.clone().unwrap_or_else(Role::star);
+    let is_unset = configured.names.insert("gpus".to_owned());
+    if is_unset {
+        let role = configured.role.clone().unwrap_or_else(Role::star);
         let found = model::resources::parse(&format!("gpus:{}", gpus.len()), &role);
-        given.resources.add(&found.map_err(|error| AgentError::Gpus(error.to_string()))?);
+        configured.resources.add(&found.map_err(|error| AgentError::Gpus(error.to_string()))?);
         return Ok(());
     }
-    let amount = given.resources.scalar("gpus");
+    let amount = configured.resources.scalar("gpus");
     if amount.millis() % 1000 != 0 {
         Err(AgentError::Gpus(format!("--resources has gpus:{amount}, which is not a whole number")))
     } else if usize::try_from(amount.millis() / 1000).is_ok_and(|count| count <= gpus.len()) {

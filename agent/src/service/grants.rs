@@ -113,7 +113,7 @@ impl AgentPolicy {
         let grants = grants.unwrap_or_else(|_| no_grants());
         let copy = self.now().grants;
         // Changes after a restore may have taken the master's version past that of the copy.
-        let is_ahead = copy.is_ahead_of(&grants) || grants.tokens.needs_review() && grants.rewinds(&copy);
+        let is_ahead = copy.is_ahead_of(&grants) || (grants.tokens.needs_review() && grants.rewinds(&copy));
         if copy.overrides(&grants) {
             let cause = format!(
                 "the master has lost its grants and workload policies, so this agent keeps its copy in {}",

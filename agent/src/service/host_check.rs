@@ -106,14 +106,15 @@ impl HostCheck {
                     check.run(&refusal, has_space);
                     check
                 });
-                let Ok(same) = checked.await else { return };
-                check = same;
+                let Ok(returned_check) = checked.await else { return };
+                check = returned_check;
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }
     }
 
-    /// A full disk has its own problem, and would fail the trials of containers. Blocks.
+    /// Runs the checks, and publishes their problems. Test containers run only until they pass, and only if the disk
+    /// `has_space`: a full disk would fail them, and is reported separately. Blocks.
     fn run(&mut self, refusal: &watch::Sender<Refusal>, has_space: bool) {
         let mut fatal = None;
         if has_space && !self.runs_containers {
@@ -136,7 +137,7 @@ impl HostCheck {
             }));
         }
         problems.extend(self.network.iter_mut().flat_map(NetworkCheck::run));
-        // The master lists an agent that refuses tasks.
+        // The fatal problem is left out here: the master already lists an agent that refuses tasks.
         serving::problems::set("host check", problems.clone());
         problems.extend(fatal);
         let path = self.config.runtime_dir.join(RESULT_FILE);

@@ -81,7 +81,8 @@ pub(super) fn try_user_namespace(
     })
 }
 
-/// Tries a container with an empty image, which has all but a command. Returns the reason of a failure, for operators.
+/// Starts a test container with an empty image, so that every step but the exec of its command has to work. Returns the
+/// reason of a failure, for operators.
 pub(super) fn try_image(config: &Config, runtime: &Runtime, paths: &Paths) -> Result<(), String> {
     let id = ContainerId::new(TRIAL_ID).expect("the name is a plain word");
     let directory = paths.rootfs(&TRIAL_ID.into());

@@ -13,7 +13,8 @@ use super::paths::Paths;
 /// The directory for tepui's own state in a work directory of Mesos. Once it exists, it is used.
 pub const OWN_STATE_DIR: &str = "tepui-state";
 
-/// Whether the checkpoints in `meta` are those of Mesos. Earlier releases wrote theirs over them, and stay there.
+/// Whether the checkpoints in `meta` are those of Mesos. Where an earlier tepui release has overwritten them, they
+/// count as tepui's.
 pub(super) fn has_mesos_checkpoints(work_dir: &Path) -> bool {
     let meta = work_dir.join("meta");
     if meta.join("resources/reservations.info").exists() {

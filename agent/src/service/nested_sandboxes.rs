@@ -56,7 +56,10 @@ pub(crate) fn locate(paths: &Paths, name: &SandboxName) -> AttachedPath {
 
 /// The sandbox of an API container, if it is inside another one.
 pub(crate) fn linked(paths: &Paths, run: &RunId) -> Option<AttachedPath> {
-    let target = run.is_of_client().then(|| fs::read_link(paths.sandbox(run)).ok())??;
+    if !run.is_of_client() {
+        return None;
+    }
+    let target = fs::read_link(paths.sandbox(run)).ok()?;
     let path = paths.work_dir().join(target.strip_prefix("..").ok()?);
     let top = paths.outermost_sandbox(&path)?;
     Some(AttachedPath { inner: path.strip_prefix(&top).ok()?.to_owned(), top })

@@ -53,17 +53,18 @@ impl Orphan {
             return;
         }
         let mut content = Content::default();
-        let mut left = vec![self.path.join(".")];
-        while let Some(path) = left.pop() {
-            let Ok(about) = path.symlink_metadata() else { continue };
-            let changed = about.ctime().saturating_mul(1_000_000_000).saturating_add(about.ctime_nsec());
+        let mut pending = vec![self.path.join(".")];
+        while let Some(path) = pending.pop() {
+            let Ok(metadata) = path.symlink_metadata() else { continue };
+            let changed =
+                metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec());
             content.changed = content.changed.max(changed);
-            if about.is_dir() {
-                let known = left.len();
-                left.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
-                content.entries += (left.len() - known) as u64;
+            if metadata.is_dir() {
+                let known = pending.len();
+                pending.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
+                content.entries += (pending.len() - known) as u64;
             } else {
-                content.bytes += about.len();
+                content.bytes += metadata.len();
             }
         }
         self.content = Some(content);
@@ -106,8 +107,9 @@ pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
 
 fn subdirectories(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let named = entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
-    named.filter(|(_, path)| path.is_dir())
+    let paths_by_name =
+        entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
+    paths_by_name.filter(|(_, path)| path.is_dir())
 }
 
 /// Updates [`are_present`].

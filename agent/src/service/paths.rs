@@ -85,7 +85,7 @@ impl Paths {
 
     /// Sandboxes of containers that API calls launched.
     pub fn client_sandboxes(&self) -> PathBuf {
-        // If this is the runtime directory as well, that has a directory of this name.
+        // If the work directory is also the runtime directory, the runtime already uses the name `containers`.
         let is_runtime_dir = self.work_dir.join(OWNER_LINK).is_symlink();
         self.state_dir.join(if is_runtime_dir { "client_containers" } else { CONTAINERS })
     }
@@ -152,9 +152,9 @@ impl Paths {
 
     /// The sandbox of a run or of an API container that contains a path, and is not inside another sandbox.
     pub(crate) fn outermost_sandbox(&self, path: &Path) -> Option<PathBuf> {
-        [(self.sandboxes(), RUN_DEPTH), (self.client_sandboxes(), 1)].into_iter().find_map(|(all, depth)| {
-            let names: PathBuf = path.strip_prefix(&all).ok()?.iter().take(depth).collect();
-            Some(all.join(names))
+        [(self.sandboxes(), RUN_DEPTH), (self.client_sandboxes(), 1)].into_iter().find_map(|(root, depth)| {
+            let names: PathBuf = path.strip_prefix(&root).ok()?.iter().take(depth).collect();
+            Some(root.join(names))
         })
     }
 

@@ -150,7 +150,7 @@ fn watch_disk_usage(
     prepuller: Option<&Prepuller>,
     context: AgentContext,
 ) -> (Vec<Background>, watch::Receiver<Option<String>>) {
-    let teams = prepuller.map(|it| Background::spawn(it.team_disks().run(context.clone())));
+    let teams = prepuller.map(|puller| Background::spawn(puller.team_disks().run(context.clone())));
     let volumes = prepuller.map(|_| Background::spawn(watch_persistent_volumes(context.clone())));
     let (sender, failure) = watch::channel(None);
     let probe = prepuller.map(|_| Background::spawn(probe_volumes(context.clone(), sender)));
@@ -184,7 +184,9 @@ async fn begin(
     let tokens = if config.executors.needs_token { tokens } else { None };
     let network = parts.containers.network().cloned();
     let context = AgentContext {
-        transfers: prepuller.as_ref().map(|it| Transfers::start(&config, &reader, &policy, it.team_disks())),
+        transfers: prepuller
+            .as_ref()
+            .map(|puller| Transfers::start(&config, &reader, &policy, puller.team_disks())),
         sessions: Sessions::new(reader.clone(), parts.containers.clone()),
         reader,
         paths: paths.clone(),
@@ -359,8 +361,8 @@ async fn images(config: &Config) -> Result<ImageStore, AgentError> {
 
 /// `--docker_config`: JSON or the path of a file. Without the flag, `~/.docker/config.json` is used as soon as it
 /// exists.
-fn docker_config(given: Option<&str>) -> Result<Option<DockerConfig>, AgentError> {
-    let read = match given {
+fn docker_config(flag: Option<&str>) -> Result<Option<DockerConfig>, AgentError> {
+    let read = match flag {
         Some(text) if text.trim_start().starts_with('{') => DockerConfig::parse(text),
         Some(path) => DockerConfig::load(Path::new(path)),
         None => {

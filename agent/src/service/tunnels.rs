@@ -66,7 +66,7 @@ impl TunnelConnection {
 
 impl Tunnels {
     pub(crate) fn new(api: Arc<Api>) -> Tunnels {
-        let [free, refusals] = [MAX_TUNNELS, MAX_REFUSALS].map(|most| Arc::new(Semaphore::new(most)));
+        let [free, refusals] = [MAX_TUNNELS, MAX_REFUSALS].map(|limit| Arc::new(Semaphore::new(limit)));
         Tunnels { api, free, refusals }
     }
 

@@ -17,21 +17,21 @@ pub(super) async fn forward(
     link: Link,
     mut events: ExecutorEvents,
     outgoing: ConnectionHandle,
-    is_again: bool,
+    is_reregistration: bool,
 ) {
     let Registration { api, run, driver } = &registration;
     let warn = |problem: String| {
         api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor));
     };
-    let mut messages = ToExecutor::new(is_again);
+    let mut messages = ToExecutor::new(is_reregistration);
     let mut link = Some(link);
     let sending = async {
         while let Some(event) = next_event(&mut events, &mut link).await {
             let is_checkpointed =
                 event.subscribed.as_ref().is_some_and(|event| event.framework_info.checkpoint());
-            // Before the driver gets a task.
+            // The address must be saved before the driver gets a task.
             if is_checkpointed
-                && !is_again
+                && !is_reregistration
                 && let Err(why) = driver.save(&api.context.paths, run).await
             {
                 warn(format!("will not survive a restart of the agent: can't save its address: {why}"));

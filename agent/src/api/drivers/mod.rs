@@ -162,7 +162,7 @@ async fn on_message(
     let call = new_call((&message.framework_id).into(), (&message.executor_id).into());
     match parse(message, &call.framework, &call.executor)? {
         ParsedCall::Subscribe(unacknowledged) => {
-            // A failure shows in the result of the call.
+            // If the recovery doesn't finish in time, `find_run` reports the error.
             let mut recovery = api.about.recovery.clone();
             let _ = tokio::time::timeout(RECOVERY_TIMEOUT, recovery.wait_for(Option::is_some)).await.is_ok();
             let run = find_run(api, &call).await?;
@@ -199,20 +199,20 @@ async fn register(
     call: ExecutorCall,
     run: Option<Arc<RunId>>,
     unacknowledged: Box<Subscribe>,
-    is_again: bool,
+    is_reregistration: bool,
 ) -> Result<(), String> {
     let run = run.filter(|run| call.container.as_ref().is_none_or(|container| *container == run.container));
     let run =
         run.ok_or_else(|| format!("the sender is not the executor '{}' of this agent", call.executor))?;
-    if is_again && DriverAddress::load(&api.context.paths, &run).await.as_ref() != Some(driver) {
+    if is_reregistration && DriverAddress::load(&api.context.paths, &run).await.as_ref() != Some(driver) {
         return Err(format!("another driver was registered for executor '{}'", call.executor));
     }
-    // Before the subscription, so that a driver that can't be reached changes nothing.
+    // Connect before subscribing, so that a driver that can't be reached changes nothing.
     let link = driver.connect(api).await?;
     {
         let mut registered = lock(&api.drivers.registered);
         match registered.get(&run) {
-            Some(known) if known == driver && is_again => return Ok(()),
+            Some(known) if known == driver && is_reregistration => return Ok(()),
             Some(_) => return Err(format!("executor '{}' is registered already", call.executor)),
             None => registered.insert(run.clone(), driver.clone()),
         };
@@ -226,7 +226,7 @@ async fn register(
     let event =
         Some(Event::ExecutorSubscribed { connection: events.id, framework, executor, unacknowledged });
     apply(api, ExecutorCall { container, event, ..call }).await?;
-    background::spawn(events::forward(registration, link, events, outgoing, is_again));
+    background::spawn(events::forward(registration, link, events, outgoing, is_reregistration));
     Ok(())
 }
 

@@ -13,50 +13,50 @@ pub(super) mod descriptions;
 
 /// All metrics of the agent.
 pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) -> Snapshot {
-    let mut all = Snapshot::default();
-    add_process(&mut all, Some(context.paths.work_dir()));
-    all.gauge_count("tepui/master/connected", usize::from(context.master.borrow().is_some()));
+    let mut metrics = Snapshot::default();
+    add_process(&mut metrics, Some(context.paths.work_dir()));
+    metrics.gauge_count("tepui/master/connected", usize::from(context.master.borrow().is_some()));
     if let Some(is_connected) = coordination::is_zookeeper_connected() {
-        all.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
+        metrics.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
     }
     let containers = &context.containers.metrics();
-    all.gauge("slave/uptime_secs", about.since.elapsed().as_secs_f64());
+    metrics.gauge("slave/uptime_secs", about.since.elapsed().as_secs_f64());
     if let Some(took) = *about.recovery.borrow() {
-        all.gauge("slave/recovery_time_secs", took.as_secs_f64());
+        metrics.gauge("slave/recovery_time_secs", took.as_secs_f64());
     }
-    all.gauge_count("slave/registered", usize::from(view.registered));
-    all.gauge_count("tepui/agent/has_problem", usize::from(view.problem.is_some()));
-    all.gauge_count("slave/frameworks_active", view.frameworks.len());
-    all.gauge("slave/executor_directory_max_allowed_age_secs", view.garbage_age.as_secs_f64());
-    tasks(&mut all, view);
-    counters(&mut all, view);
-    resources(&mut all, &view.settings.total, &view.used_resources());
-    all.counter("containerizer/mesos/container_destroy_errors", containers.destroy_errors);
-    all.counter("containerizer/mesos/provisioner/remove_container_errors", containers.rootfs_errors);
-    all.timer("containerizer/mesos/provisioner/docker_store/image_pull_ms", &containers.pulls);
-    all.counter("containerizer/fetcher/task_fetches_succeeded", containers.fetches_succeeded);
-    all.counter("containerizer/fetcher/task_fetches_failed", containers.fetches_failed);
+    metrics.gauge_count("slave/registered", usize::from(view.registered));
+    metrics.gauge_count("tepui/agent/has_problem", usize::from(view.problem.is_some()));
+    metrics.gauge_count("slave/frameworks_active", view.frameworks.len());
+    metrics.gauge("slave/executor_directory_max_allowed_age_secs", view.garbage_age.as_secs_f64());
+    tasks(&mut metrics, view);
+    counters(&mut metrics, view);
+    resources(&mut metrics, &view.settings.total, &view.used_resources());
+    metrics.counter("containerizer/mesos/container_destroy_errors", containers.destroy_errors);
+    metrics.counter("containerizer/mesos/provisioner/remove_container_errors", containers.rootfs_errors);
+    metrics.timer("containerizer/mesos/provisioner/docker_store/image_pull_ms", &containers.pulls);
+    metrics.counter("containerizer/fetcher/task_fetches_succeeded", containers.fetches_succeeded);
+    metrics.counter("containerizer/fetcher/task_fetches_failed", containers.fetches_failed);
     let bytes = |size: u64| usize::try_from(size).unwrap_or(usize::MAX);
-    all.gauge_count("containerizer/fetcher/cache_size_total_bytes", bytes(containers.fetch_cache_limit));
-    all.gauge_count("containerizer/fetcher/cache_size_used_bytes", bytes(containers.fetch_cache_used));
+    metrics.gauge_count("containerizer/fetcher/cache_size_total_bytes", bytes(containers.fetch_cache_limit));
+    metrics.gauge_count("containerizer/fetcher/cache_size_used_bytes", bytes(containers.fetch_cache_used));
     if let Some(sharing) = &context.image_sharing {
         let traffic = sharing.store.traffic();
-        all.counter("tepui/images/bytes_from_registries", traffic.from_registries);
-        all.counter("tepui/images/bytes_from_agents", traffic.from_agents);
-        all.counter("tepui/images/bytes_to_agents", traffic.to_agents);
-        all.gauge_count("tepui/images/blob_cache_bytes", bytes(sharing.cache_bytes()));
+        metrics.counter("tepui/images/bytes_from_registries", traffic.from_registries);
+        metrics.counter("tepui/images/bytes_from_agents", traffic.from_agents);
+        metrics.counter("tepui/images/bytes_to_agents", traffic.to_agents);
+        metrics.gauge_count("tepui/images/blob_cache_bytes", bytes(sharing.cache_bytes()));
     }
-    all
+    metrics
 }
 
-fn tasks(all: &mut Snapshot, view: &View) {
+fn tasks(metrics: &mut Snapshot, view: &View) {
     for (key, state) in [
         ("slave/tasks_staging", "TASK_STAGING"),
         ("slave/tasks_starting", "TASK_STARTING"),
         ("slave/tasks_running", "TASK_RUNNING"),
         ("slave/tasks_killing", "TASK_KILLING"),
     ] {
-        all.gauge_count(key, view.tasks().filter(|task| task.state.name() == state).count());
+        metrics.gauge_count(key, view.tasks().filter(|task| task.state.name() == state).count());
     }
     let mut registering = 0;
     let mut running = 0;
@@ -71,18 +71,18 @@ fn tasks(all: &mut Snapshot, view: &View) {
             ExecutorStage::Ended => {}
         }
     }
-    all.gauge_count("slave/executors_registering", registering);
-    all.gauge_count("slave/executors_running", running);
-    all.gauge_count("slave/executors_terminating", terminating);
+    metrics.gauge_count("slave/executors_registering", registering);
+    metrics.gauge_count("slave/executors_running", running);
+    metrics.gauge_count("slave/executors_terminating", terminating);
     let running_tasks = view.tasks().filter(|task| task.stage == Stage::Running && task.container.is_some());
     let tasks_with_rootfs = running_tasks.filter(|task| task.info.container.is_some());
     let infos = view.running_executors().filter_map(|executor| executor.kind.info());
     let executors_with_rootfs = infos.filter(|info| info.container.is_some());
     let with_rootfs = tasks_with_rootfs.count() + executors_with_rootfs.count();
-    all.gauge_count("containerizer/mesos/filesystem/containers_new_rootfs", with_rootfs);
+    metrics.gauge_count("containerizer/mesos/filesystem/containers_new_rootfs", with_rootfs);
 }
 
-fn counters(all: &mut Snapshot, view: &View) {
+fn counters(metrics: &mut Snapshot, view: &View) {
     let counts = &view.counts;
     for (key, count) in [
         ("slave/tasks_finished", counts.finished),
@@ -101,24 +101,24 @@ fn counters(all: &mut Snapshot, view: &View) {
         ("gc/path_removals_succeeded", counts.removals),
         ("gc/path_removals_failed", counts.failed_removals),
     ] {
-        all.counter(key, count);
+        metrics.counter(key, count);
     }
-    all.gauge_count("gc/path_removals_pending", view.garbage);
+    metrics.gauge_count("gc/path_removals_pending", view.garbage);
 }
 
 /// Adds total, used, and used as a fraction of the total. Mesos: 0 of 0 is 0.
-fn resources(all: &mut Snapshot, total: &Resources, used: &Resources) {
+fn resources(metrics: &mut Snapshot, total: &Resources, used: &Resources) {
     for (revocable, suffix) in [(false, ""), (true, "_revocable")] {
-        let kind = |resource: &Resource| resource.kind.revocable == revocable;
-        let total = total.filter(kind);
-        let used = used.filter(kind);
+        let is_selected = |resource: &Resource| resource.kind.revocable == revocable;
+        let total = total.filter(is_selected);
+        let used = used.filter(is_selected);
         for name in ["cpus", "gpus", "mem", "disk"] {
             let total = total.scalar(name);
             let used = used.scalar(name);
-            all.gauge(format!("slave/{name}{suffix}_total"), total.as_f64());
-            all.gauge(format!("slave/{name}{suffix}_used"), used.as_f64());
-            let part = if total > Milli::ZERO { used.as_f64() / total.as_f64() } else { 0.0 };
-            all.gauge(format!("slave/{name}{suffix}_percent"), part);
+            metrics.gauge(format!("slave/{name}{suffix}_total"), total.as_f64());
+            metrics.gauge(format!("slave/{name}{suffix}_used"), used.as_f64());
+            let fraction = if total > Milli::ZERO { used.as_f64() / total.as_f64() } else { 0.0 };
+            metrics.gauge(format!("slave/{name}{suffix}_percent"), fraction);
         }
     }
 }

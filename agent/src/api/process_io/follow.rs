@@ -105,7 +105,8 @@ impl FollowedFile {
         files::find(&self.attached, &format!("/sandbox/{name}")).ok()
     }
 
-    /// The path, if a rotation has kept its offsets. Call it after opening the file, or the first rotation may be missed.
+    /// The resolved path, if the file has been rotated in the mode that keeps offsets. Call this after opening the file,
+    /// or the first rotation may be missed.
     fn rotated(&self) -> Option<ResolvedPath> {
         self.resolve().filter(ResolvedPath::is_rotated)
     }
@@ -121,18 +122,19 @@ impl FollowedFile {
         chunk.data
     }
 
+    /// Reads the next chunk. If the file was replaced, the old one is read to its end before switching to the new one.
     fn read(&mut self) -> Vec<u8> {
         let identity = |file: &File| file.metadata().map(|about| (about.dev(), about.ino())).ok();
-        let known = self.file.as_ref().and_then(identity);
-        // Opened before the rest of the old file is read: from then on the old file doesn't grow.
-        let next = self.open().filter(|file| identity(file) != known);
+        let open_identity = self.file.as_ref().and_then(identity);
+        // Open the replacement before reading the rest of the old file: once it exists, the old file no longer grows.
+        let replacement = self.open().filter(|file| identity(file) != open_identity);
         if let Some(path) = self.rotated() {
             return self.read_rotated(&path);
         }
         let rest = self.read_open();
-        match next {
-            Some(next) if rest.is_empty() => {
-                (self.file, self.offset) = (Some(next), 0);
+        match replacement {
+            Some(replacement) if rest.is_empty() => {
+                (self.file, self.offset) = (Some(replacement), 0);
                 self.read_open()
             }
             _ => rest,
@@ -160,20 +162,20 @@ async fn next_change(watcher: Option<&FileWatcher>) {
 }
 
 /// Sends a task's output until the task has terminated and all is read, or the client has left. If rotation
-/// overtakes the client, `cut` must close its connection: lost output must not look like the end of the stream.
+/// overtakes the client, `close_connection` is called: lost output must not look like the end of the stream.
 pub(super) async fn follow(
     mut output: TaskOutput,
     ended: impl Future<Output = ()>,
     client: mpsc::Sender<Output>,
-    cut: impl FnOnce(),
+    close_connection: impl FnOnce(),
 ) {
     let mut ended = pin!(ended);
-    let changes = FileWatcher::new();
-    let mut is_over = false;
+    let watcher = FileWatcher::new();
+    let mut has_task_ended = false;
     loop {
         for followed in &output.0 {
-            if let Some(changes) = &changes {
-                changes.watch(&followed.path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF);
+            if let Some(watcher) = &watcher {
+                watcher.watch(&followed.path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF);
             }
         }
         let reading = spawn_blocking(move || {
@@ -181,8 +183,8 @@ pub(super) async fn follow(
             (output, pieces)
         });
         // Fails only when the agent stops.
-        let Ok((back, pieces)) = reading.await else { return };
-        output = back;
+        let Ok((returned_output, pieces)) = reading.await else { return };
+        output = returned_output;
         let is_idle = pieces.is_empty();
         for part in pieces {
             if client.send(part).await.is_err() {
@@ -190,16 +192,16 @@ pub(super) async fn follow(
             }
         }
         if output.0.iter().any(|followed| followed.has_gap) {
-            cut();
+            close_connection();
             return client.closed().await;
         }
-        if is_idle && is_over {
+        if is_idle && has_task_ended {
             return;
         }
         if is_idle {
             tokio::select! {
-                () = &mut ended => is_over = true,
-                () = next_change(changes.as_ref()) => {}
+                () = &mut ended => has_task_ended = true,
+                () = next_change(watcher.as_ref()) => {}
                 () = client.closed() => return,
             }
         }

@@ -46,7 +46,7 @@ pub(in crate::api) async fn forward(
     let permit = api.check_container(caller, &ContainerId::new(id), FORWARD_ACTIONS, None).await;
     let view = api.view(caller).await?;
     if let Some(path) =
-        view.workload_of(&view.resolve(&ContainerId::new(id))).and_then(|mut it| it.paths.pop())
+        view.workload_of(&view.resolve(&ContainerId::new(id))).and_then(|mut workload| workload.paths.pop())
     {
         let port = query.get("port").and_then(|port| port.parse::<u16>().ok());
         audit::set_summary(
@@ -66,9 +66,9 @@ pub(in crate::api) async fn forward(
         connected.and_then(register).map_err(|error| refusal(port, &error))?.into_split();
     let (client, output) = mpsc::channel(1);
     background::spawn(async move {
-        let both = async { tokio::try_join!(download(from_server, &client), upload(body, to_server)) };
+        let relay = async { tokio::try_join!(download(from_server, &client), upload(body, to_server)) };
         tokio::select! {
-            _ = both => {}
+            _ = relay => {}
             () = client.closed() => {}
             _ = permit.revoked() => {}
         }

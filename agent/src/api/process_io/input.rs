@@ -132,7 +132,7 @@ async fn write(
             ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &format!("Container {id} is not running"))
         }
         InputError::Join(JoinError::NotRunning) => unknown(&id),
-        // Without a terminal only a task may have an input.
+        // Among containers without a terminal, only tasks may have a standard input.
         InputError::Join(JoinError::Refused(_)) if !is_task => no_switchboard(),
         InputError::Join(error) => not_joined(&error),
     })?;
@@ -170,9 +170,9 @@ fn unwritten(error: &io::Error) -> ErrorResponse {
 fn read_record(call: Option<AttachContainerInput>) -> Result<InputRecord, String> {
     let call = present(call, "attach_container_input")?;
     if call.r#type() != attach_container_input::Type::ProcessIo {
-        let given = call.r#type().as_str_name();
+        let actual_type = call.r#type().as_str_name();
         return Err(format!(
-            "Expecting 'attach_container_input.type' to be 'PROCESS_IO' instead of: '{given}'"
+            "Expecting 'attach_container_input.type' to be 'PROCESS_IO' instead of: '{actual_type}'"
         ));
     }
     let message: ProcessIo = present(call.process_io, "attach_container_input.process_io")?;
@@ -201,8 +201,8 @@ fn read_control(control: Control) -> Result<InputRecord, String> {
         control::Type::TtyInfo => {
             let tty: TtyInfo = present(control.tty_info, "process_io.control.tty_info")?;
             let size = present(tty.window_size, "tty_info.window_size")?;
-            let cut = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
-            Ok(InputRecord::Resize(WindowSize { rows: cut(size.rows), columns: cut(size.columns) }))
+            let saturate = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
+            Ok(InputRecord::Resize(WindowSize { rows: saturate(size.rows), columns: saturate(size.columns) }))
         }
     }
 }

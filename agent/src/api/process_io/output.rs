@@ -45,7 +45,7 @@ pub(in crate::api) async fn launch_session(
     let command: CommandInfo = call.command.unwrap_or_default();
     let process = NewProcess { parent: Some(&parent), command: Some(&command), is_session: true };
     let confinement = admit(api, &view, caller, &process)?;
-    // A session can ask for nothing that a policy forbids: it has all else from its parent.
+    // Only the user needs a policy check: a session inherits everything else from its parent.
     let mut command = join_request(&command, call.container.as_ref()).map_err(bad_request)?;
     command.forbidden_users = confinement.forbidden_users();
     let output = api.context.sessions.run(&parent, &call.container_id.value, command).await;

@@ -46,9 +46,10 @@ impl Sample {
 struct Series(VecDeque<Sample>);
 
 impl Series {
+    /// Appends a sample. It replaces the newest one if that is less than a step after its predecessor.
     fn add(&mut self, sample: Sample) {
-        let mut newest = self.0.iter().rev().map(|known| known.at);
-        match (newest.next(), newest.next()) {
+        let mut times_newest_first = self.0.iter().rev().map(|known| known.at);
+        match (times_newest_first.next(), times_newest_first.next()) {
             (Some(last), _) if sample.at - last < MIN_INTERVAL => return,
             (Some(last), Some(before)) if last - before < STEP => drop(self.0.pop_back()),
             _ => {}
@@ -96,10 +97,10 @@ fn runs(view: &View) -> impl Iterator<Item = &RunId> {
 
 /// Adds a sample of each wanted executor, and returns its time.
 async fn sample(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> f64 {
-    let all = measure(api, view, is_wanted).await;
+    let measurements = measure(api, view, is_wanted).await;
     let now = api.about.since.elapsed().as_secs_f64();
     let mut history = api.history.lock();
-    for measured in all {
+    for measured in measurements {
         if let Some(sample) = measured.total().and_then(|total| Sample::new(now, &total)) {
             history.entry(measured.executor.run.container.clone()).or_default().add(sample);
         }

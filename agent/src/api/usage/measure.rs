@@ -44,8 +44,9 @@ pub(super) async fn measure(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -
         containers.extend(view.containers_of(executor).cloned());
         executors.push((executor.clone(), containers.len() - before));
     }
-    let mut all = measure_all(api, containers).await.into_iter();
-    let measured = |(executor, count)| Measured { executor, containers: all.by_ref().take(count).collect() };
+    let mut results = measure_all(api, containers).await.into_iter();
+    let measured =
+        |(executor, count)| Measured { executor, containers: results.by_ref().take(count).collect() };
     executors.into_iter().map(measured).collect()
 }
 
@@ -57,20 +58,21 @@ pub(super) async fn measure_all(api: &Api, containers: Vec<Arc<Container>>) -> V
     let mut waiting: Vec<(usize, ContainerId)> =
         containers.iter().map(|container| container.id.clone()).enumerate().collect();
     waiting.reverse();
-    let mut all: Vec<MeasuredContainer> = containers.into_iter().map(|container| (container, None)).collect();
+    let mut results: Vec<MeasuredContainer> =
+        containers.into_iter().map(|container| (container, None)).collect();
     let mut measurements = JoinSet::new();
     loop {
         while measurements.len() < MAX_CONCURRENT
-            && let Some((place, container)) = waiting.pop()
+            && let Some((index, container)) = waiting.pop()
         {
             let containers = api.context.containers.clone();
-            measurements.spawn(async move { (place, containers.statistics(&container).await) });
+            measurements.spawn(async move { (index, containers.statistics(&container).await) });
         }
         match measurements.join_next().await {
-            Some(Ok((place, statistics))) => all[place].1 = statistics,
+            Some(Ok((index, statistics))) => results[index].1 = statistics,
             // A failed measurement counts as no statistics.
             Some(Err(error)) => tracing::debug!("a container could not be measured: {error}"),
-            None => return all,
+            None => return results,
         }
     }
 }
@@ -81,7 +83,7 @@ pub(in crate::api) struct RecentUsage(tokio::sync::Mutex<Option<(Instant, Vec<Me
 
 impl RecentUsage {
     /// Adds the usage of every running container.
-    pub(in crate::api) async fn add_to(&self, api: &Api, view: &View, all: &mut Snapshot) {
+    pub(in crate::api) async fn add_to(&self, api: &Api, view: &View, metrics: &mut Snapshot) {
         let mut recent = self.0.lock().await;
         let measured = match recent.take().filter(|(at, _)| at.elapsed() < MAX_AGE) {
             Some(recent) => recent,
@@ -91,8 +93,8 @@ impl RecentUsage {
             for (container, statistics) in &measured.containers {
                 if let Some(statistics) = statistics {
                     let labels = labels(&measured.executor.run, &container.id);
-                    add_usage(all, labels, statistics);
-                    pressure::add(all, labels, statistics);
+                    add_usage(metrics, labels, statistics);
+                    pressure::add(metrics, labels, statistics);
                 }
             }
         }
@@ -109,7 +111,7 @@ fn labels<'a>(run: &'a RunId, container: &'a ContainerId) -> pressure::Labels<'a
 }
 
 /// CPU time and memory of a container.
-fn add_usage(all: &mut Snapshot, labels: pressure::Labels<'_>, measured: &Statistics) {
+fn add_usage(metrics: &mut Snapshot, labels: pressure::Labels<'_>, measured: &Statistics) {
     use MetricKind::{Counter, Gauge};
     let cpu = measured.cpu_user_us.zip(measured.cpu_system_us).map(|(user, system)| user + system);
     #[allow(clippy::cast_precision_loss)]
@@ -123,7 +125,7 @@ fn add_usage(all: &mut Snapshot, labels: pressure::Labels<'_>, measured: &Statis
     ] {
         if let Some(value) = value {
             let key = format!("containers/{}/{name}", labels[0].1);
-            all.labelled(key, (kind, value), &format!("container/{name}"), &labels);
+            metrics.labelled(key, (kind, value), &format!("container/{name}"), &labels);
         }
     }
 }

@@ -27,29 +27,33 @@ use statistics::of_cgroups;
 
 /// `/containers`: containers of running executors; all of them, or those of one framework or executor, or a single one.
 pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
-    let ids = (query.get("container_id"), query.get("framework_id"), query.get("executor_id"));
-    if matches!(ids, (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, Some(_))) {
+    let container_id = query.get("container_id");
+    let framework_id = query.get("framework_id");
+    let executor_id = query.get("executor_id");
+    let mixes_filters = container_id.is_some() && (framework_id.is_some() || executor_id.is_some());
+    let lacks_framework = executor_id.is_some() && framework_id.is_none();
+    if mixes_filters || lacks_framework {
         let message =
             "Expecting 'container_id' alone, 'framework_id' alone, or 'framework_id' with 'executor_id'";
         return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, message));
     }
     let view = api.view(caller).await?.visible(View::containers_visible_to);
     let is_wanted = |run: &RunId| {
-        ids.0.is_none_or(|id| run.container.as_str() == id)
-            && ids.1.is_none_or(|id| run.framework.as_str() == id)
-            && ids.2.is_none_or(|id| run.executor.as_str() == id)
+        container_id.is_none_or(|id| run.container.as_str() == id)
+            && framework_id.is_none_or(|id| run.framework.as_str() == id)
+            && executor_id.is_none_or(|id| run.executor.as_str() == id)
     };
-    let all = measure(api, &view, is_wanted).await;
+    let measurements = measure(api, &view, is_wanted).await;
     let gpus = api.context.containers.gpus().await;
-    Ok(objects(all, |o, measured| {
+    Ok(objects(measurements, |o, measured| {
         let container = &measured.executor.run.container;
         describe(o, &measured.executor);
         o.text("container_id", container.as_str());
         o.message_if("status", view.container_status(container).as_ref());
-        let held = measured.containers.iter().filter_map(|(container, _)| gpus.get(&container.id));
-        let held: Vec<&String> = held.flatten().collect();
-        if !held.is_empty() {
-            o.texts("tepui_gpus", held);
+        let held_gpus = measured.containers.iter().filter_map(|(container, _)| gpus.get(&container.id));
+        let held_gpus: Vec<&String> = held_gpus.flatten().collect();
+        if !held_gpus.is_empty() {
+            o.texts("tepui_gpus", held_gpus);
         }
         if let Some(usage) = usage_of(api, &view, &measured) {
             usage.write(o);
@@ -60,9 +64,10 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
 /// `/monitor/statistics`. Mesos: containers without statistics are left out.
 pub(super) async fn statistics(api: &Api, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
     let view = api.view(caller).await?.visible(View::containers_visible_to);
-    let all = measure(api, &view, |_| true).await.into_iter();
-    let known = all.filter_map(|measured| Some((usage_of(api, &view, &measured)?, measured.executor)));
-    Ok(objects(known, |o, (usage, executor)| {
+    let measurements = measure(api, &view, |_| true).await.into_iter();
+    let usages =
+        measurements.filter_map(|measured| Some((usage_of(api, &view, &measured)?, measured.executor)));
+    Ok(objects(usages, |o, (usage, executor)| {
         describe(o, &executor);
         usage.write(o);
     }))
@@ -85,9 +90,9 @@ pub(super) async fn get_containers(
             ..shown(&view, &executor.run.container, usage_of(api, &view, measured))
         }
     });
-    let mut all = response::GetContainers { containers: outer.collect() };
+    let mut answer = response::GetContainers { containers: outer.collect() };
     if wanted.show_nested() {
-        all.containers.extend(measured.iter().flat_map(|measured| tasks_in(api, &view, measured)));
+        answer.containers.extend(measured.iter().flat_map(|measured| tasks_in(api, &view, measured)));
     }
     let is_wanted = |(container, is_standalone): &(&Arc<Container>, bool)| {
         (wanted.show_nested() || container.parent.is_none()) && (wanted.show_standalone() || !is_standalone)
@@ -95,12 +100,12 @@ pub(super) async fn get_containers(
     let client_containers =
         view.client_containers().filter(is_wanted).map(|(container, _)| container.clone());
     let measured = measure_all(api, client_containers.collect()).await;
-    all.containers.extend(measured.into_iter().map(|(container, statistics)| {
+    answer.containers.extend(measured.into_iter().map(|(container, statistics)| {
         let disk = api.context.disk.of(&container.id);
         let usage = Usage::new(api, statistics, disk, container.client_size().as_ref());
         shown(&view, &container.id, usage)
     }));
-    Ok(all)
+    Ok(answer)
 }
 
 /// A container in the answer to GET_CONTAINERS. Mesos: only its status names its ancestors.
@@ -161,18 +166,18 @@ impl Usage {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let measured = measured.unwrap_or_default();
-        let mut all = of_cgroups(&measured, api.about.config.counts_processes);
-        all.timestamp = now.as_secs_f64();
-        all.disk_used_bytes = disk;
+        let mut report = of_cgroups(&measured, api.about.config.counts_processes);
+        report.timestamp = now.as_secs_f64();
+        report.disk_used_bytes = disk;
         match size {
             Some((resources, limits)) => {
                 // Mesos: the isolator that measures the disk also reports the limit.
-                all.disk_limit_bytes = disk.and_then(|_| disk_quota(resources));
-                add_allocation(&mut all, resources, limits);
+                report.disk_limit_bytes = disk.and_then(|_| disk_quota(resources));
+                add_allocation(&mut report, resources, limits);
             }
-            None => all.mem_limit_bytes = measured.memory_limit_bytes,
+            None => report.mem_limit_bytes = measured.memory_limit_bytes,
         }
-        Some(Usage { statistics: all, pressure: pressure::json(&measured) })
+        Some(Usage { statistics: report, pressure: pressure::json(&measured) })
     }
 
     fn write(&self, o: &mut Object<'_>) {
@@ -185,16 +190,16 @@ impl Usage {
 
 /// Adds what a container may use, which Mesos reports beside its usage.
 fn add_allocation(
-    all: &mut v1::ResourceStatistics,
+    report: &mut v1::ResourceStatistics,
     resources: &Resources,
     limits: &BTreeMap<String, v1::value::Scalar>,
 ) {
     let limit = |name: &str| limits.get(name).map(|limit| limit.value);
     let cpus = resources.cpus().as_f64();
-    all.cpus_soft_limit = Some(cpus);
-    all.cpus_limit = Some(limit("cpus").unwrap_or(cpus)).filter(|cpus| cpus.is_finite());
+    report.cpus_soft_limit = Some(cpus);
+    report.cpus_limit = Some(limit("cpus").unwrap_or(cpus)).filter(|cpus| cpus.is_finite());
     let bytes = |megabytes: f64| model::Milli::from_f64(megabytes).map_or(0, to_bytes);
     let mem = resources.mem().as_f64();
-    all.mem_soft_limit_bytes = Some(bytes(mem));
-    all.mem_limit_bytes = Some(limit("mem").unwrap_or(mem)).filter(|mem| mem.is_finite()).map(bytes);
+    report.mem_soft_limit_bytes = Some(bytes(mem));
+    report.mem_limit_bytes = Some(limit("mem").unwrap_or(mem)).filter(|mem| mem.is_finite()).map(bytes);
 }

@@ -5,27 +5,27 @@ use wire::v1;
 use wire::v1::cgroup_info::blkio::{self, Operation, throttling};
 
 /// Adds a nested container's usage to its executor's, except for I/O and pressure. Mesos: they share a cgroup.
-pub(super) fn add(all: &mut Statistics, inner: &Statistics) {
-    for (sum, more) in [
-        (&mut all.cpu_user_us, inner.cpu_user_us),
-        (&mut all.cpu_system_us, inner.cpu_system_us),
-        (&mut all.cpu_periods, inner.cpu_periods),
-        (&mut all.cpu_throttled_periods, inner.cpu_throttled_periods),
-        (&mut all.cpu_throttled_us, inner.cpu_throttled_us),
-        (&mut all.memory_current_bytes, inner.memory_current_bytes),
-        (&mut all.memory_and_swap_bytes, inner.memory_and_swap_bytes),
-        (&mut all.memory_anon_bytes, inner.memory_anon_bytes),
-        (&mut all.memory_file_bytes, inner.memory_file_bytes),
-        (&mut all.memory_mapped_bytes, inner.memory_mapped_bytes),
-        (&mut all.memory_kernel_bytes, inner.memory_kernel_bytes),
-        (&mut all.memory_sock_bytes, inner.memory_sock_bytes),
-        (&mut all.memory_unevictable_bytes, inner.memory_unevictable_bytes),
-        (&mut all.swap_bytes, inner.swap_bytes),
-        (&mut all.processes, inner.processes),
-        (&mut all.threads, inner.threads),
+pub(super) fn add(total: &mut Statistics, inner: &Statistics) {
+    for (sum, addend) in [
+        (&mut total.cpu_user_us, inner.cpu_user_us),
+        (&mut total.cpu_system_us, inner.cpu_system_us),
+        (&mut total.cpu_periods, inner.cpu_periods),
+        (&mut total.cpu_throttled_periods, inner.cpu_throttled_periods),
+        (&mut total.cpu_throttled_us, inner.cpu_throttled_us),
+        (&mut total.memory_current_bytes, inner.memory_current_bytes),
+        (&mut total.memory_and_swap_bytes, inner.memory_and_swap_bytes),
+        (&mut total.memory_anon_bytes, inner.memory_anon_bytes),
+        (&mut total.memory_file_bytes, inner.memory_file_bytes),
+        (&mut total.memory_mapped_bytes, inner.memory_mapped_bytes),
+        (&mut total.memory_kernel_bytes, inner.memory_kernel_bytes),
+        (&mut total.memory_sock_bytes, inner.memory_sock_bytes),
+        (&mut total.memory_unevictable_bytes, inner.memory_unevictable_bytes),
+        (&mut total.swap_bytes, inner.swap_bytes),
+        (&mut total.processes, inner.processes),
+        (&mut total.threads, inner.threads),
     ] {
-        if let Some(more) = more {
-            *sum = Some(sum.unwrap_or(0) + more);
+        if let Some(addend) = addend {
+            *sum = Some(sum.unwrap_or(0) + addend);
         }
     }
 }
@@ -82,7 +82,7 @@ fn blkio(devices: &[runtime::DeviceIo]) -> blkio::Statistics {
 }
 
 fn values(counts: &runtime::IoCounts) -> Vec<blkio::Value> {
-    let all = [
+    let by_operation = [
         (Operation::Read, counts.read),
         (Operation::Write, counts.write),
         (Operation::Sync, counts.sync),
@@ -90,7 +90,7 @@ fn values(counts: &runtime::IoCounts) -> Vec<blkio::Value> {
         (Operation::Discard, counts.discard),
         (Operation::Total, counts.total),
     ];
-    let known = all.into_iter().filter(|(_, value)| value.is_some());
+    let known = by_operation.into_iter().filter(|(_, value)| value.is_some());
     known.map(|(op, value)| blkio::Value { op: Some(op.into()), value }).collect()
 }
 

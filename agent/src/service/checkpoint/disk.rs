@@ -123,10 +123,10 @@ pub(super) fn touched(path: &Path) -> Option<Timestamp> {
 }
 
 pub(super) fn read_bytes(file: &Path) -> Result<Vec<u8>, CheckpointError> {
-    let open = File::open(file).map_err(|e| failed("open", file, e))?;
+    let handle = File::open(file).map_err(|e| failed("open", file, e))?;
     let mut bytes = Vec::new();
-    let most = u64::try_from(MAX_RECORD).unwrap_or(u64::MAX);
-    open.take(most).read_to_end(&mut bytes).map_err(|e| failed("read", file, e))?;
+    let limit = u64::try_from(MAX_RECORD).unwrap_or(u64::MAX);
+    handle.take(limit).read_to_end(&mut bytes).map_err(|e| failed("read", file, e))?;
     Ok(bytes)
 }
 
@@ -156,9 +156,9 @@ pub(super) fn replace_link(link: &Path, to: &str) -> Result<(), CheckpointError>
 
 /// Creates an empty file, and reserves disk space for the updates that will be appended.
 pub(super) fn reserve(file: &Path) -> Result<(), CheckpointError> {
-    let open = OpenOptions::new().append(true).create(true).mode(0o600).open(file);
-    let open = open.map_err(|e| failed("create", file, e))?;
-    match rustix::fs::fallocate(&open, FallocateFlags::KEEP_SIZE, 0, UPDATES_RESERVE) {
+    let handle = OpenOptions::new().append(true).create(true).mode(0o600).open(file);
+    let handle = handle.map_err(|e| failed("create", file, e))?;
+    match rustix::fs::fallocate(&handle, FallocateFlags::KEEP_SIZE, 0, UPDATES_RESERVE) {
         // Not every filesystem supports it.
         Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
         Err(error) => Err(failed("reserve space in", file, error.into())),

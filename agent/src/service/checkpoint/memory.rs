@@ -75,8 +75,8 @@ impl MemoryStore {
             }
             Write::Acknowledged { run, uuid } => {
                 let updates = task_mut(frameworks, now, run).map(|task| &mut task.updates);
-                let named = updates.into_iter().flatten().filter(|u| u.status.uuid.as_ref() == Some(uuid));
-                named.for_each(|update| update.acknowledged = true);
+                let matching = updates.into_iter().flatten().filter(|u| u.status.uuid.as_ref() == Some(uuid));
+                matching.for_each(|update| update.acknowledged = true);
             }
             Write::Forget { run } => {
                 if let Some(found) = run_mut(frameworks, now, run) {
@@ -123,7 +123,7 @@ impl CheckpointStore for MemoryStore {
 
     fn collect(&mut self, run: &RunId) -> Result<(), CheckpointError> {
         if let Some(framework) = lock(&self.0).frameworks.get_mut(&run.framework) {
-            framework.runs.retain(|have| have.run.container != run.container);
+            framework.runs.retain(|stored| stored.run.container != run.container);
         }
         Ok(())
     }

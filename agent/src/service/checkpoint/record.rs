@@ -88,6 +88,7 @@ pub(super) fn read<M: Message + Default>(bytes: &[u8]) -> Result<Records<M>, Str
         let Some(body) = bytes[complete_length + 4..].get(..length) else { break };
         match M::decode(body) {
             Ok(message) => messages.push(message),
+            // A crash may have damaged the last record.
             Err(_) if complete_length + 4 + length == bytes.len() => break,
             Err(why) => return Err(format!("the record at byte {complete_length} can't be read: {why}")),
         }
@@ -99,8 +100,9 @@ pub(super) fn read<M: Message + Default>(bytes: &[u8]) -> Result<Records<M>, Str
 /// Reads a file of exactly one record.
 pub(super) fn read_one<M: Message + Default>(bytes: &[u8]) -> Result<M, String> {
     let mut read = read::<M>(bytes)?;
-    match (read.messages.pop(), read.messages.is_empty() && read.complete_length == bytes.len()) {
-        (Some(message), true) => Ok(message),
+    let is_whole_file = read.messages.len() == 1 && read.complete_length == bytes.len();
+    match read.messages.pop() {
+        Some(message) if is_whole_file => Ok(message),
         _ => Err("it contains no complete record".to_owned()),
     }
 }

@@ -30,19 +30,19 @@ pub(super) struct StoredUpdates {
 }
 
 pub(super) fn append(file: &Path, entry: &UpdateRecord) -> Result<(), CheckpointError> {
-    let mut open = OpenOptions::new().append(true).open(file).map_err(|e| failed("open", file, e))?;
-    let before = open.metadata().map_err(|e| failed("stat", file, e))?.len();
+    let mut handle = OpenOptions::new().append(true).open(file).map_err(|e| failed("open", file, e))?;
+    let old_length = handle.metadata().map_err(|e| failed("stat", file, e))?.len();
     let is_only_acknowledged = entry.update.is_none() && entry.launch.is_none();
-    let written = open.write_all(&record::frame(entry)).and_then(|()| {
+    let written = handle.write_all(&record::frame(entry)).and_then(|()| {
         // If an acknowledgement is lost in a power failure, the agent only sends the update once more.
-        if is_only_acknowledged { Ok(()) } else { open.sync_data() }
+        if is_only_acknowledged { Ok(()) } else { handle.sync_data() }
     });
     written.map_err(|error| {
         // An incomplete record would hide later ones.
-        let _ = open.set_len(before);
+        let _ = handle.set_len(old_length);
         failed("append to", file, error)
     })?;
-    if before > REWRITE_SIZE
+    if old_length > REWRITE_SIZE
         && let Err(error) = shorten(file)
     {
         // The old file is intact, and the next update tries again.
@@ -70,6 +70,7 @@ pub(super) fn load(file: &Path) -> Result<StoredUpdates, CheckpointError> {
 }
 
 impl StoredUpdates {
+    /// Replays one record of the file. A launch record starts over, and keeps only the uuids of the updates before it.
     fn add(&mut self, entry: UpdateRecord) {
         if let Some(mut launch) = entry.launch {
             let before = self.updates.drain(..).filter_map(|update| update.status.uuid.clone());
@@ -86,19 +87,20 @@ impl StoredUpdates {
             self.updates.push(RecoveredUpdate { status: Arc::new(status), acknowledged: false });
         }
         if let Some(uuid) = entry.acknowledged {
-            let named = self.updates.iter_mut().filter(|u| u.status.uuid.as_ref() == Some(&uuid));
-            named.for_each(|update| update.acknowledged = true);
+            let matching = self.updates.iter_mut().filter(|u| u.status.uuid.as_ref() == Some(&uuid));
+            matching.for_each(|update| update.acknowledged = true);
         }
     }
 
     /// Removes updates that no restart needs. Of a task with a launch record their uuids are kept, since its executor
     /// may repeat them.
     fn remove_obsolete(&mut self) {
-        let all: Vec<Bytes> = self.updates.iter().filter_map(|update| update.status.uuid.clone()).collect();
+        let all_uuids: Vec<Bytes> =
+            self.updates.iter().filter_map(|update| update.status.uuid.clone()).collect();
         self.updates = remove_obsolete(std::mem::take(&mut self.updates));
         let Some(launch) = &mut self.launch else { return };
         let is_kept = |uuid: &Bytes| self.updates.iter().any(|u| u.status.uuid.as_ref() == Some(uuid));
-        self.earlier.extend(all.into_iter().filter(|uuid| !is_kept(uuid)));
+        self.earlier.extend(all_uuids.into_iter().filter(|uuid| !is_kept(uuid)));
         let surplus = self.earlier.len().saturating_sub(MAX_EARLIER);
         launch.earlier = self.earlier.split_off(surplus);
     }
@@ -123,6 +125,7 @@ fn remove_obsolete(mut updates: Vec<RecoveredUpdate>) -> Vec<RecoveredUpdate> {
     let acknowledged_count =
         updates.iter().rposition(|update| update.acknowledged).map_or(0, |last| last + 1);
     let waiting = updates.split_off(acknowledged_count);
+    // `dedup_by` keeps the first of equal neighbours, so the swap makes it keep the last.
     updates.dedup_by(|later, earlier| {
         let is_same = later.status.state == earlier.status.state;
         if is_same {

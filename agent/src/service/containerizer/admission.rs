@@ -19,21 +19,24 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
         return vec![final_refusal(policy::refusal(&why))];
     }
     let config = policy::config_for(config, confinement);
-    let mut all = refused_privileges(&config, &task);
+    let mut found_refusals = refused_privileges(&config, &task);
     let rlimits = parameters::apply(&task).and_then(|task| limits::rlimits(&task)).unwrap_or_default();
-    all.extend(runtime::check_rlimits(&rlimits).err().map(|failure| final_refusal(failure.message)));
-    all.extend(volumes::refused_host_paths(&config, &task));
-    all.extend(fetch::refused_uris(&config, &task));
+    found_refusals
+        .extend(runtime::check_rlimits(&rlimits).err().map(|failure| final_refusal(failure.message)));
+    found_refusals.extend(volumes::refused_host_paths(&config, &task));
+    found_refusals.extend(fetch::refused_uris(&config, &task));
     if needs.image.is_empty() && !needs.user.is_empty() && HostUser::find(&needs.user).is_none() {
-        all.push(final_refusal(format!("The host has no user '{}'; create it", needs.user.escape_debug())));
+        found_refusals
+            .push(final_refusal(format!("The host has no user '{}'; create it", needs.user.escape_debug())));
     }
-    all
+    found_refusals
 }
 
-/// A launch stops at its first refusal. This goes on as if the operator had lifted each, to name all of them.
+/// All privileges of a task that the agent would refuse. A launch stops at the first refusal, so the check is repeated
+/// with each refused privilege allowed in turn.
 fn refused_privileges(config: &Config, task: &v1::TaskInfo) -> Vec<Refusal> {
     let mut config = config.clone();
-    let mut all = Vec::new();
+    let mut refusals = Vec::new();
     while let Err(text) = check_privileges(&config, task) {
         let lift = |access: HostAccess| {
             let mut wider = config.clone();
@@ -41,13 +44,13 @@ fn refused_privileges(config: &Config, task: &v1::TaskInfo) -> Vec<Refusal> {
             (check_privileges(&wider, task).err().as_ref() != Some(&text)).then_some((access, wider))
         };
         let Some((access, wider)) = HostAccess::ALL.into_iter().find_map(lift) else {
-            all.push(Refusal { text, flag: String::new() });
+            refusals.push(Refusal { text, flag: String::new() });
             break;
         };
-        all.push(Refusal { text, flag: access.flag().to_owned() });
+        refusals.push(Refusal { text, flag: access.flag().to_owned() });
         config = wider;
     }
-    all
+    refusals
 }
 
 fn check_privileges(config: &Config, task: &v1::TaskInfo) -> Result<(), String> {

@@ -47,14 +47,16 @@ pub(crate) fn merge(
     let image = image.ok_or("The command is empty: without an image it needs a 'value'")?;
     let task_words: &Vec<String> =
         &value.map(str::to_owned).into_iter().chain(command.arguments.clone()).collect();
-    let argv: Vec<String> = match (image.entrypoint.is_empty(), task_words.is_empty()) {
-        (false, true) => image.entrypoint.iter().chain(&image.cmd).cloned().collect(),
-        (false, false) => image.entrypoint.iter().chain(task_words).cloned().collect(),
-        (true, true) => image.cmd.clone(),
-        (true, false) if is_docker => task_words.clone(),
-        (true, false) if image.cmd.is_empty() => Vec::new(),
+    let argv: Vec<String> = if task_words.is_empty() {
+        image.entrypoint.iter().chain(&image.cmd).cloned().collect()
+    } else if is_docker || !image.entrypoint.is_empty() {
+        // The task's words replace the whole CMD.
+        image.entrypoint.iter().chain(task_words).cloned().collect()
+    } else if let Some(program) = image.cmd.first() {
         // Mesos: of CMD only the program is used.
-        (true, false) => image.cmd.iter().take(1).chain(task_words).cloned().collect(),
+        std::iter::once(program).chain(task_words).cloned().collect()
+    } else {
+        Vec::new()
     };
     if argv.is_empty() {
         return Err("There is nothing to run: neither the task nor its image names a command".to_owned());
@@ -74,7 +76,8 @@ fn has_argv0(command: &v1::CommandInfo) -> bool {
 /// Whether the image decides what runs: its CMD, or in a container of type DOCKER its ENTRYPOINT with any arguments.
 pub(super) fn is_of_image(command: &v1::CommandInfo, image: &ImageConfig, is_docker: bool) -> bool {
     let is_empty = command.value().is_empty() && command.arguments.is_empty();
-    !command.shell() && (is_empty || is_docker && !image.entrypoint.is_empty() && !has_argv0(command))
+    let uses_entrypoint = is_docker && !image.entrypoint.is_empty() && !has_argv0(command);
+    !command.shell() && (is_empty || uses_entrypoint)
 }
 
 /// Applies Docker's `--entrypoint`: returns the image with it and without CMD, and turns the command into arguments.
@@ -133,18 +136,18 @@ fn secret(variable: &v1::environment::Variable) -> Result<String, String> {
 
 /// Merges environments: later ones override, and variables keep the order of their first mention.
 pub(crate) fn overlay<'a>(layers: impl IntoIterator<Item = &'a [(String, String)]>) -> Vec<(String, String)> {
-    let mut at: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut all: Vec<(String, String)> = Vec::new();
+    let mut positions: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut merged: Vec<(String, String)> = Vec::new();
     for (name, value) in layers.into_iter().flatten() {
-        match at.get(name.as_str()) {
-            Some(&i) => all[i].1.clone_from(value),
+        match positions.get(name.as_str()) {
+            Some(&i) => merged[i].1.clone_from(value),
             None => {
-                at.insert(name, all.len());
-                all.push((name.clone(), value.clone()));
+                positions.insert(name, merged.len());
+                merged.push((name.clone(), value.clone()));
             }
         }
     }
-    all
+    merged
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ pub(super) fn user_before_pull(config: &Config, start: &Start) -> Option<String>
         .unwrap_or_else(|| Some("nobody".to_owned()))
 }
 
-/// Completes a spec that has its command, host name and volumes.
+/// Adds the init, stop signal, writable VOLUMEs and `HOSTNAME` to a spec that has its command, host name and volumes.
 pub(super) fn apply(
     config: &Config,
     task: &v1::TaskInfo,
@@ -70,21 +70,22 @@ pub(super) fn apply(
     let options = parameters::options(task)?;
     let declared = volumes(config, task, image);
     let image = if is_honoured(config, task) { image } else { None };
-    let line = task.command.as_ref().filter(|command| command.shell()).map(v1::CommandInfo::value);
-    let ends_in_init =
-        options.entrypoint.as_deref().is_none_or(str::is_empty) && line.and_then(init::exec_last).is_some();
+    let shell_line = task.command.as_ref().filter(|command| command.shell()).map(v1::CommandInfo::value);
+    let ends_in_init = options.entrypoint.as_deref().is_none_or(str::is_empty)
+        && shell_line.and_then(init::exec_last).is_some();
     let has_init = image.is_some() && (ends_in_init || spec.program().is_some_and(init::is_init));
-    spec.own_init = spec.isolation.pid && !options.init.unwrap_or(!has_init);
+    let needs_builtin_init = options.init.unwrap_or(!has_init);
+    spec.own_init = spec.isolation.pid && !needs_builtin_init;
     spec.volumes.extend(options.anonymous_volumes.iter().map(|path| writable(path.into())));
     let Some(image) = image else { return Ok(()) };
 
     spec.stop_signal = spec.stop_signal.or_else(|| signal(image.stop_signal.as_deref()?.trim()));
     // The shell that Mesos puts around a command passes no signal on.
-    spec.stops_main_process = line.is_none() || ends_in_init;
+    spec.stops_main_process = shell_line.is_none() || ends_in_init;
     for target in declared {
-        let around = spec.volumes.iter().filter(|other| target.starts_with(&other.target));
-        let needs_mount = match around.max_by_key(|other| other.target.components().count()) {
-            // A tmpfs above it would hide the directory.
+        let enclosing = spec.volumes.iter().filter(|other| target.starts_with(&other.target));
+        let needs_mount = match enclosing.max_by_key(|other| other.target.components().count()) {
+            // A writable tmpfs on a parent directory would hide the declared volume.
             Some(other) => {
                 other.target != target && !other.read_only && matches!(other.source, VolumeSource::Memory(_))
             }

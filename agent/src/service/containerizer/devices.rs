@@ -53,7 +53,7 @@ pub(super) fn check_named(config: &Devices, task: &wire::v1::TaskInfo) -> Result
     Ok(())
 }
 
-/// Also refuses GPUs that the agent can't assign.
+/// Like [`check_named`], and also refuses GPUs that the agent can't assign.
 pub(super) fn check(config: &Devices, start: &Start) -> Result<(), String> {
     check_named(config, &start.task)?;
     let options = parameters::options(&start.task)?;
@@ -135,12 +135,12 @@ impl DeviceManager {
                 }
             }
         }
-        let all = registry.gpus(self.config.chosen_gpus.as_deref());
+        let gpus = registry.gpus(self.config.chosen_gpus.as_deref());
         let records = self.records.lock();
         let holders = records.read()?;
-        let picked = pick(&registry, &all, &holders, request.gpus)?;
+        let picked = pick(&registry, &gpus, &holders, request.gpus)?;
         let parent_gpus = request.shares_with.as_ref().and_then(|parent| holders.get(parent));
-        let shared = all
+        let shared = gpus
             .iter()
             .filter(|gpu| parent_gpus.is_some_and(|held| held.iter().any(|held_gpu| held_gpu.is(gpu))));
         picked.iter().copied().chain(shared).try_for_each(|gpu| edits.add_device(gpu.device))?;
@@ -154,27 +154,29 @@ impl DeviceManager {
 /// Picks free GPUs whose files exist.
 fn pick<'a>(
     registry: &Registry,
-    all: &'a [Gpu<'a>],
+    gpus: &'a [Gpu<'a>],
     holders: &Holders,
     wanted: usize,
 ) -> Result<Vec<&'a Gpu<'a>>, AssignError> {
     let is_held = |gpu: &Gpu<'_>| holders.values().flatten().any(|held| held.is(gpu));
     let mut picked = Vec::new();
-    let mut stale = None;
-    for gpu in all.iter().filter(|gpu| !is_held(gpu)) {
+    let mut stale_error = None;
+    for gpu in gpus.iter().filter(|gpu| !is_held(gpu)) {
         if picked.len() == wanted {
             break;
         }
         match Edits::default().add_device(gpu.device) {
             Ok(()) => picked.push(gpu),
-            Err(error) => stale = Some(error),
+            Err(error) => stale_error = Some(error),
         }
     }
-    match stale {
-        _ if picked.len() == wanted => Ok(picked),
+    if picked.len() == wanted {
+        return Ok(picked);
+    }
+    match stale_error {
         Some(error) => Err(error.into()),
-        None if all.len() < wanted => {
-            Err(AssignError::Lost { wanted, found: all.len(), searched: registry.searched() })
+        None if gpus.len() < wanted => {
+            Err(AssignError::Lost { wanted, found: gpus.len(), searched: registry.searched() })
         }
         None => Err(AssignError::Busy(wanted)),
     }

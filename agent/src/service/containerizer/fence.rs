@@ -11,7 +11,7 @@ use super::outcome::failed;
 use crate::logic::LaunchFailure;
 use crate::service::Confinement;
 
-/// The default one.
+/// The gateway's default port.
 const GATEWAY_PORT: u16 = 8000;
 
 /// The fence of a container's transfers; none if they may reach everything.
@@ -20,19 +20,19 @@ pub(super) async fn of(
     confinement: &Confinement,
 ) -> Result<Option<Fence>, LaunchFailure> {
     let Some(restrictions) = confinement.restrictions() else { return Ok(None) };
-    let mut in_force = vec![Rule::AgentLoopback, Rule::ClusterAccess];
-    in_force.retain(|rule| !restrictions.allows(*rule));
-    if in_force.is_empty() {
+    let mut enforced_rules = vec![Rule::AgentLoopback, Rule::ClusterAccess];
+    enforced_rules.retain(|rule| !restrictions.allows(*rule));
+    if enforced_rules.is_empty() {
         return Ok(None);
     }
     let mut isolation = None;
-    if in_force.contains(&Rule::ClusterAccess) {
-        let found = network.egress_filter(confinement.path.clone()).await;
-        let found = found.map_err(|error| model::error_chain(&error));
+    if enforced_rules.contains(&Rule::ClusterAccess) {
+        let lookup = network.egress_filter(confinement.path.clone()).await;
+        let lookup = lookup.map_err(|error| model::error_chain(&error));
         isolation =
-            Some(found.map_err(|why| failed(format!("Can't find the addresses of the cluster: {why}")))?);
+            Some(lookup.map_err(|why| failed(format!("Can't find the addresses of the cluster: {why}")))?);
     }
-    let name = format!("{} {} {in_force:?}", restrictions.path, confinement.path.top_level());
+    let name = format!("{} {} {enforced_rules:?}", restrictions.path, confinement.path.top_level());
     let confinement = confinement.clone();
     Ok(Some(Fence::new(name, move |server| {
         let is_blocked = isolation.as_ref().is_some_and(|filter| filter.blocks(server));

@@ -28,7 +28,8 @@ impl HeldGpu {
     }
 
     pub(super) fn is(&self, gpu: &Gpu<'_>) -> bool {
-        gpu.has_name(&self.name) || !self.nodes.is_empty() && self.nodes == gpu.nodes
+        let has_same_nodes = !self.nodes.is_empty() && self.nodes == gpu.nodes;
+        gpu.has_name(&self.name) || has_same_nodes
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn describe(path: &Path, dirs: &[PathBuf]) -> Option<HostPath> {
     match find(path, dirs) {
         Ok(found) => {
             let entries = std::fs::read_dir(format!("/proc/self/fd/{}", found.as_raw_fd()));
-            Some(if entries.is_ok_and(|mut all| all.next().is_none()) {
+            Some(if entries.is_ok_and(|mut listing| listing.next().is_none()) {
                 HostPath::Empty
             } else {
                 HostPath::Present

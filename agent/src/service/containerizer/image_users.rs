@@ -49,9 +49,10 @@ impl Workload {
         if images.is_empty() || !labels.iter().any(|label| label.key == WATCH_LABEL && label.value() == "*") {
             return None;
         }
-        let named: ExpectedVolumes = read_label(task.labels.as_ref(), IDS_LABEL);
-        let named = named.keys().filter_map(|path| path.parse::<VolumePath>().ok());
-        let mut volumes: Vec<PathBuf> = named.map(|path| NamedVolumes::new(paths).directory(&path)).collect();
+        let named_volumes: ExpectedVolumes = read_label(task.labels.as_ref(), IDS_LABEL);
+        let named_volumes = named_volumes.keys().filter_map(|path| path.parse::<VolumePath>().ok());
+        let mut volumes: Vec<PathBuf> =
+            named_volumes.map(|path| NamedVolumes::new(paths).directory(&path)).collect();
         let resources =
             task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources));
         for resource in resources.filter_map(|resource| Resource::from_wire(resource).ok()) {

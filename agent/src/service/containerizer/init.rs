@@ -12,7 +12,7 @@ pub(super) fn is_init(program: &str) -> bool {
     INIT_PATHS.contains(&program) || INIT_NAMES.iter().any(|name| Path::new(program).ends_with(name))
 }
 
-/// If the last command of a line is an init, the line in which that replaces the shell.
+/// If the last command of a shell line is an init, returns the line with `exec` before that command.
 ///
 /// Docker: the shell is PID 1. Most shells exec their last command by themselves, but not all.
 pub(super) fn exec_last(line: &str) -> Option<String> {
@@ -30,7 +30,7 @@ pub(super) fn exec_last(line: &str) -> Option<String> {
     }
 }
 
-/// `None` if that command runs in a subshell, as in a pipeline.
+/// The byte offset of the last command in a shell line; `None` if that command runs in a subshell, as in a pipeline.
 fn start_of_last_command(line: &str) -> Option<usize> {
     let mut start = Some(0);
     let mut quote = None;
@@ -44,7 +44,9 @@ fn start_of_last_command(line: &str) -> Option<usize> {
             ('"' | '\'' | '`', _) => quote = Some(char),
             ('(', _) => depth += 1,
             (')', _) => depth -= 1,
+            // Nothing separates commands inside parentheses, or in a redirection such as `2>&1`.
             _ if depth > 0 || matches!(previous, '<' | '>') => {}
+            // `||` starts a new command, and a single `|` a pipeline.
             ('|', _) => start = (previous == '|').then_some(at + 1),
             (';' | '&' | '\n', _) => start = Some(at + 1),
             _ => {}

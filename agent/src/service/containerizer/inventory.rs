@@ -57,7 +57,7 @@ impl Inventory {
         }
     }
 
-    /// Has the store listed again.
+    /// Wakes [`Inventory::run`], so that it lists the store again.
     pub(super) fn refresh(&self) {
         self.changed.notify_one();
     }

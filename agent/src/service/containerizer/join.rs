@@ -103,14 +103,14 @@ async fn request(container: &Container, command: &Command) -> Result<KeeperConne
 /// Refuses a keeper that doesn't support a command, by the version in its first message. It may be older than this
 /// agent.
 fn check_version(hello: &Report, command: &Command) -> Result<(), JoinError> {
-    let first = match command {
+    let min_version = match command {
         Command::Signal { .. } => VERSION_WITH_SIGNALS,
         Command::RaiseMemoryLimit { .. } => VERSION_WITH_MEMORY_LIMIT,
         Command::Join(join) if join.detach || join.argv == [processes::PROGRAM] => VERSION_WITH_DETACH,
         _ => VERSION_WITH_SESSIONS,
     };
     match hello {
-        Report::Hello { version, .. } if *version < first => Err(JoinError::Unsupported(
+        Report::Hello { version, .. } if *version < min_version => Err(JoinError::Unsupported(
             "The container was started by an earlier version of the agent, and doesn't support this; start the task \
              again"
                 .to_owned(),
@@ -121,8 +121,8 @@ fn check_version(hello: &Report, command: &Command) -> Result<(), JoinError> {
 }
 
 fn too_long() -> JoinError {
-    let most = protocol::MAX_FRAME >> 10;
-    JoinError::Refused(format!("The command is longer than {most} kB with its arguments and environment"))
+    let max_kb = protocol::MAX_FRAME >> 10;
+    JoinError::Refused(format!("The command is longer than {max_kb} kB with its arguments and environment"))
 }
 
 fn timed_out() -> JoinError {

@@ -37,7 +37,7 @@ pub(super) async fn launch(
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
     }
-    let mut labels = start.task.labels.iter().flat_map(|all| &all.labels);
+    let mut labels = start.task.labels.iter().flat_map(|list| &list.labels);
     let is_service =
         process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL);
     if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
@@ -51,7 +51,7 @@ pub(super) async fn launch(
         spec.isolation.no_new_privileges &=
             !parameters::options(&start.task).map_err(invalid)?.allows_new_privileges;
     }
-    // Only the operator's own `--allow_privileged` makes an exception.
+    // With `linux/nnp`, only privileged containers under the operator's own `--allow_privileged` are exempt.
     spec.isolation.no_new_privileges |= enforces_nnp && !(allows_privileged && spec.exposes_host);
     policy::confine(&mut spec, &start.confinement).map_err(invalid)?;
     if let Network::Attached(_) = prepared.network {
@@ -93,12 +93,16 @@ pub(super) async fn launch(
 /// Whether the sandbox's path is in a volume, as at `/mnt`, that must not get its mount point: others who use the volume
 /// would trip over it, or remove it. Mesos mounts the sandbox there anyway, so tasks that it could run keep the path.
 async fn must_move_sandbox(path: &Path, mounts: &Mounts, is_service: bool, sandbox: &Path) -> bool {
-    let around =
+    let enclosing =
         mounts.volumes.iter().filter_map(|volume| Some((path.strip_prefix(&volume.target).ok()?, volume)));
-    let Some((rest, volume)) = around.min_by_key(|(rest, _)| rest.components().count()) else { return false };
+    let Some((rest, volume)) = enclosing.min_by_key(|(rest, _)| rest.components().count()) else {
+        return false;
+    };
+    if is_service || mounts.named.contains(&volume.target) {
+        return true;
+    }
     match &volume.source {
-        _ if is_service || mounts.named.contains(&volume.target) => true,
-        // A source on the host is absolute.
+        // A read-only volume must already have the mount point. A host source is absolute, so `join` ignores `sandbox`.
         VolumeSource::Host(source) | VolumeSource::Sandbox(source) if volume.read_only => {
             !tokio::fs::metadata(sandbox.join(source).join(rest)).await.is_ok_and(|found| found.is_dir())
         }

@@ -24,14 +24,15 @@ pub(super) fn limits(
     overhead: Overhead,
 ) -> Result<Limits, String> {
     let limit = |name: &str| explicit_limits.get(name).map(|limit| limit.value);
-    let with = |amount: Milli, more: Milli| if amount > Milli::ZERO { amount + more } else { amount };
-    let cpus = with(resources.cpus(), overhead.cpus);
+    let add_if_requested =
+        |amount: Milli, extra: Milli| if amount > Milli::ZERO { amount + extra } else { amount };
+    let cpus = add_if_requested(resources.cpus(), overhead.cpus);
     let cpu_limit = match limit("cpus") {
         Some(value) if value.is_infinite() => None,
         Some(value) => Some(whole(milli("cpus", value)? + overhead.cpus).max(MIN_CPU_MILLI)),
         None => config.cgroups_enable_cfs.then_some(whole(cpus).max(MIN_CPU_MILLI)),
     };
-    let mem = with(resources.mem(), overhead.mem);
+    let mem = add_if_requested(resources.mem(), overhead.mem);
     let requested = (mem > Milli::ZERO).then(|| to_bytes(mem).max(MIN_MEMORY));
     let memory_limit = match limit("mem") {
         Some(value) if value.is_infinite() => None,
@@ -60,7 +61,7 @@ fn whole(amount: Milli) -> u64 {
 /// Mesos: a task sets both or none of soft and hard; none means unlimited.
 pub(super) fn rlimits(task: &v1::TaskInfo) -> Result<Vec<Rlimit>, String> {
     let info = task.container.as_ref().and_then(|c| c.rlimit_info.as_ref());
-    let mut all = Vec::new();
+    let mut rlimits = Vec::new();
     for limit in info.iter().flat_map(|i| &i.rlimits) {
         let kind = limit.r#type();
         if kind == RlimitType::Unknown {
@@ -76,7 +77,7 @@ pub(super) fn rlimits(task: &v1::TaskInfo) -> Result<Vec<Rlimit>, String> {
                 ));
             }
         };
-        all.push(Rlimit { name, soft, hard });
+        rlimits.push(Rlimit { name, soft, hard });
     }
-    Ok(all)
+    Ok(rlimits)
 }

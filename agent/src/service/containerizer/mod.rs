@@ -186,13 +186,13 @@ impl RuntimeContainerizer {
             Err(failure) => return Event::ContainerFailed { container: id.clone(), failure },
         };
         self.changes.notify_one();
-        let last = follow(container, Some(keeper), reports, &self.steps.metrics).await;
+        let last_event = follow(container, Some(keeper), reports, &self.steps.metrics).await;
         NamedVolumes::new(&self.steps.paths).report_changes(id.clone()).await;
         // After an exit the logic decides when to clean up: the task's terminal status has to be on disk first.
-        if matches!(last, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
+        if matches!(last_event, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
             self.steps.undo(Step::Launch, id).await;
         }
-        last
+        last_event
     }
 
     /// Spawns the async task of a container, and reports the last event that it returns. If it panics, the container is
@@ -206,8 +206,8 @@ impl RuntimeContainerizer {
         let containerizer = self.clone();
         let task = background::spawn(task);
         background::spawn(async move {
-            let last = match task.await {
-                Ok(last) => last,
+            let last_event = match task.await {
+                Ok(last_event) => last_event,
                 Err(error) if error.is_cancelled() => return,
                 Err(_) => {
                     containerizer.steps.undo(Step::Launch, &id).await;
@@ -216,7 +216,7 @@ impl RuntimeContainerizer {
                 }
             };
             lock(&containerizer.containers).remove(&id);
-            reports.send(last);
+            reports.send(last_event);
         });
     }
 
@@ -238,8 +238,10 @@ impl Containerizer for RuntimeContainerizer {
             let found = steps.runtime.recover().into_iter().filter_map(|container| {
                 // The containers of networks and of the host check belong to no task.
                 let id = ContainerId::new(container.id.as_str());
-                (!is_overlay_container(&id) && id.as_str() != super::isolate::TRIAL_ID)
-                    .then(|| Some((id, state_of(&container.state)?)))?
+                if is_overlay_container(&id) || id.as_str() == super::isolate::TRIAL_ID {
+                    return None;
+                }
+                Some((id, state_of(&container.state)?))
             });
             let found: BTreeMap<_, _> = found.collect();
             steps.undo_unfinished(|container| found.contains_key(container));
@@ -266,10 +268,10 @@ impl Containerizer for RuntimeContainerizer {
             let id = container.id();
             network::report_addresses(id, containerizer.steps.network.network_infos(id).await, &reports);
             let _held = containerizer.steps.network.reattach(id).await;
-            let last =
+            let last_event =
                 follow(&container, container.connect().await, &reports, &containerizer.steps.metrics).await;
             NamedVolumes::new(&containerizer.steps.paths).report_changes(id.clone()).await;
-            last
+            last_event
         });
     }
 
@@ -360,20 +362,20 @@ impl Containerizer for RuntimeContainerizer {
 
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<Statistics>> {
         Box::pin(async move {
-            let read = call_runtime(&self.steps.runtime, container, Runtime::statistics).await?;
-            let mut read = read
+            let statistics = call_runtime(&self.steps.runtime, container, Runtime::statistics).await?;
+            let mut statistics = statistics
                 .inspect_err(|error| tracing::debug!(%container, "{}", model::error_chain(error)))
                 .ok()?;
-            if read.pressure_low.is_none()
+            if statistics.pressure_low.is_none()
                 && let Ok(container) = self.find(container)
-                && let Some(more) = follow::keeper_statistics(&container).await
+                && let Some(from_keeper) = follow::keeper_statistics(&container).await
             {
-                read.pressure_low = more.pressure_low;
-                read.pressure_medium = more.pressure_medium;
-                read.pressure_critical = more.pressure_critical;
+                statistics.pressure_low = from_keeper.pressure_low;
+                statistics.pressure_medium = from_keeper.pressure_medium;
+                statistics.pressure_critical = from_keeper.pressure_critical;
             }
             // A container without cgroups has no statistics.
-            (read != Statistics::default()).then_some(read)
+            (statistics != Statistics::default()).then_some(statistics)
         })
     }
 

@@ -24,7 +24,7 @@ fn refusal(why: impl std::fmt::Display) -> String {
 /// Refuses parameters that are invalid, or that don't fit this kind of container.
 pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String> {
     let options = options(task)?;
-    // For these containers the master has converted them.
+    // The master has already converted both parameters for containers of type DOCKER.
     if options.network.is_some() || options.ip.is_some() {
         return Err(refusal("'network' and 'ip' need a container of type DOCKER"));
     }
@@ -52,7 +52,7 @@ pub(super) fn add_to_spec(
     spec.oom_score_adj = options.oom_score_adj;
     let mut names = options.names;
     if network::has_resolver(&spec.isolation.network) {
-        // Its resolv.conf has these settings already.
+        // The network's resolv.conf already has these settings.
         names.servers.clear();
         names.search.clear();
         names.options.clear();
@@ -94,7 +94,7 @@ fn tighten_limits(options: LimitOptions, limits: &mut Limits) -> Result<(), Stri
     Ok(())
 }
 
-/// Returns the task with the parameters converted for which Mesos has fields.
+/// Returns a copy of the task in which Docker parameters are converted to the Mesos fields that correspond to them.
 pub(super) fn apply(task: &v1::TaskInfo) -> Result<v1::TaskInfo, String> {
     let options = options(task)?;
     let mut task = task.clone();

@@ -61,18 +61,18 @@ pub(super) fn check_isolators(
         ("linux/capabilities", isolation.capabilities),
         ("linux/nnp", isolation.no_new_privileges),
     ];
-    let cant = format!("This agent can't enforce the workload policy of {}", restrictions.path);
-    let off: Vec<&str> = needed.iter().filter(|(_, is_on)| !is_on).map(|(name, _)| *name).collect();
-    if !off.is_empty() {
+    let prefix = format!("This agent can't enforce the workload policy of {}", restrictions.path);
+    let disabled: Vec<&str> = needed.iter().filter(|(_, is_on)| !is_on).map(|(name, _)| *name).collect();
+    if !disabled.is_empty() {
         return Err(format!(
-            "{cant}: its --isolation lacks {}; start it with --isolation=cgroups,namespaces",
-            off.join(", ")
+            "{prefix}: its --isolation lacks {}; start it with --isolation=cgroups,namespaces",
+            disabled.join(", ")
         ));
     }
     // The runtime calls `cgroups/mem` by the kernel's name.
     let is_needed = |name: &str| name == "cgroups/memory" || needed.iter().any(|(needed, _)| name == *needed);
     match missing.iter().find(|missing| is_needed(&missing.name)) {
-        Some(missing) => Err(format!("{cant}: {missing}")),
+        Some(missing) => Err(format!("{prefix}: {missing}")),
         None => Ok(()),
     }
 }
@@ -120,12 +120,12 @@ fn keep_from_root(spec: &mut ContainerSpec) -> Result<(), String> {
     let is_harmless = |capability: &Capability| {
         matches!(capability.to_string().as_str(), "CAP_NET_BIND_SERVICE" | "CAP_AUDIT_WRITE")
     };
-    let what = match spec
+    let root_equivalent = spec
         .effective
         .iter()
         .flatten()
-        .find(|capability| usual.contains(capability) && !is_harmless(capability))
-    {
+        .find(|capability| usual.contains(capability) && !is_harmless(capability));
+    let what = match root_equivalent {
         Some(capability) => format!("{capability} in linux_info.effective_capabilities"),
         None if spec.exposes_host => "docker.privileged".to_owned(),
         None => return Ok(()),

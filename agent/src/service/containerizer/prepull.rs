@@ -53,6 +53,7 @@ impl Prepuller {
     pub(crate) fn start(&self, request: PullImage, outbox: mpsc::WeakSender<FromAgent>) {
         let id = request.id;
         let mut running = lock(&self.running);
+        // Reap finished pulls, so that they don't count against the team's limit.
         running.retain(|_, pulls| {
             while pulls.try_join_next().is_some() {}
             !pulls.is_empty()
@@ -73,22 +74,14 @@ impl Prepuller {
             let present = pulled.is_ok();
             let resolution =
                 pulled.as_ref().ok().and_then(|found| serde_json::to_string(found.as_ref()?).ok());
-            let is_unauthorized = pulled.as_ref().is_err_and(|it| it.kind == LaunchFailureKind::Unauthorized);
+            let is_unauthorized =
+                pulled.as_ref().is_err_and(|error| error.kind == LaunchFailureKind::Unauthorized);
             let failure = pulled.err().map(|failure| failure.message);
             // If the link has closed, the master asks again on the next one.
             if let Some(outbox) = outbox.upgrade() {
-                let _ = outbox
-                    .send(
-                        ImageStatus {
-                            present,
-                            failure,
-                            resolution,
-                            is_unauthorized,
-                            ..status(id, &progress)
-                        }
-                        .into(),
-                    )
-                    .await;
+                let final_status =
+                    ImageStatus { present, failure, resolution, is_unauthorized, ..status(id, &progress) };
+                let _ = outbox.send(final_status.into()).await;
             }
         });
     }

@@ -14,14 +14,14 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     let allowed = &config.privileges;
     let container = task.container.as_ref();
     if container.and_then(|container| container.docker.as_ref()).is_some_and(|docker| docker.privileged()) {
-        let asks = "The task asks for docker.privileged, which this agent";
+        let prefix = "The task asks for docker.privileged, which this agent";
         if config.user_namespace.is_some() {
             return Err(format!(
-                "{asks} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"
+                "{prefix} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"
             ));
         }
         if !allowed.allow_privileged {
-            return Err(format!("{asks} forbids; start the agent with --allow_privileged to allow it"));
+            return Err(format!("{prefix} forbids; start the agent with --allow_privileged to allow it"));
         }
         spec.make_privileged();
         return Ok(());
@@ -47,16 +47,17 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     let linux = container.and_then(|container| container.linux_info.as_ref());
     let RequestedCapabilities { effective, bounding } = requested_capabilities(linux)?;
     // Docker: cap-add wins over cap-drop.
-    let join = |set: BTreeSet<Capability>| -> BTreeSet<Capability> { &(&set - &dropped) | &added };
+    let add_and_drop = |set: BTreeSet<Capability>| -> BTreeSet<Capability> { &(&set - &dropped) | &added };
     if effective.is_some() || bounding.is_some() || !dropped.is_empty() {
         // Restrict this task's capabilities even if the agent doesn't restrict those of others.
         spec.isolation.capabilities = true;
     }
     spec.capabilities =
-        join(bounding.or_else(|| effective.clone()).unwrap_or_else(|| allowed.default.clone()));
-    spec.effective = effective.map(join);
-    let outside = |set: &BTreeSet<Capability>, of: &BTreeSet<Capability>| {
-        let names: Vec<String> = set.difference(of).map(|capability| short_name(*capability)).collect();
+        add_and_drop(bounding.or_else(|| effective.clone()).unwrap_or_else(|| allowed.default.clone()));
+    spec.effective = effective.map(add_and_drop);
+    let outside = |set: &BTreeSet<Capability>, permitted: &BTreeSet<Capability>| {
+        let names: Vec<String> =
+            set.difference(permitted).map(|capability| short_name(*capability)).collect();
         (!names.is_empty()).then(|| names.join(", "))
     };
     if let Some(names) = outside(&spec.capabilities, &allowed.bounding) {

@@ -49,10 +49,10 @@ pub(super) fn first_command(
     image: Option<&ImageConfig>,
 ) -> v1::CommandInfo {
     let mut command = task.command.clone().unwrap_or_default();
-    let (Program::GroupTask { task: given, .. } | Program::Client { task: given, .. }) = program else {
+    let (Program::GroupTask { task: original, .. } | Program::Client { task: original, .. }) = program else {
         return command;
     };
-    if given.command.is_none() {
+    if original.command.is_none() {
         command.shell = Some(false);
     }
     if let Err(why) = command::merge(&command, image, is_docker(task.container.as_ref())) {
@@ -106,8 +106,8 @@ pub(super) fn is_docker(container: Option<&v1::ContainerInfo>) -> bool {
 /// The size of a terminal, 80 by 24 by default.
 fn window_size(size: Option<v1::tty_info::WindowSize>) -> WindowSize {
     let Some(size) = size else { return WindowSize { rows: 24, columns: 80 } };
-    let cut = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
-    WindowSize { rows: cut(size.rows), columns: cut(size.columns) }
+    let saturate = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
+    WindowSize { rows: saturate(size.rows), columns: saturate(size.columns) }
 }
 
 /// The only Docker parameters that a nested container supports, as in `docker exec`.
@@ -117,6 +117,7 @@ const DETACH: &str = "detach";
 /// Whether the container sets nothing but a terminal and those parameters. Mesos: sharing of processes, IPC and
 /// cgroups is the default in a container for a session.
 fn shares_all(container: &v1::ContainerInfo) -> bool {
+    // Clear the allowed settings: what remains must equal an empty container of type MESOS.
     let linux = container.linux_info.clone().map(|linux| v1::LinuxInfo {
         share_pid_namespace: None,
         share_cgroups: linux.share_cgroups.filter(|shares| !shares),

@@ -100,8 +100,8 @@ impl Provisioner {
     ) -> Result<Provisioned, LaunchFailure> {
         // Dropping the set cancels the other pulls.
         let mut pulls = JoinSet::new();
-        let all = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
-        for (number, image) in all.cloned().enumerate() {
+        let wanted_images = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
+        for (number, image) in wanted_images.cloned().enumerate() {
             let provisioner = self.clone();
             let start = start.clone();
             let fence = fence.clone();
@@ -127,8 +127,9 @@ impl Provisioner {
                 let ImageVolume { image: WantedImage { name, .. }, target, read_only } = volume;
                 let directory = provisioner.paths.image_volumes(&container).join(number.to_string());
                 let files = provisioner.snapshot(&name, &image, &directory)?;
-                let has_file =
-                    |layer: &PathBuf| layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|it| it.is_file());
+                let has_file = |layer: &PathBuf| {
+                    layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|metadata| metadata.is_file())
+                };
                 let source = if super::volumes::layers_of(&files).iter().any(has_file) {
                     VolumeSource::ImageFile(files, SINGLE_FILE.into())
                 } else {
@@ -208,7 +209,7 @@ impl Provisioner {
     ) -> Result<(ImageName, PullOptions), LaunchFailure> {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
         let mut owner = 0;
-        // The agent's certificate opens all images of the servers, and so does its store.
+        // The agent's certificate and its store give access to all images of the servers, so access is checked here.
         if let ImageName::Registry(reference) = &name
             && reference.registry == images::CLUSTER_REGISTRY
         {
@@ -237,7 +238,7 @@ impl Provisioner {
         options: PullOptions,
         progress: Arc<PullProgress>,
     ) -> Result<Image, PullError> {
-        let mut bytes = 0_u64;
+        let mut bytes_to_free = 0_u64;
         loop {
             let error = match self.store.pull(name, options.clone(), progress.clone()).await {
                 Err(error) if error.is_no_space() => error,
@@ -245,9 +246,9 @@ impl Provisioner {
             };
             // Manifests don't give the unpacked size, so each attempt frees twice as much as the last.
             let (_, download_bytes) = progress.bytes();
-            bytes = bytes.saturating_mul(2).max(download_bytes).max(1);
+            bytes_to_free = bytes_to_free.saturating_mul(2).max(download_bytes).max(1);
             let Some(reclaimer) = self.reclaimer.get() else { return Err(error) };
-            if !Box::pin(reclaimer.make_room_for_pull(self, name, download_bytes, bytes)).await {
+            if !Box::pin(reclaimer.make_room_for_pull(self, name, download_bytes, bytes_to_free)).await {
                 return Err(error);
             }
         }
@@ -285,12 +286,13 @@ impl Provisioner {
             ImageName::Archive(archive) => &archive.file,
         };
         // Checks the real path, without links. A missing file can't be read from another place either. If the file is
-        // replaced afterwards, the store notices, which checks the opened file again.
+        // replaced afterwards, the store notices when it checks the opened file again.
         let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
-        let below = |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
+        let contains_image =
+            |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
         let shown = path.display();
         match (&self.settings.local_dirs, confinement.restrictions()) {
-            (Some(dirs), _) if !dirs.iter().any(below) => {
+            (Some(dirs), _) if !dirs.iter().any(contains_image) => {
                 return Err(format!("The image {shown} is outside the directories in --local_image_dirs"));
             }
             (None, Some(restrictions)) => {
@@ -300,7 +302,7 @@ impl Provisioner {
             }
             _ => {}
         }
-        if excluded_dirs.iter().any(below) {
+        if excluded_dirs.iter().any(contains_image) {
             return Err(format!(
                 "The image {shown} is in the agent's own directories, which no workload policy allows; push it to a registry"
             ));

@@ -24,9 +24,9 @@ impl Pulls {
     /// Adds a pull, which is listed until it is dropped.
     pub(super) fn begin(&self, run: &Arc<RunId>, image: &str) -> Arc<Pull> {
         let pull = Arc::new(Pull { run: run.clone(), image: image.to_owned(), progress: Arc::default() });
-        let mut all = lock(&self.0);
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&pull));
+        let mut pulls = lock(&self.0);
+        pulls.retain(|other| other.strong_count() > 0);
+        pulls.push(Arc::downgrade(&pull));
         pull
     }
 

@@ -158,9 +158,14 @@ fn link_latest(runs: &Path, sandbox: &Path) -> io::Result<()> {
 /// Creates a directory and its parents. An existing directory gets the mode of a new one, because earlier versions left them
 /// open to local users.
 fn make_way(directory: &Path, mode: u32) -> io::Result<()> {
-    if let Some(found) = fs::metadata(directory).ok().filter(fs::Metadata::is_dir) {
-        let is_right = mode == PARENT_MODE || found.permissions().mode() & 0o7777 == mode;
-        return if is_right { Ok(()) } else { fs::set_permissions(directory, Permissions::from_mode(mode)) };
+    if let Some(metadata) = fs::metadata(directory).ok().filter(fs::Metadata::is_dir) {
+        // An existing parent directory keeps its mode.
+        let keeps_mode = mode == PARENT_MODE || metadata.permissions().mode() & 0o7777 == mode;
+        return if keeps_mode {
+            Ok(())
+        } else {
+            fs::set_permissions(directory, Permissions::from_mode(mode))
+        };
     }
     if let Some(parent) = directory.parent() {
         make_way(parent, PARENT_MODE)?;
@@ -176,7 +181,7 @@ fn make_way(directory: &Path, mode: u32) -> io::Result<()> {
 /// Removes local users' access to sandboxes of earlier versions. Running tasks without an image may need that access,
 /// so their sandboxes are skipped.
 pub(crate) fn close_earlier_sandboxes(paths: &Paths, recovered: &Recovered) {
-    // No earlier version ran there, and the tasks of Mesos need the access.
+    // No earlier version ran in a work directory that is shared with Mesos, and the tasks of Mesos need the access.
     if paths.is_shared_with_mesos() {
         return;
     }
@@ -191,9 +196,10 @@ pub(crate) fn close_earlier_sandboxes(paths: &Paths, recovered: &Recovered) {
     }
 }
 
+/// Removes the access of group and others to an executor's `runs` directory, unless it is among the `needed` ones.
 fn close(runs: &Path, needed: &BTreeSet<PathBuf>) {
-    let Ok(found) = fs::symlink_metadata(runs) else { return };
-    if !found.is_dir() || found.permissions().mode() & 0o077 == 0 || needed.contains(runs) {
+    let Ok(metadata) = fs::symlink_metadata(runs) else { return };
+    if !metadata.is_dir() || metadata.permissions().mode() & 0o077 == 0 || needed.contains(runs) {
         return;
     }
     if let Err(error) = fs::set_permissions(runs, Permissions::from_mode(RUNS_MODE)) {
@@ -206,12 +212,12 @@ fn close(runs: &Path, needed: &BTreeSet<PathBuf>) {
 
 /// All executors' directories: `<agent>/frameworks/<framework>/executors/<executor>`.
 fn below(sandboxes: &Path) -> Vec<PathBuf> {
-    let inside = |directories: Vec<PathBuf>, name: &str| -> Vec<PathBuf> {
+    let entries_in = |directories: Vec<PathBuf>, name: &str| -> Vec<PathBuf> {
         let entries = directories.iter().filter_map(|directory| fs::read_dir(directory.join(name)).ok());
         entries.flat_map(|entries| entries.flatten().map(|entry| entry.path())).collect()
     };
-    let agents = inside(vec![sandboxes.to_owned()], "");
-    inside(inside(agents, "frameworks"), "executors")
+    let agents = entries_in(vec![sandboxes.to_owned()], "");
+    entries_in(entries_in(agents, "frameworks"), "executors")
 }
 
 #[cfg(test)]

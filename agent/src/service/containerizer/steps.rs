@@ -152,7 +152,8 @@ impl Steps {
         };
 
         begin(Step::Volumes)?;
-        let _not_copied = tokio::select! {
+        // The guard keeps the container's volumes from being copied during the rest of the launch.
+        let _copy_guard = tokio::select! {
             guard = gate::launch(volumes::names(start)) => guard,
             failure = start.killed() => return Err(failure),
         };
@@ -165,8 +166,8 @@ impl Steps {
             mounts = self.blocking(start, resolve).await?;
         }
         mounts.volumes.extend(image_volumes);
-        let named = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
-        if !named.is_empty() {
+        let named_volumes = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
+        if !named_volumes.is_empty() {
             let config = image.as_ref().map(|(config, _)| config);
             let user = declared::first_user(&self.config, &start.launch, config).map_err(invalid)?;
             let facts = volumes::ImageFacts {
@@ -174,7 +175,8 @@ impl Steps {
                 declared: declared::volumes(&self.config, &start.task, config),
                 is_root: user.is_none_or(|user| matches!(user.split(':').next(), Some("root" | "0"))),
             };
-            let add = move |steps: &Steps, start: &Start| named.add_to(mounts, &steps.paths, start, &facts);
+            let add =
+                move |steps: &Steps, start: &Start| named_volumes.add_to(mounts, &steps.paths, start, &facts);
             mounts = self.blocking(start, add).await?;
         }
 
@@ -233,8 +235,8 @@ impl Steps {
         }
     }
 
-    /// Stops at a step that fails, because its files may be in use and need the earlier steps. The agent's next start
-    /// retries.
+    /// Undoes `last` and the steps before it. Stops at a step that fails, because its files may be in use and need the
+    /// earlier steps. The agent's next start retries.
     fn undo_blocking(&self, last: Step, container: &ContainerId) {
         if is_overlay_container(container) {
             // A network's own container runs without a task. An API call that chose its id was rejected.
@@ -242,7 +244,7 @@ impl Steps {
         }
         for (step, name) in UNDO_ORDER.into_iter().filter(|(step, _)| *step <= last) {
             if let Err(why) = self.undo_step(step, container) {
-                // Its processes are gone, so its volumes must not stay in use until the retry.
+                // The container's processes are gone, so its volumes must not stay in use until the retry.
                 if matches!(step, Step::Network | Step::Fetch) {
                     let _ = self.undo_step(Step::Volumes, container);
                 }

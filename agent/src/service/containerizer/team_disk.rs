@@ -9,15 +9,17 @@ use crate::service::disk::{DISK_REMEDY, TeamDisks, bounded_team};
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
 
-/// Has the container's sandbox monitored. Beyond the limit, a container that can write to the offending volume
+/// Starts monitoring the container's sandbox. Beyond the limit, a container that can write to the offending volume
 /// is refused: it would add data at each restart, before it is stopped.
 pub(super) fn admit(disks: &TeamDisks, paths: &Paths, start: &Start) -> Result<(), LaunchFailure> {
     let Some(team) = bounded_team(&start.confinement.path, start.confinement.restrictions()) else {
         return Ok(());
     };
-    let named = WantedNamedVolumes::of(start).unwrap_or_default().writable_directories(paths);
+    let named_directories = WantedNamedVolumes::of(start).unwrap_or_default().writable_directories(paths);
     let persistent = start.launch.resources.volumes().filter(|volume| !volume.is_on_mount_disk());
-    let volumes = persistent.filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).chain(named);
+    let volumes = persistent
+        .filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path))
+        .chain(named_directories);
     if let Some(excess) = disks.excess(&team, volumes)
         && can_grow_files(start)
     {

@@ -69,9 +69,9 @@ pub(crate) fn watch_free_space(
                 let found = failure.or(shortages);
                 (check, found)
             });
-            let Ok((same, found)) = checked.await else { return };
-            check = same;
-            problem.send_if_modified(|problem| std::mem::replace(problem, found) != *problem);
+            let Ok((returned_check, found)) = checked.await else { return };
+            check = returned_check;
+            problem.send_if_modified(|current| std::mem::replace(current, found) != *current);
         }
     });
     (receiver, task)
@@ -82,8 +82,8 @@ impl SpaceCheck {
         if self.limit.is_off() {
             return None;
         }
-        let mut seen = Vec::new();
-        let mut found = Vec::new();
+        let mut seen_devices = Vec::new();
+        let mut shortages = Vec::new();
         for ((flag, path), was_short) in self.directories.iter().zip(&mut self.was_short) {
             let (device, shortage) = match file_system(path) {
                 Ok((device, space)) => (Some(device), shortage(self.limit, &space, *was_short)),
@@ -91,13 +91,14 @@ impl SpaceCheck {
             };
             *was_short = shortage.is_some();
             // Report each file system once.
-            if device.is_some() && seen.contains(&device) {
+            if device.is_some() && seen_devices.contains(&device) {
                 continue;
             }
-            seen.push(device);
-            found.extend(shortage.map(|what| format!("the disk with {} (--{flag}) {what}", path.display())));
+            seen_devices.push(device);
+            shortages
+                .extend(shortage.map(|what| format!("the disk with {} (--{flag}) {what}", path.display())));
         }
-        (!found.is_empty()).then(|| found.join("; "))
+        (!shortages.is_empty()).then(|| shortages.join("; "))
     }
 
     /// Lists the disks that are nearly full as problems. Their kind tells the master whether tasks may return to their
@@ -161,10 +162,10 @@ pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
         return None;
     }
     let (_, space) = file_system(&config.image_dir()).ok()?;
-    let above = |least: u64, margin: u64| least.saturating_add(least / 10 + margin.min(least));
+    let with_margin = |minimum: u64, margin: u64| minimum.saturating_add(minimum / 10 + margin.min(minimum));
     Some(DiskReserve {
-        bytes: above(limit.of_bytes(space.f_blocks.saturating_mul(space.f_frsize)), PULL_MARGIN.bytes),
-        files: above(limit.of_files(space.f_files), PULL_MARGIN.files),
+        bytes: with_margin(limit.of_bytes(space.f_blocks.saturating_mul(space.f_frsize)), PULL_MARGIN.bytes),
+        files: with_margin(limit.of_files(space.f_files), PULL_MARGIN.files),
     })
 }
 
@@ -184,21 +185,21 @@ fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<Stri
     if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Some("is read-only".to_owned());
     }
-    let is_less = |free: u64, least: u64, all: u64| {
-        let margin = if was_short { least.min(all.saturating_sub(least)) / 10 } else { 0 };
-        least > 0 && free < least + margin
+    let is_short = |free: u64, minimum: u64, capacity: u64| {
+        let margin = if was_short { minimum.min(capacity.saturating_sub(minimum)) / 10 } else { 0 };
+        minimum > 0 && free < minimum + margin
     };
     let total = space.f_blocks.saturating_mul(space.f_frsize);
     // Excludes the space reserved for root, which tasks of other users can't use.
     let free = space.f_bavail.saturating_mul(space.f_frsize);
-    let least = limit.of_bytes(total);
-    if is_less(free, least, total) {
-        return Some(format!("is full: less than {} are free", format_bytes(rounded(least))));
+    let minimum = limit.of_bytes(total);
+    if is_short(free, minimum, total) {
+        return Some(format!("is full: less than {} are free", format_bytes(rounded(minimum))));
     }
     // Some file systems have no limit for the number of files.
-    let least = limit.of_files(space.f_files);
-    is_less(space.f_favail, least, space.f_files)
-        .then(|| format!("is full: fewer than {least} inodes are free"))
+    let minimum = limit.of_files(space.f_files);
+    is_short(space.f_favail, minimum, space.f_files)
+        .then(|| format!("is full: fewer than {minimum} inodes are free"))
 }
 
 /// Rounds to whole MB, or KB below one MB.

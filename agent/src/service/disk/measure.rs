@@ -65,15 +65,15 @@ fn sum_blocks(directory: &Path, depth: usize, entries: usize, min_blocks: u64) -
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
-        let below = current.fd().map_err(MeasureError::Io)?;
+        let parent = current.fd().map_err(MeasureError::Io)?;
         // Files that were deleted meanwhile are skipped.
-        let Ok(stat) = rustix::fs::statat(below, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+        let Ok(stat) = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
         if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
             walk.count(&stat)?;
             continue;
         }
         // Mount points are skipped, since the task can't create them.
-        let Some(inner) = inner(below, name)? else { continue };
+        let Some(inner) = inner(parent, name)? else { continue };
         walk.count(&stat)?;
         if walk.open.len() >= depth {
             return Err(MeasureError::TooDeep);
@@ -123,8 +123,9 @@ impl Walk {
 
     fn count(&mut self, stat: &Stat) -> Result<(), MeasureError> {
         self.entries = self.entries.checked_sub(1).ok_or(MeasureError::TooMany)?;
-        let directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        if directory || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
+        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        // A file with several hard links counts only the first time.
+        if is_directory || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
             self.blocks =
                 self.blocks.saturating_add(u64::try_from(stat.st_blocks).unwrap_or(0).max(self.min_blocks));
         }

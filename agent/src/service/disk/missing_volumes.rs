@@ -17,7 +17,7 @@ const MAX_REPORTED: usize = 20;
 
 /// Runs until the agent stops.
 pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
-    let mut before = Vec::new();
+    let mut previous_problems = Vec::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
@@ -26,13 +26,13 @@ pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
             orphans::note_presence(&paths, &total);
             total.volumes().filter_map(|volume| check_volume(&paths, volume)).take(MAX_REPORTED).collect()
         };
-        let Ok(found) = spawn_blocking(check).await else { return };
+        let Ok(problems) = spawn_blocking(check).await else { return };
         // A volume that is being created or destroyed lacks its directory for a moment.
         serving::problems::set(
             "persistent volumes",
-            found.iter().filter(|problem| before.contains(*problem)).cloned(),
+            problems.iter().filter(|problem| previous_problems.contains(*problem)).cloned(),
         );
-        before = found;
+        previous_problems = problems;
     }
 }
 

@@ -111,7 +111,7 @@ struct UsedSandbox {
     resources: Resources,
     /// The sandbox, and those that earlier releases created outside it for nested API containers.
     directories: Vec<PathBuf>,
-    /// The containers that write there or beside: its own, and all within that.
+    /// The run's own container and all nested ones. Their writable layers count against the same quota.
     containers: Vec<ContainerId>,
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Relief {
 }
 
 impl Relief {
-    /// Has room made if a disk needs it. Long deletions continue in the background.
+    /// Asks the task to free space if a disk needs it. Long deletions continue in the background.
     pub(super) async fn make_room(&self) {
         let (done, finished) = oneshot::channel();
         if self.requests.try_send(done).is_ok() {
@@ -71,7 +71,7 @@ pub(crate) struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// Makes room for the pulls of `images` from now on, and for tasks whenever the result is asked to.
+    /// Starts the reclaimer. It makes room for the pulls of `images`, and for tasks on each [`Relief::make_room`].
     pub(in crate::service) fn start(
         config: &Config,
         collector: Collector,
@@ -189,7 +189,7 @@ impl Reclaimer {
         measuring.await.unwrap_or(0)
     }
 
-    /// `None` if nothing can be deleted there.
+    /// Measures the disk of a directory; `None` if it is unreadable or read-only, so that nothing can be deleted there.
     async fn measure(&self, directory: &Path) -> Option<Measurement> {
         let directory = directory.to_owned();
         let limit = self.limit;

@@ -97,16 +97,19 @@ fn report_usage(paths: &Paths, directories: &Directories) {
 
 fn find_directories(paths: &Paths, total: &Resources, before: Directories) -> Directories {
     let store = NamedVolumes::new(paths);
-    let Ok(named) = store.all() else { return before };
-    let mut all = Directories::new();
-    all.extend(named.iter().map(|path| (VolumeRef::named(path), store.directory(path).join("data"))));
+    let Ok(named_volumes) = store.all() else { return before };
+    let mut directories = Directories::new();
+    directories.extend(
+        named_volumes.iter().map(|path| (VolumeRef::named(path), store.directory(path).join("data"))),
+    );
     for resource in total.volumes() {
         let name = resource.volume_id().unwrap_or_default().to_owned();
         let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
         let found = VolumeDir::of(paths, resource).ok().and_then(|directory| directory.find().ok());
-        all.extend(found.or_else(|| before.get(&volume).cloned()).map(|directory| (volume, directory)));
+        directories
+            .extend(found.or_else(|| before.get(&volume).cloned()).map(|directory| (volume, directory)));
     }
-    all
+    directories
 }
 
 /// Probes each disk once.
@@ -128,7 +131,7 @@ fn find_failures(directories: &Directories) -> Vec<(VolumeRef, String)> {
     failures
 }
 
-/// The file has no name, so the volume stays as it is.
+/// Writes and syncs an unnamed temporary file, which leaves the volume unchanged.
 fn write_probe(directory: &Path) -> io::Result<()> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR)?);

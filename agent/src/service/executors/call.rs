@@ -28,6 +28,7 @@ impl ExecutorCall {
         let check = |container, is_subscribe| {
             state.check_executor_call(&self.framework, &self.executor, container, is_subscribe)
         };
+        // Checking the call as a SUBSCRIBE skips the test for a subscription.
         check(None, true).map_err(CallRefusal::Call)?;
         if self.container.is_some() && check(self.container.as_ref(), true).is_err() {
             return Err(CallRefusal::OtherExecutor);

@@ -32,7 +32,7 @@ pub(crate) async fn serve_containers(
         let Some(ip) = found.ok().flatten() else { return };
         let mut later = gateway.clone();
         let gone = async move {
-            // Without a sender it is gone, too.
+            // A closed channel also means that the gateway is gone.
             let _ = later.wait_for(|now| *now != Some(ip)).await;
         };
         match listen(SocketAddrV4::new(ip, port)) {

@@ -110,12 +110,12 @@ impl ExecutorStreams {
 
 impl Queue {
     /// Adds an event; false if more than `most` bytes would wait. A single event may be larger.
-    fn push(&self, event: Box<Message>, most: usize) -> bool {
+    fn push(&self, event: Box<Message>, max_bytes: usize) -> bool {
         // Without a receiver the stream is closed, which is reported already.
         let Some(bytes) = self.bytes.upgrade() else { return true };
         let size = event.encoded_len();
         let before = bytes.fetch_add(size, Ordering::Relaxed);
-        let fits = before == 0 || before + size <= most;
+        let fits = before == 0 || before + size <= max_bytes;
         if fits {
             // Fails if the stream has just closed.
             let _ = self.events.send(event);

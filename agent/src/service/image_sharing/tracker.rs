@@ -72,7 +72,9 @@ impl TrackerClient {
                 self.changed.notify_one();
             }
             Some(from_tracker::Body::Source(source)) => {
-                if let Some(waiter) = session.as_mut().and_then(|it| it.waiting.remove(&source.request)) {
+                if let Some(waiter) =
+                    session.as_mut().and_then(|current| current.waiting.remove(&source.request))
+                {
                     // The pull may have stopped waiting.
                     let _ = waiter.send(source);
                 }
@@ -97,7 +99,7 @@ impl TrackerClient {
         let mut session = lock(&self.session);
         let Some(session) = session.as_mut() else { return };
         let current: BTreeMap<ImageId, SharedImage> =
-            images.iter().map(|it| (it.id.clone(), it.clone())).collect();
+            images.iter().map(|image| (image.id.clone(), image.clone())).collect();
         let added = images.iter().filter(|image| session.reported.get(&image.id) != Some(*image));
         let removed = session.reported.keys().filter(|id| !current.contains_key(*id));
         let report = link::SharedImages {
@@ -137,7 +139,10 @@ impl TrackerClient {
 impl Tracker for TrackerClient {
     fn login_key(&self) -> Option<Bytes> {
         let session = lock(&self.session);
-        session.as_ref().filter(|it| it.outbox.strong_count() > 0).map(|it| it.login_key.clone())
+        session
+            .as_ref()
+            .filter(|current| current.outbox.strong_count() > 0)
+            .map(|current| current.login_key.clone())
     }
 
     fn is_serving(&self) -> bool {

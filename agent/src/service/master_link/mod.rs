@@ -123,6 +123,7 @@ impl MasterLink {
         Self { detector, options, commands, events, links: 0, address, tried: None, redirect: None, random }
     }
 
+    /// Waits for [`LinkCommand::Connect`], and then connects and reconnects with back-off until the agent stops.
     pub(crate) async fn run(mut self) {
         loop {
             match self.commands.recv().await {
@@ -146,10 +147,12 @@ impl MasterLink {
             // An immediate attempt shows whether only the connection broke.
             is_immediate = matches!(reason, DisconnectReason::Broken)
                 && (!was_broken || began.elapsed() > PAUSE_AFTER_END);
-            let limit = match reason {
-                _ if is_immediate => Duration::ZERO,
-                DisconnectReason::Lost if was_broken => PAUSE_AFTER_END,
-                _ => pause,
+            let limit = if is_immediate {
+                Duration::ZERO
+            } else if was_broken && matches!(reason, DisconnectReason::Lost) {
+                PAUSE_AFTER_END
+            } else {
+                pause
             };
             was_broken = matches!(reason, DisconnectReason::Broken);
             // The pause protects a master that was tried; a new leader is tried at once.
@@ -193,7 +196,7 @@ impl MasterLink {
         };
         self.tried = Some(address.clone());
         let (address, limit) = match self.redirect.take() {
-            Some(named) => (named, REDIRECT_CONNECT_TIMEOUT),
+            Some(named_leader) => (named_leader, REDIRECT_CONNECT_TIMEOUT),
             None => (address, CONNECT_TIMEOUT),
         };
         // Connecting to the host of a dead leader may take until the timeout, so a new leader cancels it.
@@ -229,6 +232,7 @@ impl MasterLink {
         ended
     }
 
+    /// Relays messages on an open link, and sends heartbeats, until the link closes or another master leads.
     async fn run_link(
         &mut self,
         link: LinkId,
@@ -255,7 +259,7 @@ impl MasterLink {
         let mut images = LinkImages::new(self.options.prepuller.clone(), &outbox);
         let mut volumes = LinkVolumes::new(self.options.volumes.clone(), &outbox);
         let tracker = self.options.tracker.clone();
-        let to_api = move |message| match (&tunnels, message) {
+        let handle_outside_logic = move |message| match (&tunnels, message) {
             (_, from_master::Body::FromTracker(message)) => {
                 if let Some(tracker) = &tracker {
                     tracker.receive(*message, &answers, tls.as_ref());
@@ -278,7 +282,8 @@ impl MasterLink {
             _ => {}
         };
         let request = self.attach_request(outgoing);
-        let receiving = receive_messages(link, client, request, self.events.clone(), &progress, to_api);
+        let receiving =
+            receive_messages(link, client, request, self.events.clone(), &progress, handle_outside_logic);
         tokio::pin!(receiving);
         // Without a detected leader the link is kept: the agent may only have lost its connection to ZooKeeper. A
         // master that loses its leadership closes its links itself.
@@ -413,7 +418,7 @@ async fn receive_messages(
     outgoing: Request<ReceiverStream<FromAgent>>,
     events: mpsc::Sender<Event>,
     progress: &LinkProgress,
-    mut to_api: impl FnMut(from_master::Body),
+    mut handle_outside_logic: impl FnMut(from_master::Body),
 ) -> (String, Option<HostPort>) {
     let (wants_volumes, mut incoming) = match client.attach(outgoing).await {
         Ok(response) => {
@@ -436,7 +441,7 @@ async fn receive_messages(
             Ok(Some(message)) => {
                 progress.has_received.store(true, Ordering::Relaxed);
                 let Some(body) = message.body else { continue };
-                if matches!(
+                let bypasses_logic = matches!(
                     body,
                     from_master::Body::PullImage(_)
                         | from_master::Body::WatchImages(_)
@@ -444,15 +449,16 @@ async fn receive_messages(
                         | from_master::Body::TeamDiskQuotas(_)
                         | from_master::Body::OpenTunnel(_)
                         | from_master::Body::Grants(_)
-                ) {
-                    to_api(body);
+                );
+                if bypasses_logic {
+                    handle_outside_logic(body);
                     continue;
                 }
                 if let from_master::Body::Ping(ping) = &body {
                     heartbeats::compare_clocks(ping);
                 }
                 if wants_volumes && matches!(body, from_master::Body::Registered(_)) {
-                    to_api(body.clone());
+                    handle_outside_logic(body.clone());
                 }
                 let event = Event::MasterMessage { link, epoch: message.epoch, body: Box::new(body) };
                 // After the event loop has exited, messages are dropped. The link stays open for the agent's last ones.

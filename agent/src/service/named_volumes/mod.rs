@@ -194,7 +194,7 @@ impl NamedVolumes {
         Ok(id)
     }
 
-    /// Whether a volume is here, with its data if it has had any. Notes that it has.
+    /// Whether a volume exists and hasn't lost its data. Writes the `used` marker once the volume has data.
     fn verify(&self, path: &VolumePath) -> bool {
         let directory = self.directory(path);
         let marker = directory.join(USED_FILE);
@@ -212,7 +212,7 @@ impl NamedVolumes {
     /// The list for the master, without sizes. Volumes of earlier versions get their ids here.
     fn scan(&self) -> Result<HeldVolumes, NamedVolumeError> {
         let _guard = lock(&LOCK);
-        let held = |(path, containers): (VolumePath, usize)| {
+        let describe = |(path, containers): (VolumePath, usize)| {
             let id = match self.read_id(&path).ok()? {
                 Some(id) => id,
                 None => self.write_id(&path, None).unwrap_or_default(),
@@ -231,10 +231,10 @@ impl NamedVolumes {
                 workloads,
             })
         };
-        let mut all = self.list()?;
-        all.retain(|path, containers| self.settle(path, *containers));
-        self.report_seals(all.keys());
-        let volumes = all.into_iter().filter(|(path, _)| self.verify(path)).filter_map(held).collect();
+        let mut listed = self.list()?;
+        listed.retain(|path, containers| self.settle(path, *containers));
+        self.report_seals(listed.keys());
+        let volumes = listed.into_iter().filter(|(path, _)| self.verify(path)).filter_map(describe).collect();
         let trash = Trash::new(&self.paths).list();
         let ids = entries(&self.deleted())?
             .into_iter()
@@ -260,16 +260,21 @@ impl NamedVolumes {
     /// Requires that a volume is the one that its launch names, or may be created.
     fn check(&self, claim: &Claim) -> Result<(), NamedVolumeError> {
         let exists = self.verify(&claim.path);
+        if self.is_sealed(&claim.path) {
+            return Err(NamedVolumeError::Sealed(claim.path.clone()));
+        }
         match &claim.expected {
-            _ if self.is_sealed(&claim.path) => Err(NamedVolumeError::Sealed(claim.path.clone())),
+            // The launch expects an existing copy, which is missing or has another id.
             Some(ExpectedVolume { id, is_new: false, .. })
-                if !exists || id.is_some() && *id != self.read_id(&claim.path)? =>
+                if !exists || (id.is_some() && *id != self.read_id(&claim.path)?) =>
             {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
+            // A copy that was deleted must not be created again.
             Some(ExpectedVolume { id: Some(id), .. }) if !exists && self.deleted().join(id).exists() => {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
+            // The directory is left, but its data is gone.
             None if !exists && self.directory(&claim.path).is_dir() => {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
@@ -436,7 +441,7 @@ impl NamedVolumes {
     }
 }
 
-/// The scan that this triggers waits for the lock, so it sees the result.
+/// Locks the store and requests a scan. The scan waits for the lock, so it sees the result of the change.
 fn lock_for_change() -> MutexGuard<'static, ()> {
     let guard = lock(&LOCK);
     CHANGES.send_replace(());

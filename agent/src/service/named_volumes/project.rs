@@ -50,7 +50,7 @@ struct Locked {
 struct Changes {
     /// The files to write, each with whether it replaces one.
     written: BTreeMap<String, bool>,
-    /// Those of them whose way a directory or a parent blocks, which is renamed.
+    /// The files to write whose path is blocked by a directory, or by a file in place of a parent. The obstacle is renamed.
     obstructed: BTreeSet<String>,
     removed: BTreeSet<String>,
     kept: BTreeSet<String>,
@@ -91,7 +91,8 @@ impl Locked {
         CopiedFiles { files: files.collect(), is_written: false }
     }
 
-    /// `None` if a directory is at the path, or a file in place of its parent.
+    /// Decides what to do with the project's file whose hash is `new`. `None` if the path is obstructed: a directory is
+    /// there, or a file is in place of its parent.
     fn judge(&self, path: &str, new: &str) -> io::Result<Option<Verdict>> {
         let last = self.record.files.get(path).map(|copied| copied.hash.as_str());
         if last == Some(new) {
@@ -114,7 +115,7 @@ impl Locked {
         Ok(unchanged)
     }
 
-    /// `wanted` may be any part of the project.
+    /// The files of `wanted` that would overwrite a container's changes. `wanted` may be any part of the project.
     fn find_conflicts(&self, wanted: &Listing) -> io::Result<BTreeSet<String>> {
         let mut conflicts = BTreeSet::new();
         let mut obstructed = Vec::new();
@@ -125,14 +126,15 @@ impl Locked {
                 Some(_) => {}
             }
         }
-        // A project can't have files above or below another file, so it has dropped these.
+        // A project can't have a file above or below another file, so it has dropped the copied files around these paths.
         let mut dropped = Vec::new();
         for path in &obstructed {
-            let above = Path::new(path)
+            let copied_ancestors = Path::new(path)
                 .ancestors()
                 .filter_map(|ancestor| self.record.files.get_key_value(ancestor.to_str()?));
-            let all = above.chain(self.record.files.range(inside(path)));
-            dropped.extend(all.filter(|(_, copied)| !copied.is_kept).map(|(path, _)| path.clone()));
+            let blocking_files = copied_ancestors.chain(self.record.files.range(inside(path)));
+            dropped
+                .extend(blocking_files.filter(|(_, copied)| !copied.is_kept).map(|(path, _)| path.clone()));
         }
         if !dropped.is_empty() && self.is_written(&wanted.directory) {
             dropped.clear();
@@ -185,7 +187,7 @@ impl Locked {
     /// Carries the changes out, and notes them in the record.
     fn write(&mut self, entries: &Entries, changes: &Changes, copy: &Target<'_>) -> io::Result<()> {
         let tree = &self.tree;
-        let is_there = |path: &str| {
+        let exists = |path: &str| {
             tree.read_with(path, u64::MAX, |_| Ok(())).is_ok_and(|found| !matches!(found, Found::Nothing))
         };
         if self.record.files.is_empty() && !copy.keeps_owners {
@@ -199,7 +201,7 @@ impl Locked {
         self.record.files.retain(|path, copied| {
             copied.is_kept = changes.kept.contains(path);
             if copied.is_kept {
-                is_there(path)
+                exists(path)
             } else {
                 entries.files.contains_key(path) || copy.about.is_covered(path)
             }
@@ -211,14 +213,16 @@ impl Locked {
             let access = access(last, new, copy.keeps_owners);
             match changes.written.get(path) {
                 // A running container may have added files to a directory that the project replaces.
-                Some(false) if is_there(path) && !changes.obstructed.contains(path) => continue,
-                Some(false) if is_there(path) => {
+                Some(false) if exists(path) && !changes.obstructed.contains(path) => continue,
+                Some(false) if exists(path) => {
                     tree.move_aside(Path::new(path), &format!(".replaced-{}", hex::encode(random::<4>())))?;
                 }
                 Some(_) => {}
+                // The content stays, but the mode or the owner may have changed.
                 None => {
-                    let had = last.map_or((false, None), |last| (last.is_executable, last.own_access));
-                    if had != (new.is_executable, new.own_access) {
+                    let last_access =
+                        last.map_or((false, None), |last| (last.is_executable, last.own_access));
+                    if last_access != (new.is_executable, new.own_access) {
                         tree.set_access(path, access)?;
                     }
                     self.record.files.insert(path.clone(), new.clone());

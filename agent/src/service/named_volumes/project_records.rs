@@ -80,7 +80,7 @@ pub(super) fn load<T: DeserializeOwned + Default>(volume: &Path, file: &str) -> 
     }
 }
 
-/// Those that a directory has.
+/// The names of the record files that exist in a directory.
 pub(crate) fn project_records(directory: &Path) -> Vec<&'static str> {
     PROJECT_RECORDS.into_iter().filter(|name| directory.join(name).is_file()).collect()
 }

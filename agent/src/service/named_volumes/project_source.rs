@@ -71,35 +71,39 @@ impl ProjectSource {
     }
 }
 
-/// No container can change a layer, and no symlink is followed.
+/// Lists and hashes the files of an image's layers. No container can change a layer, and no symlink is followed.
 fn read_layers(layers: &[PathBuf]) -> io::Result<Entries> {
     let mut entries = Entries::default();
-    let mut open: Vec<(&PathBuf, PathBuf)> = layers.iter().map(|layer| (layer, PathBuf::new())).collect();
+    let mut pending: Vec<(&PathBuf, PathBuf)> = layers.iter().map(|layer| (layer, PathBuf::new())).collect();
     let mut bytes = 0_u64;
-    while let Some((layer, parent)) = open.pop() {
+    while let Some((layer, parent)) = pending.pop() {
         for entry in fs::read_dir(layer.join(&parent))? {
             let entry = entry?;
             let path = parent.join(entry.file_name());
-            let about = entry.metadata()?;
-            bytes = bytes.saturating_add(if about.is_file() { about.len() } else { 0 });
+            let metadata = entry.metadata()?;
+            bytes = bytes.saturating_add(if metadata.is_file() { metadata.len() } else { 0 });
             if bytes > MAX_LARGE_BYTES || entries.files.len() + entries.directories.len() > MAX_LARGE_ENTRIES
             {
                 return Err(io::Error::other("the image exceeds the limits of a project directory"));
             }
-            // What doesn't keep its owner is packed as root's.
-            let has_own = keeps_access(about.mode(), about.uid(), 0);
-            let file = if about.is_file() {
-                let owner = has_own.then(|| Owner::new(about.uid(), about.gid()));
-                (Content::File(entry.path()), describe(hash(File::open(entry.path())?)?, about.mode(), owner))
-            } else if about.is_symlink() {
+            // Files that don't keep their owner were packed with uid 0.
+            let keeps_owner = keeps_access(metadata.mode(), metadata.uid(), 0);
+            let file = if metadata.is_file() {
+                let owner = keeps_owner.then(|| Owner::new(metadata.uid(), metadata.gid()));
+                (
+                    Content::File(entry.path()),
+                    describe(hash(File::open(entry.path())?)?, metadata.mode(), owner),
+                )
+            } else if metadata.is_symlink() {
                 let target = fs::read_link(entry.path())?.display().to_string();
-                let copied = describe(format!("{LINK}{target}"), about.mode(), None);
+                let copied = describe(format!("{LINK}{target}"), metadata.mode(), None);
                 (Content::Link(target), copied)
             } else {
-                if about.is_dir() {
-                    let owner = has_own.then(|| Owner::of_directory(about.uid(), about.gid(), about.mode()));
+                if metadata.is_dir() {
+                    let owner = keeps_owner
+                        .then(|| Owner::of_directory(metadata.uid(), metadata.gid(), metadata.mode()));
                     entries.directories.insert(path.clone(), owner);
-                    open.push((layer, path));
+                    pending.push((layer, path));
                 }
                 continue;
             };

@@ -28,7 +28,7 @@ const MAX_REREAD_BYTES: u64 = 256 << 10;
 /// Maximum number of workloads in a report.
 const MAX_WORKLOADS: usize = 64;
 
-/// `None` while a launch copies the file.
+/// Whether the file of a provisional volume differs from the copied one; `None` while a launch copies it.
 fn is_changed(directory: &Path) -> io::Result<Option<bool>> {
     let lock = File::open(directory)?;
     if lock.try_lock().is_err() {
@@ -37,9 +37,9 @@ fn is_changed(directory: &Path) -> io::Result<Option<bool>> {
     // No container starts before the record is stored.
     let Some(copied) = Record::load(directory)?.files.remove(SINGLE_FILE) else { return Ok(Some(false)) };
     let data = directory.join("data");
-    let about = fs::symlink_metadata(data.join(SINGLE_FILE))?;
-    let stamp = format!("{} {} {}", about.ctime(), about.ctime_nsec(), about.len());
-    let is_large = about.len() > MAX_REREAD_BYTES;
+    let metadata = fs::symlink_metadata(data.join(SINGLE_FILE))?;
+    let stamp = format!("{} {} {}", metadata.ctime(), metadata.ctime_nsec(), metadata.len());
+    let is_large = metadata.len() > MAX_REREAD_BYTES;
     if is_large && fs::read_to_string(directory.join(MARKER_FILE))? == stamp {
         return Ok(Some(false));
     }
@@ -56,7 +56,7 @@ impl NamedVolumes {
         self.directory(path).join(MARKER_FILE).exists()
     }
 
-    /// Watches the file of each such volume until it is closed after a write. Only scans notice one that stays open.
+    /// Watches the file of each provisional volume until it is closed after a write. Only scans notice one that stays open.
     pub(super) fn watch_provisional(&self, watcher: &FileWatcher) {
         for path in self.all().unwrap_or_default().iter().filter(|path| self.is_provisional(path)) {
             let file = self.directory(path).join("data").join(SINGLE_FILE);
@@ -64,7 +64,7 @@ impl NamedVolumes {
         }
     }
 
-    /// Creates such a volume unless there is one at this path, and notes its user.
+    /// Creates a provisional volume unless a volume exists at this path, and records the workload that mounts it.
     pub(super) fn provide(&self, path: &VolumePath, workload: &str) -> Result<(), NamedVolumeError> {
         let directory = self.directory(path);
         if !self.verify(path) {

@@ -20,7 +20,8 @@ use crate::service::volume_dirs::{VOLUME_MODE, rename};
 
 /// A symlink whose target is the seal's token. Unlike a file, it needs no block on a full disk.
 const SEAL: &str = "sealed";
-/// It outlasts a restore of the cluster, which makes the master forget which copy is the newer one.
+/// Lists the ids of the copies that this one has replaced. It outlasts a restore of the cluster,
+/// which makes the master forget which copy is the newer one.
 const REPLACES_FILE: &str = "replaces";
 
 impl NamedVolumes {
@@ -48,7 +49,7 @@ impl NamedVolumes {
 
     /// Lists the sealed volumes as problems. Nothing else shows why apps wait after an earlier client's move was
     /// interrupted.
-    pub(super) fn report_seals<'a>(&self, all: impl Iterator<Item = &'a VolumePath>) {
+    pub(super) fn report_seals<'a>(&self, volumes: impl Iterator<Item = &'a VolumePath>) {
         let problem = |path: &VolumePath| {
             let remedy = "if no move is running, `tepui volume move` to this same agent opens it again";
             Problem::warning(
@@ -59,10 +60,11 @@ impl NamedVolumes {
             )
             .owned_by(path.directory())
         };
-        serving::problems::set("sealed volumes", all.filter(|path| self.is_sealed(path)).map(problem));
+        serving::problems::set("sealed volumes", volumes.filter(|path| self.is_sealed(path)).map(problem));
     }
 
-    /// Refuses all claims, also after a restart. The data is unchanged for as long as this returns the same token.
+    /// Seals a volume: all claims are refused, also after a restart.
+    /// The data is unchanged for as long as this returns the same token.
     pub(crate) fn seal(&self, path: &VolumePath) -> Result<String, NamedVolumeError> {
         let _guard = lock_for_change();
         self.data(path)?;
@@ -102,17 +104,18 @@ impl NamedVolumes {
         let _guard = lock_for_change();
         self.require_unused(path)?;
         let directory = self.directory(path);
-        let (data, new) = (directory.join("data"), staged.join("data"));
+        let (data, new_data) = (directory.join("data"), staged.join("data"));
         let trash = Trash::new(&self.paths);
         if !self.verify(path) {
             self.check_count(path)?;
             if directory.exists() {
-                // Its disk may come back.
+                // Keep the directory of a volume that has lost its data: its disk may come back.
                 trash.keep(&VolumeRef::named(path), &directory, team)?;
             }
             // A volume that was never used still gets its image's files. This fails unless the directory is empty.
-            if new.metadata().is_ok_and(|about| about.uid() == 0 && about.mode() & 0o7777 == VOLUME_MODE) {
-                let _ = fs::remove_dir(&new);
+            if new_data.metadata().is_ok_and(|about| about.uid() == 0 && about.mode() & 0o7777 == VOLUME_MODE)
+            {
+                let _ = fs::remove_dir(&new_data);
             }
             let id = hex::encode(random::<6>());
             Directories::write_in(staged, || replace_bytes(&staged.join(ID_FILE), id.as_bytes()))?;
@@ -134,7 +137,7 @@ impl NamedVolumes {
             Directories::write_in(&kept, || Directories::write_in(&directory, swap))?;
             exchange(&directory, &kept)?;
         } else {
-            rename(&new, &data)?;
+            rename(&new_data, &data)?;
             exchange(&directory, staged)?;
         }
         Ok(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?)

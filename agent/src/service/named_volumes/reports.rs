@@ -31,7 +31,8 @@ type Sizes = Mutex<BTreeMap<String, u64>>;
 /// The paths in the latest list.
 static REPORTED: LazyLock<watch::Sender<BTreeSet<String>>> = LazyLock::new(watch::Sender::default);
 
-/// A changed project file must count as data before the next `up` or drain.
+/// Requests a scan after each write to a watched file: a changed project file must count as data before the next `up`
+/// or drain.
 async fn scan_after_writes(files: Option<&FileWatcher>) {
     let Some(files) = files else { return };
     loop {

@@ -67,10 +67,12 @@ impl Tree {
         for part in path.components() {
             let Component::Normal(name) = part else { return Err(Errno::INVAL.into()) };
             let mode = Mode::from_raw_mode(0o755);
-            let is_new = match creates.then(|| mkdirat(&parent, name, mode)) {
-                None | Some(Err(Errno::EXIST)) => false,
-                Some(created) => created.map(|()| true)?,
-            };
+            let is_new = creates
+                && match mkdirat(&parent, name, mode) {
+                    Ok(()) => true,
+                    Err(Errno::EXIST) => false,
+                    Err(errno) => return Err(errno.into()),
+                };
             let child = openat(&parent, name, NO_LINK | OFlags::DIRECTORY, Mode::empty())?;
             if is_new {
                 let above = fstat(&parent)?;
@@ -158,7 +160,7 @@ impl Tree {
         self.read_with(path, u64::MAX, apply).map(drop)
     }
 
-    /// Gives a directory the project's mode and owner, each only in place of the default. So those of a container stay.
+    /// Gives a directory the project's mode and owner, but only in place of the defaults, so a container's choice stays.
     pub fn initialize_access(&self, path: &Path, owner: Owner, keeps_owner: bool) -> io::Result<()> {
         let directory = match self.directory(path, false) {
             Err(error) if is_obstructed(&error) || error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -195,18 +197,17 @@ impl Tree {
 
     /// Whether anything but a directory has a path that is wanted. Fails after `limit` entries.
     pub fn has_file(&self, limit: usize, is_wanted: impl Fn(&str) -> bool) -> io::Result<bool> {
-        let mut open = vec![PathBuf::new()];
+        let mut pending = vec![PathBuf::new()];
         let mut left = limit;
-        while let Some(parent) = open.pop() {
+        while let Some(parent) = pending.pop() {
             let directory = self.directory(&parent, false)?;
             for entry in std::fs::read_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()))? {
                 let entry = entry?;
                 let path = parent.join(entry.file_name());
-                left = left
-                    .checked_sub(parent.components().count().div_ceil(MAX_FREE_DEPTH).max(1))
-                    .ok_or(Errno::TOOBIG)?;
+                let cost = parent.components().count().div_ceil(MAX_FREE_DEPTH).max(1);
+                left = left.checked_sub(cost).ok_or(Errno::TOOBIG)?;
                 if entry.file_type()?.is_dir() {
-                    open.push(path);
+                    pending.push(path);
                 } else if entry.file_name() != TEMPORARY && path.to_str().is_none_or(&is_wanted) {
                     return Ok(true);
                 }
@@ -230,12 +231,17 @@ impl Tree {
 
     /// Whether [removing](Self::remove) these files makes way for a file where there is [`Found::Other`].
     pub fn is_cleared_by(&self, path: &str, removed: &BTreeSet<String>) -> io::Result<bool> {
-        if Path::new(path).ancestors().filter_map(Path::to_str).any(|above| removed.contains(above)) {
+        if Path::new(path)
+            .ancestors()
+            .filter_map(Path::to_str)
+            .any(|ancestor_path| removed.contains(ancestor_path))
+        {
             return Ok(true);
         }
         let chains = removed.range(inside(path)).flat_map(|file| Path::new(file).ancestors());
         let gone: BTreeSet<&Path> = chains.filter(|ancestor| ancestor.starts_with(path)).collect();
         let parents: BTreeSet<&Path> = gone.iter().filter_map(|gone_path| gone_path.parent()).collect();
+        // Each directory on the way must contain nothing but entries that are removed.
         for directory in gone.intersection(&parents) {
             let opened = self.directory(directory, false)?;
             for entry in std::fs::read_dir(format!("/proc/self/fd/{}", opened.as_raw_fd()))? {

@@ -60,7 +60,8 @@ fn share_exceeded(added: u64, used: u64, limit: u64) -> TransferError {
 /// On a full disk, `restic init` can leave a key without a config. The next one adds another key, and restic then opens
 /// the repository only if that is listed first.
 fn remove_stray_keys(repository: &Path) -> io::Result<()> {
-    let is_empty = |name: &str| fs::read_dir(repository.join(name)).is_ok_and(|mut all| all.next().is_none());
+    let is_empty =
+        |name: &str| fs::read_dir(repository.join(name)).is_ok_and(|mut entries| entries.next().is_none());
     let keys = repository.join("keys");
     if keys.is_dir()
         && is_empty("index")
@@ -147,6 +148,7 @@ impl Transfers {
         })
     }
 
+    /// Opens the volume's repository, and creates it if necessary. The root repository is created only with `creates_root`.
     pub(super) fn prepare(&self, order: &Order, job: &Job, creates_root: bool) -> Result<()> {
         let root = self.restic(order, job, &VolumeRef::default(), SHORT_PATIENCE)?;
         let volume_restic = self.restic(order, job, &order.transfer.volume, SHORT_PATIENCE)?;
@@ -159,7 +161,7 @@ impl Transfers {
 
     pub(super) fn scan(&self, order: &Order, job: &Job) -> Result<()> {
         let found = self.restic(order, job, &VolumeRef::default(), SHORT_PATIENCE)?.scan()?;
-        job.progress.send_modify(|now| now.found = found);
+        job.progress.send_modify(|progress| progress.found = found);
         Ok(())
     }
 
@@ -170,10 +172,10 @@ impl Transfers {
             let is_requested = transfer.job != SCHEDULED_JOB && member.volume == transfer.volume;
             member.is_idle && !is_requested && self.is_sealed(&member.volume)
         });
-        job.progress.send_modify(|now| {
-            now.skipped = skipped.iter().map(|member| member.volume.name.clone()).collect();
+        job.progress.send_modify(|progress| {
+            progress.skipped = skipped.iter().map(|member| member.volume.name.clone()).collect();
         });
-        // The others only join the backup of the volume that is due.
+        // The other members only accompany the volume that is due, so they are skipped with it.
         if skipped.iter().any(|member| member.volume == transfer.volume) { Vec::new() } else { members }
     }
 
@@ -188,7 +190,7 @@ impl Transfers {
         if members.is_empty() {
             return Ok(());
         }
-        // Without restic, no app needs to pause.
+        // Fail early if restic is missing, before any app is paused.
         super::snapshot::program(PROGRAM)?;
         if order.transfer.job != SCHEDULED_JOB
             && let Some(team) = self.team_of(volume)
@@ -217,6 +219,7 @@ impl Transfers {
         Ok(())
     }
 
+    /// Takes snapshots of all members together, and saves each as a restic backup within the team's share of the target.
     fn upload(
         &self,
         order: &Order,
@@ -252,10 +255,10 @@ impl Transfers {
             arguments.extend(project_records(&snapshot.staging.0));
             let restic = Restic { data: snapshot.in_place(), ..restic.clone() };
             let run = |arguments: &[&str]| {
-                restic.run_in(&snapshot.staging.0, arguments, &check).map(|it| summary(&it))
+                restic.run_in(&snapshot.staging.0, arguments, &check).map(|output| summary(&output))
             };
             let used = job.progress.borrow().stored.unwrap_or(order.share.used);
-            // Most of it is usually in the repository already, which only a dry run can tell.
+            // Most of the data is usually in the repository already; only a dry run tells how much is new.
             if let Some(limit) = order.share.limit.filter(|limit| used + snapshot.bytes > *limit) {
                 let added =
                     run(&[arguments.as_slice(), &["--dry-run"]].concat())?.unwrap_or_default().added();
@@ -267,14 +270,15 @@ impl Transfers {
             if let Err(error @ TransferError::Refused(_)) = snapshot.check() {
                 return restic.run(&["forget", &saved.snapshot_id]).and(Err(error));
             }
-            job.progress.send_modify(|now| {
-                now.stored = Some(used + saved.added());
-                now.saved.insert(member.volume.name.clone(), saved.snapshot_id);
+            job.progress.send_modify(|progress| {
+                progress.stored = Some(used + saved.added());
+                progress.saved.insert(member.volume.name.clone(), saved.snapshot_id);
             });
         }
         Ok(())
     }
 
+    /// Restores the backup `id` of the volume `from` into a new staging directory.
     pub(super) fn fetch(&self, order: &Order, job: &Job, from: &VolumeRef, id: &str) -> Result<Staging> {
         // The permission is for this volume, and the repository has others.
         let backup = self.list(order, job, from)?.into_iter().find(|backup| backup.id == id);
@@ -283,7 +287,7 @@ impl Transfers {
         let _turn = lock(&self.restic_turn);
         let (staging, allowance) = self.reserve(job, &order.transfer.volume)?;
         allowance.check(backup.bytes)?;
-        job.progress.send_modify(|now| now.total = backup.bytes);
+        job.progress.send_modify(|progress| progress.total = backup.bytes);
         let mut arguments = vec!["restore", id, "--verify", "--no-lock", "--target=."];
         let keeps_holes = restic.run(&["restore", "--help"])?.contains("--sparse");
         if keeps_holes {
@@ -292,7 +296,7 @@ impl Transfers {
         let is_inflated = |bytes: u64| bytes > backup.bytes + (1 << 20);
         let check = || {
             let bytes = size_of_tree(&staging.0)?;
-            job.progress.send_modify(|now| now.bytes = bytes.min(backup.bytes));
+            job.progress.send_modify(|progress| progress.bytes = bytes.min(backup.bytes));
             allowance.check(bytes).map_err(|why| {
                 if !keeps_holes && is_inflated(bytes) {
                     refused(format!(

@@ -47,8 +47,9 @@ impl Snapshot {
 fn last_backups(mut snapshots: Vec<Snapshot>) -> Vec<BackupStatus> {
     snapshots.sort_by_cached_key(|snapshot| Reverse(snapshot.number("time=")));
     let mut seen = BTreeSet::new();
-    let all = snapshots.iter().filter_map(Snapshot::status);
-    all.filter(|status| seen.insert((status.volume.clone(), status.copy.clone())))
+    let statuses = snapshots.iter().filter_map(Snapshot::status);
+    statuses
+        .filter(|status| seen.insert((status.volume.clone(), status.copy.clone())))
         .take(MAX_PAST_STATUSES)
         .collect()
 }

@@ -21,6 +21,7 @@ pub(crate) struct Guard(Vec<String>, Purpose);
 
 fn try_enter(volumes: &[String], purpose: Purpose) -> Option<Guard> {
     let mut uses = lock(&USES);
+    // Launches and copies exclude each other. Waiting excludes nothing.
     let excludes = |other: Purpose| other != purpose && ![other, purpose].contains(&Purpose::Waiting);
     if uses.iter().any(|(volume, other)| excludes(*other) && volumes.contains(volume)) {
         return None;

@@ -11,7 +11,7 @@ use rustix::fs::FallocateFlags;
 const HOLE: usize = 16 << 10;
 static ZEROS: [u8; HOLE] = [0; HOLE];
 
-/// No other process may write to the directory.
+/// Makes all files below a directory sparse. No other process may write there meanwhile.
 pub(super) fn punch_tree(root: &Path) -> io::Result<()> {
     let mut directories = vec![root.to_owned()];
     while let Some(directory) = directories.pop() {
@@ -28,32 +28,33 @@ pub(super) fn punch_tree(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn punch(file: &File, about: &Metadata) -> io::Result<()> {
+/// Replaces each run of zero blocks in a file by a hole, and keeps the modification time.
+fn punch(file: &File, metadata: &Metadata) -> io::Result<()> {
     let mut block = [0; HOLE];
     // Any change would remove a program's capabilities.
     if rustix::fs::fgetxattr(file, "security.capability", &mut block[..]).is_ok() {
         return Ok(());
     }
-    let mut start = 0;
-    for offset in (0..=about.len()).step_by(HOLE) {
+    let mut hole_start = 0;
+    for offset in (0..=metadata.len()).step_by(HOLE) {
         let end = offset + HOLE as u64;
-        if end <= about.len() {
+        if end <= metadata.len() {
             file.read_exact_at(&mut block, offset)?;
             if block == ZEROS {
                 continue;
             }
         }
-        if start < offset {
+        if hole_start < offset {
             rustix::fs::fallocate(
                 file,
                 FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                start,
-                offset - start,
+                hole_start,
+                offset - hole_start,
             )?;
         }
-        start = end;
+        hole_start = end;
     }
-    file.set_modified(about.modified()?)
+    file.set_modified(metadata.modified()?)
 }
 
 #[cfg(test)]

@@ -48,12 +48,14 @@ fn is_transient(error: &io::Error) -> bool {
 }
 
 impl Job {
-    /// Also returns the job's end of the stream.
+    /// Creates a job, and returns it with the end of the stream that its thread uses.
     pub(super) fn open(transfer: &Transfer) -> io::Result<(Job, UnixStream)> {
-        let (near, far) = UnixStream::pair()?;
+        let (client_end, job_end) = UnixStream::pair()?;
         let is_move = matches!(transfer.step, Step::Send | Step::Receive);
-        let near_limit = if transfer.step == Step::Send { MOVE_CHUNK_TIME } else { CHUNK_TIME };
-        for (end, limit) in [(&near, near_limit), (&far, if is_move { MOVE_TIME } else { RESUME_TIME })] {
+        let client_limit = if transfer.step == Step::Send { MOVE_CHUNK_TIME } else { CHUNK_TIME };
+        for (end, limit) in
+            [(&client_end, client_limit), (&job_end, if is_move { MOVE_TIME } else { RESUME_TIME })]
+        {
             end.set_read_timeout(Some(limit))?;
             end.set_write_timeout(Some(limit))?;
         }
@@ -65,13 +67,13 @@ impl Job {
             touched: Mutex::new(Instant::now()),
             is_cancelled: AtomicBool::new(false),
             has_whole_input: AtomicBool::new(false),
-            stream: (is_move || matches!(transfer.step, Step::Export | Step::Import)).then_some(near),
+            stream: (is_move || matches!(transfer.step, Step::Export | Step::Import)).then_some(client_end),
             last: Mutex::default(),
         };
-        Ok((job, far))
+        Ok((job, job_end))
     }
 
-    /// Whether a request waits a moment for the job's end. That of a stream can't come before its client continues.
+    /// Whether a request waits a moment for the job to finish. A streaming job can't finish before its client continues.
     pub(super) fn delays_answers(&self, is_new: bool) -> bool {
         match self.step {
             Step::Send => false,
@@ -163,6 +165,7 @@ impl Job {
     pub(crate) fn read(&self, offset: u64) -> Result<Option<Bytes>> {
         let stream = self.stream_for(&[Step::Export, Step::Send])?;
         let Ok(mut last) = self.last.try_lock() else { return Ok(None) };
+        // A client that has missed the last chunk, or its end, gets that again.
         let behind = self.progress.borrow().bytes.checked_sub(offset);
         let start = behind.and_then(|behind| last.len().checked_sub(usize::try_from(behind).ok()?));
         let start = start.ok_or_else(|| refused("the copy can't be resumed; start it again"))?;
@@ -181,7 +184,7 @@ impl Job {
             Ok(0) if self.is_running() => return Err(refused("the transfer was cancelled")),
             _ => {}
         }
-        self.progress.send_modify(|now| now.bytes += chunk.len() as u64);
+        self.progress.send_modify(|progress| progress.bytes += chunk.len() as u64);
         if !chunk.is_empty() {
             *last = chunk.into();
         }
@@ -193,17 +196,23 @@ impl Job {
         let mut stream = self.stream_for(&[Step::Import, Step::Receive])?;
         let Ok(_turn) = self.last.try_lock() else { return Ok(false) };
         self.check_outcome()?;
-        let known = self.progress.borrow().bytes.checked_sub(offset).and_then(|it| usize::try_from(it).ok());
-        let known = known.ok_or_else(|| refused("a part of the archive is missing; repeat the command"))?;
+        let already_written = self
+            .progress
+            .borrow()
+            .bytes
+            .checked_sub(offset)
+            .and_then(|overlap| usize::try_from(overlap).ok());
+        let already_written =
+            already_written.ok_or_else(|| refused("a part of the archive is missing; repeat the command"))?;
         if chunk.is_empty() {
             self.has_whole_input.store(true, Ordering::Relaxed);
             stream.shutdown(Shutdown::Write)?;
         }
-        let mut rest = chunk.get(known..).unwrap_or_default();
+        let mut rest = chunk.get(already_written..).unwrap_or_default();
         while !rest.is_empty() {
             match stream.write(rest) {
                 Ok(length) => {
-                    self.progress.send_modify(|now| now.bytes += length as u64);
+                    self.progress.send_modify(|progress| progress.bytes += length as u64);
                     rest = &rest[length..];
                 }
                 Err(error) if is_transient(&error) => return Ok(false),

@@ -181,7 +181,8 @@ impl Transfers {
         let is_full = related.clone().count() >= MAX_KEPT_JOBS
             || related.filter(|(_, job)| job.is_running()).count() >= MAX_JOBS;
         // The master bounds its operations, and their users may be waiting.
-        if is_full && transfer.step != Step::Unseal && !transfer.job.starts_with(JOB_PREFIX) {
+        let is_exempt = transfer.step == Step::Unseal || transfer.job.starts_with(JOB_PREFIX);
+        if is_full && !is_exempt {
             return Err(refused("this agent has too many transfers for this path; try again later"));
         }
         let (job, stream) = Job::open(transfer)?;
@@ -197,7 +198,7 @@ impl Transfers {
                 tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
             }
             running_job.touch();
-            // Before the stream closes, so that its reader can tell a failure from the end.
+            // Publish the outcome before the stream closes, so that its reader can tell a failure from the end.
             running_job.progress.send_modify(|now| now.outcome = Some(outcome));
             drop(stream);
         })?;

@@ -20,13 +20,14 @@ const BUFFER: usize = 256 << 10;
 const CHECK_BYTES: u64 = 4 << 20;
 
 impl Transfers {
+    /// Sends a volume while it is in use, waits until it is sealed and unused, and then sends what has changed.
     pub(super) fn send(&self, job: &Job, volume: &VolumeRef, stream: &UnixStream) -> Result<()> {
         let mut stream = BufWriter::with_capacity(BUFFER, stream);
         let mut sender = Sender::default();
         let check = || job.require_wanted();
         if let Some(data) = self.locate(volume)?.0 {
             let bytes = size_of_tree(&data)?;
-            job.progress.send_modify(|now| now.total = bytes);
+            job.progress.send_modify(|progress| progress.total = bytes);
             sender.copy_ahead(&data, &mut |change| Ok(change.write_to(&mut stream)?), &check)?;
         }
         Change::Ahead(true).write_to(&mut stream)?;
@@ -61,9 +62,9 @@ impl Transfers {
         loop {
             match Change::read_from(&mut stream)? {
                 Change::Ahead(_) => {
-                    // Otherwise the users would wait for all of it to reach the disk.
+                    // Sync now, or the volume's stopped users would later wait for all the data to reach the disk.
                     staging.sync()?;
-                    job.progress.send_modify(|now| now.is_ahead = true);
+                    job.progress.send_modify(|progress| progress.is_ahead = true);
                 }
                 Change::End(token) => return allowance.check(receiver.bytes()).map(|()| (staging, token)),
                 change => receiver.apply(change)?,

@@ -65,6 +65,7 @@ impl Transfers {
         self.restic(order, job, &order.transfer.volume, LONG_PATIENCE)?.check("--read-data")
     }
 
+    /// The daily maintenance of a repository: measures it, checks today's part of its data, and prunes it.
     pub(super) fn maintain(&self, order: &Order, job: &Job) -> Result<()> {
         let restic = self.restic(order, job, &order.transfer.volume, LONG_PATIENCE)?;
         if restic.repository != ROOT_REPOSITORY {

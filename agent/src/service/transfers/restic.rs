@@ -91,7 +91,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// The bytes by which the repository has grown, or at most.
+    /// The bytes by which the repository has grown; before version 0.17 an upper bound.
     pub(super) fn added(&self) -> u64 {
         self.data_added_packed.unwrap_or(self.data_added)
     }
@@ -106,7 +106,8 @@ impl Restic<'_> {
         self.run_in(Path::new("/"), arguments, &|| Ok(()))
     }
 
-    /// Returns the output without status lines. `check` is called periodically, and can stop restic.
+    /// Runs restic in a directory, and retries while the repository is locked. Returns the output without status lines.
+    /// `check` is called periodically, and can stop restic.
     pub(super) fn run_in(
         &self,
         directory: &Path,
@@ -114,13 +115,13 @@ impl Restic<'_> {
         check: &dyn Fn() -> Result<()>,
     ) -> Result<String> {
         let source = format!("lock of the repository {}", self.repository);
-        let mut locked = None;
+        let mut locked_since = None;
         let result = loop {
             let error = match self.attempt(directory, arguments, check) {
                 Err(TransferError::Restic(error)) if error.cause == Cause::Locked => error,
                 result => break result,
             };
-            let waited = locked.get_or_insert_with(Instant::now).elapsed();
+            let waited = locked_since.get_or_insert_with(Instant::now).elapsed();
             if waited >= self.lock_timeout {
                 break Err(error.into());
             }
@@ -129,13 +130,13 @@ impl Restic<'_> {
             {
                 problems::set(&source, Some(self.foreign_lock(host)));
             }
-            // This removes only expired locks, and those of this owner's killed runs.
-            let waited = self.job.wait(LOCK_RETRY, || check().map(|()| false));
-            if let Err(error) = waited.and_then(|_| self.attempt(directory, &[UNLOCK], check)) {
+            let paused = self.job.wait(LOCK_RETRY, || check().map(|()| false));
+            // `restic unlock` removes only expired locks, and those of this owner's killed runs.
+            if let Err(error) = paused.and_then(|_| self.attempt(directory, &[UNLOCK], check)) {
                 break Err(error);
             }
         };
-        if locked.is_some() {
+        if locked_since.is_some() {
             problems::clear(&source);
         }
         result
@@ -186,16 +187,17 @@ impl Restic<'_> {
             .env("RESTIC_PROGRESS_FPS", "1")
             .env("GOMEMLIMIT", "1GiB")
             .stdout(Stdio::piped());
-        // The thread of the job keeps its namespaces, in which deleting a staging directory can't reach a volume.
+        // A separate thread enters the namespaces. The job's thread keeps its own, in which deleting a staging directory
+        // can't reach a volume.
         let mut run = move || {
-            let is_named = self.enter_namespaces(directory)?;
-            if !is_named && arguments == [UNLOCK] { Ok(None) } else { command.spawn().map(Some) }
+            let has_host_name = self.enter_namespaces(directory)?;
+            if !has_host_name && arguments == [UNLOCK] { Ok(None) } else { command.spawn().map(Some) }
         };
         std::thread::scope(|scope| {
             let (sender, spawned) = mpsc::channel();
             let (_running, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
-                // The receiver waits. restic is killed when this thread exits.
+                // The send can't fail, since the receiver waits. restic is killed when this thread exits.
                 let _ = sender.send(run());
                 let _ = ended.recv();
             });
@@ -244,9 +246,9 @@ impl Restic<'_> {
             let line = line.trim_start_matches('\r').trim_start_matches("\x1b[2K");
             if line.starts_with(r#"{"message_type":"status""#) {
                 let status: Value = serde_json::from_str(line).unwrap_or_default();
-                self.job
-                    .progress
-                    .send_modify(|now| now.bytes = before + status["bytes_done"].as_u64().unwrap_or(0));
+                self.job.progress.send_modify(|progress| {
+                    progress.bytes = before + status["bytes_done"].as_u64().unwrap_or(0);
+                });
             } else if output.len() < MAX_OUTPUT {
                 output.extend([line, "\n"]);
             }
@@ -254,7 +256,7 @@ impl Restic<'_> {
         output
     }
 
-    /// `None` if restic has stalled.
+    /// Limits restic's memory and waits for its exit. `None` if it has stalled, and then it is killed.
     fn supervise(
         &self,
         mut process: Process,
@@ -267,22 +269,24 @@ impl Restic<'_> {
         if let Err(error) = &cgroups {
             tracing::warn!("restic runs without a memory limit: {}", model::error_chain(error));
         }
-        let mut mark = 0;
-        let mut marked = Instant::now();
+        let mut last_progress = 0;
+        let mut last_progress_at = Instant::now();
         while !self.job.wait(CHECK_INTERVAL, || Ok(process.0.try_wait()?.is_some()))? {
             check()?;
-            let done = count_io(pid) + self.job.progress.borrow().bytes;
-            if done >= mark + MIN_PROGRESS {
-                mark = done;
-                marked = Instant::now();
+            let progress = count_io(pid) + self.job.progress.borrow().bytes;
+            if progress >= last_progress + MIN_PROGRESS {
+                last_progress = progress;
+                last_progress_at = Instant::now();
             }
-            if marked.elapsed() > self.patience || futile.load(Ordering::Relaxed) >= MAX_FUTILE_RETRIES {
+            if last_progress_at.elapsed() > self.patience
+                || futile.load(Ordering::Relaxed) >= MAX_FUTILE_RETRIES
+            {
                 return Ok(None);
             }
         }
         let status = process.0.wait()?;
         if !status.success()
-            && cgroups.ok().flatten().is_some_and(|it| it.oom_kills().is_ok_and(|kills| kills > 0))
+            && cgroups.ok().flatten().is_some_and(|cgroup| cgroup.oom_kills().is_ok_and(|kills| kills > 0))
         {
             return Err(refused(
                 "restic was OOM-killed: it may use 2 GB; free memory on the agent, or keep fewer backups",

@@ -87,11 +87,14 @@ pub(super) fn run(job: &Job, command: &mut Command, check: impl Fn() -> Result<(
         job.wait(Duration::MAX, || check().and_then(|()| Ok(process.0.try_wait()?.is_some())))?;
         let status = process.0.wait()?;
         let errors = errors.join().unwrap_or_default();
-        match errors.lines().next() {
-            _ if status.success() => Ok(()),
-            _ if errors.contains("No space left") => Err(refused(DISK_FULL)),
-            line => Err(refused(format!("the copy has failed ({status}): {}", line.unwrap_or_default()))),
+        if status.success() {
+            return Ok(());
         }
+        if errors.contains("No space left") {
+            return Err(refused(DISK_FULL));
+        }
+        let first_line = errors.lines().next();
+        Err(refused(format!("the copy has failed ({status}): {}", first_line.unwrap_or_default())))
     })
 }
 
@@ -184,12 +187,12 @@ impl Transfers {
     /// The containers that mount any of these volumes.
     pub(super) fn users(&self, volumes: &[&VolumeRef]) -> Result<Vec<ContainerId>> {
         let view = self.view()?;
-        let named = NamedVolumes::new(&self.paths);
+        let store = NamedVolumes::new(&self.paths);
         let paths: Vec<_> = volumes.iter().filter_map(|volume| volume.path()).collect();
         let mut users: BTreeSet<&model::ContainerId> = view
             .containers
             .keys()
-            .filter(|id| named.claimed_by(id).iter().any(|path| paths.contains(path)))
+            .filter(|id| store.claimed_by(id).iter().any(|path| paths.contains(path)))
             .collect();
         let executor_sandboxes =
             view.executors().map(|executor| (&executor.run, view.resources_of(executor)));
@@ -263,7 +266,8 @@ impl Transfers {
         let needed = needs.entry(root.clone()).or_default();
         let spare = self.spare(&root);
         let has_room = is_writable && (is_reflinked || *needed + bytes < spare);
-        if reading == Reading::InPlace || reading == Reading::CopyIfRoom && !has_room {
+        let prefers_in_place = reading == Reading::InPlace || (reading == Reading::CopyIfRoom && !has_room);
+        if prefers_in_place {
             let guard = Transfers::hold(job, &[volume])?;
             if let Some(data) = data
                 && self.users(&[volume])?.is_empty()
@@ -290,7 +294,7 @@ impl Transfers {
         Ok(Snapshot { staging, bytes, method, root })
     }
 
-    /// Only a launch changes them.
+    /// Copies a named volume's project records to the staging directory. Only a launch changes them.
     fn copy_records(&self, volume: &VolumeRef, staging: &Staging) -> Result<()> {
         if let Some(directory) = self.named_directory(volume) {
             for name in project_records(&directory) {
@@ -300,7 +304,7 @@ impl Transfers {
         Ok(())
     }
 
-    /// Copies all of a volume that is in use, or else the rest of it. `check` can stop that.
+    /// Copies a volume ahead while its writers run, or what is left once they have stopped. `check` can abort the copy.
     fn copy(
         &self,
         job: &Job,
@@ -315,8 +319,8 @@ impl Transfers {
 
     /// Copies an [orphaned directory](orphans) to the trash, and returns the id of the entry.
     pub(super) fn copy_orphan(&self, job: &Job, volume: &VolumeRef, role: &str) -> Result<String> {
-        let mut all = orphans::list(&self.paths, &self.view()?.total).into_iter();
-        let orphan = all.find(|orphan| orphan.role == volume.role && orphan.volume == volume.name);
+        let mut candidates = orphans::list(&self.paths, &self.view()?.total).into_iter();
+        let orphan = candidates.find(|orphan| orphan.role == volume.role && orphan.volume == volume.name);
         let orphan = orphan.ok_or_else(|| refused("this agent has no such orphaned directory"))?;
         let data = fs::canonicalize(&orphan.path)?;
         let bytes = size_of_tree(&data)?;
@@ -366,11 +370,12 @@ impl Transfers {
                 cp.args(["-a", "-x", "-T", "--reflink=auto"]).arg(data).arg(copy.staging.data());
                 run(job, &mut cp, check)
             }
+            // Reflinks and small volumes need no pass ahead, and data that is read in place needs no copy.
             _ => Ok(()),
         }
     }
 
-    /// Takes snapshots of volumes as of one moment.
+    /// Takes snapshots of volumes as of one moment: copies ahead, freezes their containers, copies the rest, and thaws.
     pub(super) fn snapshot(
         &self,
         job: &Job,
@@ -382,14 +387,14 @@ impl Transfers {
         let mut needs = BTreeMap::new();
         let planned = volumes.iter().map(|volume| self.plan_snapshot(job, volume, reading, &mut needs));
         let mut snapshots = planned.collect::<Result<Vec<Snapshot>>>()?;
-        let (held, mut copies): (Vec<_>, Vec<_>) = volumes
+        let (in_place, mut copies): (Vec<_>, Vec<_>) = volumes
             .iter()
             .copied()
             .zip(&mut snapshots)
             .partition(|(_, snapshot)| snapshot.in_place().is_some());
-        let check_held = || held.iter().try_for_each(|(_, snapshot)| snapshot.check());
+        let check_in_place = || in_place.iter().try_for_each(|(_, snapshot)| snapshot.check());
         for (volume, copy) in &mut copies {
-            self.copy(job, volume, copy, Writers::Running, &check_held)?;
+            self.copy(job, volume, copy, Writers::Running, &check_in_place)?;
         }
         let copied: Vec<&VolumeRef> = copies.iter().map(|(volume, _)| *volume).collect();
         let _turn = lock(&self.pause_turn);

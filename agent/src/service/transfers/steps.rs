@@ -27,7 +27,7 @@ fn keep(job: &Job, staging: Staging) -> Result<()> {
 impl Transfers {
     pub(super) fn run(&self, order: &Order, job: &Job, stream: &UnixStream) -> Result<String> {
         let volume = &order.transfer.volume;
-        let named = NamedVolumes::new(&self.paths);
+        let store = NamedVolumes::new(&self.paths);
         match (&order.transfer.step, volume.path()) {
             (Step::Backup, _) => self.back_up(order, job)?,
             (Step::List, _) => {
@@ -63,23 +63,23 @@ impl Transfers {
             (Step::CopyOrphan { role }, _) => return self.copy_orphan(job, volume, role),
             (Step::Seal, _) => return self.seal(job, volume),
             (Step::CheckRoom { bytes }, _) => self.reserve(job, volume)?.1.check(*bytes)?,
-            (Step::Succeed { id, replaces }, Some(path)) => named.succeed(&path, id, replaces)?,
+            (Step::Succeed { id, replaces }, Some(path)) => store.succeed(&path, id, replaces)?,
             (Step::Unseal, None) => self.persistent_seal(volume).remove()?,
-            (Step::Unseal, Some(path)) => named.unseal(&path)?,
-            (Step::Retire { id }, Some(path)) => named.retire(&path, id, self.team_id(volume))?,
+            (Step::Unseal, Some(path)) => store.unseal(&path)?,
+            (Step::Retire { id }, Some(path)) => store.retire(&path, id, self.team_id(volume))?,
             (Step::Succeed { .. } | Step::Retire { .. }, None) | (Step::Cancel, _) => {}
         }
         Ok(String::new())
     }
 
-    /// Returns the token, which an existing seal keeps.
+    /// Seals a volume, and waits until it is unused. Returns the seal's token, which an existing seal keeps.
     pub(super) fn seal(&self, job: &Job, volume: &VolumeRef) -> Result<String> {
         if let Some(path) = volume.path() {
             self.await_unused(job, volume)?;
             return Ok(NamedVolumes::new(&self.paths).seal(&path)?);
         }
         self.locate(volume)?;
-        // First, so that no launch follows the check.
+        // Seal before checking for users, so that no launch can follow the check.
         let token = self.persistent_seal(volume).set()?;
         self.await_unused(job, volume).map(|()| token)
     }
@@ -130,6 +130,8 @@ impl Transfers {
         snapshot::run(job, &mut tar, check)
     }
 
+    /// Makes the data that the job `run` has staged the content of a named volume, and returns the volume's id. For a
+    /// persistent volume the data goes to the trash instead, and the result is the id of that entry.
     fn install(&self, job: &Job, volume: &VolumeRef, run: &str, may_replace: bool) -> Result<String> {
         let source = self.find(volume, run)?;
         let take = || {

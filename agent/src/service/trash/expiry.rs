@@ -46,7 +46,7 @@ impl TrashEntry {
         }
     }
 
-    /// Whether it is that entry, and wasn't assigned since.
+    /// Whether this is the same entry as `earlier`, and hasn't been assigned since.
     fn is_as(&self, earlier: &TrashEntry) -> bool {
         self.id == earlier.id && self.assigned_at.total_cmp(&earlier.assigned_at).is_eq()
     }

@@ -63,7 +63,7 @@ pub(crate) struct TrashEntry {
     assigned: Option<Assignment>,
     /// When it was assigned, in seconds since the epoch.
     assigned_at: f64,
-    /// The same for the time since then.
+    /// The seconds since the assignment when it was last stored.
     assigned_age: Option<f64>,
     /// That CREATE has happened. The record stays until it expires, as a receipt.
     is_restored: bool,
@@ -245,14 +245,17 @@ impl Trash {
         };
         let is_mount = directory.root.is_none();
         // A crash may have interrupted the move of a MOUNT disk's files.
-        let begun =
-            is_mount.then(|| self.find(|entry| entry.is_mount && entry.path.parent() == path.parent()));
+        let interrupted = if is_mount {
+            self.find(|entry| entry.is_mount && entry.path.parent() == path.parent())
+        } else {
+            None
+        };
         let persistence = volume.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
-        let entry = begun.flatten().unwrap_or_else(|| TrashEntry {
+        let entry = interrupted.unwrap_or_else(|| TrashEntry {
             id,
             volume: volume.volume_id().unwrap_or_default().to_owned(),
             role: volume.reserved_for().to_string(),
-            principal: persistence.and_then(|it| it.principal.clone()),
+            principal: persistence.and_then(|persistence| persistence.principal.clone()),
             size: volume.size().as_f64(),
             disk: super::volume_dirs::source_root(volume).map(str::to_owned),
             is_mount,
@@ -339,7 +342,7 @@ impl Trash {
             tracing::info!(volume = entry.volume, id = entry.id, "deleting a volume in the trash: {why}");
         }
         let root = if entry.is_mount { None } else { entry.path.ancestors().nth(3) };
-        // A full disk may have no room for that directory.
+        // A full disk may have no room for the `destroyed` directory; then the data is deleted in place.
         let rest = root
             .map(|root| root.join(DESTROYED).join(&entry.id))
             .filter(|to| rename(&entry.path, to).is_ok());

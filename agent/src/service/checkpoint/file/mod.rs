@@ -85,7 +85,7 @@ impl FileStore {
             other => other.map_err(|e| failed("read the link", &link, e))?,
         };
         let name = target.file_name().and_then(|name| name.to_str());
-        // Mesos ran here after an earlier release. It writes an absolute path.
+        // Mesos may have used this directory after an earlier tepui release. Mesos' link has an absolute path.
         if target.is_absolute() || name.is_some_and(|name| has_mesos_info(&link.with_file_name(name))) {
             warn(format!(
                 "{} points to a Mesos agent, whose checkpoints are not read: this agent registers as a new \
@@ -120,7 +120,8 @@ impl FileStore {
     fn is_of_mesos(&self, agent: &str) -> bool {
         let checkpoints = self.paths.meta().join("slaves").join(agent);
         // Mesos may have collected an agent's checkpoints before its sandboxes.
-        self.paths.is_shared_with_mesos() && !checkpoints.exists() || has_mesos_info(&checkpoints)
+        let may_be_collected = self.paths.is_shared_with_mesos() && !checkpoints.exists();
+        may_be_collected || has_mesos_info(&checkpoints)
     }
 
     fn load_framework(
@@ -196,15 +197,15 @@ impl FileStore {
     ) -> Result<(), CheckpointError> {
         let id = recovered.agent.as_ref().and_then(|info| info.id.as_ref()).map(AgentId::from);
         let current = id.or(recovered.id_without_info.clone()).map(|id| encode(id.as_str()));
-        let waiting: BTreeSet<String> =
+        let agents_with_sandboxes: BTreeSet<String> =
             recovered.strays.iter().map(|(_, run)| encode(run.agent.as_str())).collect();
         let meta = self.paths.meta().join("slaves");
-        // Sandboxes first, since the checkpoints show whose they are.
+        // Remove sandboxes first, since the checkpoints tell whether they belong to Mesos.
         for root in [&self.paths.sandboxes(), &meta] {
             for name in file_names(root)? {
-                let former = current.as_ref() != Some(&name) && !waiting.contains(&name);
+                let is_former = current.as_ref() != Some(&name) && !agents_with_sandboxes.contains(&name);
                 // Directories whose name is not an encoded id don't belong to the agent.
-                if former && name != LATEST && decode(&name).is_some() && !self.is_of_mesos(&name) {
+                if is_former && name != LATEST && decode(&name).is_some() && !self.is_of_mesos(&name) {
                     remove_tree(&root.join(&name)).unwrap_or_else(|error| warn(error.chain()));
                 }
             }
@@ -235,7 +236,7 @@ impl FileStore {
         let directory = self.paths.meta_framework(agent, &id);
         directories.make(&directory)?;
         let file = directory.join(FRAMEWORK_INFO);
-        if read_file::<v1::FrameworkInfo>(&file).is_ok_and(|have| have == *info) {
+        if read_file::<v1::FrameworkInfo>(&file).is_ok_and(|stored| stored == *info) {
             return Ok(());
         }
         replace(&file, info)?;
@@ -257,8 +258,9 @@ impl CheckpointStore for FileStore {
         directories.sync()?;
         // The new boot id is written only after the effects of a reboot are on disk. If this start fails before, the
         // next one has to detect the reboot again.
-        let before = fs::read_to_string(meta.join(BOOT_ID)).ok();
-        recovered.rebooted = before.as_deref().is_some_and(|before| before.trim() != self.boot_id);
+        let last_boot_id = fs::read_to_string(meta.join(BOOT_ID)).ok();
+        recovered.rebooted =
+            last_boot_id.as_deref().is_some_and(|last_boot_id| last_boot_id.trim() != self.boot_id);
         let resources = self.resources.load();
         recovered.resources = self.warn_unless_strict(resources, warn)?.unwrap_or_default();
         let agent = self.load_agent(warn);

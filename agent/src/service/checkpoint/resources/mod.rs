@@ -59,7 +59,7 @@ impl ResourcesFile {
         self.paths.meta().join("resources")
     }
 
-    /// Mesos' file beside it has another name, and stays as it is.
+    /// The checkpoint file. Mesos' own file in the same directory has another name, and is left untouched.
     fn file(&self) -> PathBuf {
         self.directory().join("reservations.info")
     }
@@ -104,7 +104,7 @@ impl ResourcesFile {
         Ok(())
     }
 
-    /// Does what comes before the checkpoint, and returns what comes after it.
+    /// Makes the part of a volume change that precedes the checkpoint. Returns the deletion or move that follows it.
     fn prepare(&self, change: &VolumeChange) -> Result<Option<Departure>, CheckpointError> {
         Ok(match change {
             VolumeChange::Create(volume) => {
@@ -125,8 +125,9 @@ impl ResourcesFile {
     /// The directory of a new volume, unless it still has the files of an earlier one.
     fn vacant_dir(&self, volume: &Resource) -> Result<VolumeDir, CheckpointError> {
         let directory = VolumeDir::of(&self.paths, volume)?;
-        let is_there = |departure: &Departure| self.dir_of(&departure.from).is_ok_and(|it| it == directory);
-        if self.record.departures.iter().any(is_there) {
+        let leaves_directory =
+            |departure: &Departure| self.dir_of(&departure.from).is_ok_and(|origin| origin == directory);
+        if self.record.departures.iter().any(leaves_directory) {
             let why =
                 io::Error::other("the files of an earlier volume can't be removed; see the agent's log");
             return Err(failed("store a volume in", &directory.path, why));
@@ -147,10 +148,11 @@ impl ResourcesFile {
         let departures = std::mem::take(&mut self.record.departures);
         let count = departures.len();
         for departure in departures {
-            // A volume that could not be moved may have been moved again, or destroyed.
+            // If an earlier move into this directory is still pending, this move or deletion has to wait for it.
             let origin = self.dir_of(&departure.from).ok();
-            let arrives = |it: &Departure| it.to.as_ref().is_some_and(|to| self.dir_of(to).ok() == origin);
-            if self.record.departures.iter().any(arrives) || !self.depart(&departure) {
+            let moves_to_origin =
+                |pending: &Departure| pending.to.as_ref().is_some_and(|to| self.dir_of(to).ok() == origin);
+            if self.record.departures.iter().any(moves_to_origin) || !self.depart(&departure) {
                 self.record.departures.push(departure);
             }
         }
@@ -161,6 +163,7 @@ impl ResourcesFile {
         }
     }
 
+    /// Moves a volume's files to their new directory or to the trash. Returns whether that succeeded.
     fn depart(&self, departure: &Departure) -> bool {
         let done = self.dir_of(&departure.from).and_then(|from| match &departure.to {
             Some(to) => from.move_to(&self.dir_of(to)?),

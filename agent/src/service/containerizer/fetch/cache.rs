@@ -67,10 +67,10 @@ impl Cache {
         if !lock(&self.content).reserve(bytes, self.max_bytes) {
             return Ok(());
         }
-        let kept =
+        let entry =
             self.create_unlinked().and_then(|cached| copy(file, &cached, is_cancelled).map(|()| cached));
         let mut content = lock(&self.content);
-        match kept {
+        match entry {
             Ok(cached) => {
                 content.add(key, cached, bytes);
                 Ok(())
@@ -108,16 +108,16 @@ struct CachedFile {
 
 impl Content {
     fn get(&mut self, key: &Key) -> Option<Arc<File>> {
-        let kept = self.files.get_mut(key)?;
+        let entry = self.files.get_mut(key)?;
         self.uses += 1;
-        kept.last_use = self.uses;
-        Some(kept.file.clone())
+        entry.last_use = self.uses;
+        Some(entry.file.clone())
     }
 
     fn add(&mut self, key: Key, file: File, bytes: u64) {
         self.uses += 1;
-        let kept = CachedFile { file: Arc::new(file), bytes, last_use: self.uses };
-        if let Some(older) = self.files.insert(key, kept) {
+        let entry = CachedFile { file: Arc::new(file), bytes, last_use: self.uses };
+        if let Some(older) = self.files.insert(key, entry) {
             self.used -= older.bytes;
         }
     }
@@ -128,10 +128,10 @@ impl Content {
             return false;
         }
         while self.used > max_bytes - bytes || self.files.len() >= MAX_FILES {
-            let idle = self.files.iter().filter(|(_, kept)| Arc::strong_count(&kept.file) == 1);
-            let oldest = idle.min_by_key(|(_, kept)| kept.last_use).map(|(key, _)| key.clone());
-            let Some(gone) = oldest.and_then(|key| self.files.remove(&key)) else { return false };
-            self.used -= gone.bytes;
+            let idle = self.files.iter().filter(|(_, entry)| Arc::strong_count(&entry.file) == 1);
+            let oldest = idle.min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
+            let Some(evicted) = oldest.and_then(|key| self.files.remove(&key)) else { return false };
+            self.used -= evicted.bytes;
         }
         self.used += bytes;
         true

@@ -56,22 +56,25 @@ impl Item {
         let source = source(value, frameworks_home).map_err(|why| format!("'{shown}': {why}"))?;
         // Mesos: the last part of the URI, including a query.
         let name = value.rsplit('/').next().unwrap_or_default();
-        let given = uri.output_file.as_deref().filter(|name| !name.is_empty());
-        let output = Path::new(given.unwrap_or(name));
-        let inside = output.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-        let file_name = if inside { output.file_name() } else { None };
-        let Some(last) = file_name else {
-            return match given {
-                Some(given) => refuse(&format!("its output_file '{given}' is not a path inside the sandbox")),
+        let output_file = uri.output_file.as_deref().filter(|name| !name.is_empty());
+        let output = Path::new(output_file.unwrap_or(name));
+        let is_in_sandbox =
+            output.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+        let file_name = if is_in_sandbox { output.file_name() } else { None };
+        let Some(base_name) = file_name else {
+            return match output_file {
+                Some(output_file) => {
+                    refuse(&format!("its output_file '{output_file}' is not a path inside the sandbox"))
+                }
                 None => refuse("it has no file name; set output_file"),
             };
         };
-        if last.len() > MAX_NAME {
+        if base_name.len() > MAX_NAME {
             return refuse("its name is too long for a file; set output_file");
         }
         // Mesos checks the name in the URI for cached files, and otherwise the output file's name.
         let ends = |ends: &[&str]| {
-            let names = [last.to_str().unwrap_or_default(), if uri.cache() { name } else { "" }];
+            let names = [base_name.to_str().unwrap_or_default(), if uri.cache() { name } else { "" }];
             names.iter().any(|name| ends.iter().any(|end| name.ends_with(end)))
         };
         let action = if uri.executable() {
@@ -85,8 +88,8 @@ impl Item {
         } else {
             FileAction::NoArchive
         };
-        let plain = output.components().filter(|part| *part != Component::CurDir).collect();
-        Ok(Item { source, output: plain, action, cache: uri.cache(), shown })
+        let normalized = output.components().filter(|part| *part != Component::CurDir).collect();
+        Ok(Item { source, output: normalized, action, cache: uri.cache(), shown })
     }
 
     /// The name of a decompressed file.
@@ -130,7 +133,7 @@ fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String>
 
 /// The URI without possible secrets: credentials, and the signature that a query may contain.
 fn shown(value: &str) -> String {
-    let (address, more) = match value.split_once(['?', '#']) {
+    let (address, ellipsis) = match value.split_once(['?', '#']) {
         Some((address, _)) => (address, "?…"),
         None => (value, ""),
     };
@@ -143,7 +146,7 @@ fn shown(value: &str) -> String {
         None => address.to_owned(),
     };
     let short: String = address.chars().filter(|c| !c.is_control()).take(300).collect();
-    format!("{short}{more}")
+    format!("{short}{ellipsis}")
 }
 
 #[cfg(test)]

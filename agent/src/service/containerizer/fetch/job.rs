@@ -61,13 +61,13 @@ impl Job {
     /// Fetches all files, one after the other. Mesos: duplicates are fetched once.
     pub(super) async fn fetch(&self, uris: &[Uri]) -> Result<(), String> {
         let work = &self.0;
-        let done = self.fetch_each(uris).await;
+        let outcome = self.fetch_each(uris).await;
         // Same messages as in Mesos, since users search for them.
-        work.log.write(&match &done {
+        work.log.write(&match &outcome {
             Ok(()) => format!("Successfully fetched all URIs into '{}'", work.target.sandbox.path.display()),
             Err(why) => format!("Failed to fetch {why}"),
         });
-        done
+        outcome
     }
 
     pub(super) async fn find_credentials(&self) -> Result<Option<String>, String> {
@@ -221,14 +221,15 @@ impl Work {
     /// Moves or copies a file into the sandbox, and unpacks it if requested. `staged` is its path in the staging
     /// directory, where it may be already.
     fn deliver(&self, item: &Item, file: &File, staged: &Path) -> Result<(), String> {
-        let found = file.metadata().map_err(|error| error.to_string())?;
-        let size = found.len();
-        // Mesos copies files of the host with `cp`, which keeps this bit. Downloads have it only if the task requests
+        let metadata = file.metadata().map_err(|error| error.to_string())?;
+        let size = metadata.len();
+        // Mesos copies files of the host with `cp`, which keeps the executable bit. Downloads have it only if the task requests
         // it.
         let is_executable =
-            item.action == FileAction::MakeExecutable || found.permissions().mode() & 0o111 != 0;
+            item.action == FileAction::MakeExecutable || metadata.permissions().mode() & 0o111 != 0;
         // Mesos: a cached archive is unpacked, but not copied into the sandbox.
-        if !(item.cache && matches!(item.action, FileAction::Unpack | FileAction::Gunzip)) {
+        let is_cached_archive = item.cache && matches!(item.action, FileAction::Unpack | FileAction::Gunzip);
+        if !is_cached_archive {
             if !staged.exists() {
                 self.copy(file, size, staged)?;
             }
@@ -251,24 +252,24 @@ impl Work {
     }
 
     fn unpack(&self, file: &File, size: u64) -> Result<(), String> {
-        let done =
+        let unpacked =
             unpack_files(file, &self.target.sandbox.safe_path(), self.limits(size)?, &|| self.is_cancelled());
-        let done = done.map_err(|error| describe_error(&error))?;
-        self.use_quota(done.bytes);
-        let size = megabytes(done.bytes);
-        self.log.write(&format!("Unpacked {} files and directories, {size}", done.entries));
+        let unpacked = unpacked.map_err(|error| describe_error(&error))?;
+        self.use_quota(unpacked.bytes);
+        let size = megabytes(unpacked.bytes);
+        self.log.write(&format!("Unpacked {} files and directories, {size}", unpacked.entries));
         Ok(())
     }
 
     fn gunzip(&self, item: &Item, file: &File, size: u64, staged: &Path) -> Result<(), String> {
         let unpacked = staged.with_extension("unpacked");
         let mut into = File::create_new(&unpacked).map_err(|error| error.to_string())?;
-        let done = unpack_gzip(file, &mut into, self.limits(size)?.bytes, &|| self.is_cancelled());
-        let done = done.map_err(|error| describe_error(&error))?;
+        let unpacked_bytes = unpack_gzip(file, &mut into, self.limits(size)?.bytes, &|| self.is_cancelled());
+        let unpacked_bytes = unpacked_bytes.map_err(|error| describe_error(&error))?;
         let name = item.unpacked_name();
         self.move_to_sandbox(&unpacked, &name, DEFAULT_MODE)?;
-        self.use_quota(done);
-        self.log.write(&format!("Unpacked {}, {}", name.display(), megabytes(done)));
+        self.use_quota(unpacked_bytes);
+        self.log.write(&format!("Unpacked {}, {}", name.display(), megabytes(unpacked_bytes)));
         Ok(())
     }
 
@@ -293,7 +294,7 @@ impl Work {
         let directory = open_dir_below(&self.target.sandbox.safe_path(), directory)
             .map_err(|error| describe_error(&error))?;
         let name = output.file_name().unwrap_or_default();
-        let placed = || -> io::Result<()> {
+        let place = || -> io::Result<()> {
             fs::set_permissions(staged, Permissions::from_mode(mode))?;
             match renameat(CWD, staged, &directory, name) {
                 // Sandbox and staging directory are on different disks.
@@ -305,7 +306,7 @@ impl Work {
                 other => Ok(other?),
             }
         };
-        placed().map_err(|error| format!("can't put it at {} in the sandbox: {error}", output.display()))
+        place().map_err(|error| format!("can't put it at {} in the sandbox: {error}", output.display()))
     }
 }
 

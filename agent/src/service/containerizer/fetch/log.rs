@@ -47,8 +47,9 @@ impl Log {
             }
             DownloadEvent::Progress { got, total } => {
                 if lock(&self.last_line).elapsed() >= PROGRESS_INTERVAL {
-                    let of = total.map(|total| format!(" of {}", megabytes(total))).unwrap_or_default();
-                    self.write(&format!("Downloaded {}{of}", megabytes(*got)));
+                    let total_suffix =
+                        total.map(|total| format!(" of {}", megabytes(total))).unwrap_or_default();
+                    self.write(&format!("Downloaded {}{total_suffix}", megabytes(*got)));
                 }
             }
         }

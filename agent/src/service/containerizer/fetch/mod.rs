@@ -122,8 +122,8 @@ pub(super) fn precedes_pull(start: &Start) -> bool {
         && start.uris().iter().any(|uri| may_hold_credentials(&uri.value, uri.output_file.as_deref()))
 }
 
-/// Same message as in Mesos, whose fetcher is a program with an exit status. Only the message of a task has the reason
-/// instead.
+/// Same message as in Mesos, whose fetcher is a program with an exit status. Tasks get the reason instead of that
+/// status; for other containers the reason is logged.
 fn failure_message(launch: &Launch, why: &str) -> String {
     let container = &launch.run.container;
     let end = match launch.program {

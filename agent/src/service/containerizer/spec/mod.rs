@@ -109,15 +109,16 @@ fn add_process(
     let no_settings = ImageConfig::default();
     let image =
         image_config.map(|settings| if config.images.ignore_runtime { &no_settings } else { settings });
-    let inside = if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
-    let agent_variables = environment::variables(config, launch, prepared, inside);
-    let operator: Vec<(String, String)> = config.environment.clone().into_iter().collect();
+    let sandbox_in_container =
+        if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
+    let agent_variables = environment::variables(config, launch, prepared, sandbox_in_container);
+    let operator_variables: Vec<(String, String)> = config.environment.clone().into_iter().collect();
     spec.user = declared::first_user(config, launch, image_config)?;
     if let Program::Shared(_) = launch.program {
         // The container sees no sandbox, not even its own: a symlink there could mislead the agent, which creates the
         // tasks' sandboxes inside it.
         (spec.kind, spec.hidden) = (ContainerKind::Shared, Some(prepared.sandboxes.clone()));
-        spec.env = command::overlay([agent_variables.as_slice(), &operator]);
+        spec.env = command::overlay([agent_variables.as_slice(), &operator_variables]);
         return Ok(());
     }
     let options = parameters::options(task)?;
@@ -129,20 +130,22 @@ fn add_process(
     let process = process::process(&command, task.container.as_ref(), image, workdir.clone())?;
     let JoinRequest { argv, program, env, cwd, terminal, .. } = process;
     (spec.argv, spec.program) = (argv, program);
-    let variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
-    spec.env = command::overlay([variables, &agent_variables, &operator, &env]);
+    let image_variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
+    spec.env = command::overlay([image_variables, &agent_variables, &operator_variables, &env]);
     let is_docker = process::is_docker(task.container.as_ref());
     let runs_image =
         image_config.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
-    spec.cwd =
-        cwd.unwrap_or_else(|| working_directory(image, if runs_image { Path::new("/") } else { inside }));
+    spec.cwd = cwd.unwrap_or_else(|| {
+        working_directory(image, if runs_image { Path::new("/") } else { sandbox_in_container })
+    });
     spec.stdin = match terminal {
         Some(size) => Stdin::Terminal(size),
         // An extension of Mesos.
         None if model::task_input::is_open(task) => Stdin::Pipe,
         None => Stdin::Null,
     };
-    spec.sandbox = Some(SandboxMount { source: prepared.sandbox.to_owned(), target: inside.to_owned() });
+    spec.sandbox =
+        Some(SandboxMount { source: prepared.sandbox.to_owned(), target: sandbox_in_container.to_owned() });
     spec.sandbox_inode = prepared.nested.map(|nested| nested.inode);
     spec.owns_sandbox_content = !command.uris.is_empty();
     if let Some((image_config, rootfs)) = prepared.image {
@@ -250,7 +253,7 @@ fn share_limits(
         spec.isolation.controllers.clear();
         spec.limits = runtime::Limits::default();
     } else if launch.resources.cpus() == Milli::ZERO && !task.limits.contains_key("cpus") {
-        // Unlike a task, it may have been given no CPU time.
+        // Unlike a task, an API container may request no CPUs, and then has no CPU limit.
         spec.limits.cpu_limit_milli = None;
     }
     Ok(())

@@ -40,17 +40,18 @@ const SHARED_MODE: u32 = 0o777;
 pub(super) fn check(start: &Start) -> Result<(), String> {
     let volumes = parse::volumes(&start.task)?;
     WantedNamedVolumes::of(start)?;
-    match start.launch.program {
-        _ if start.launch.program.is_nested() => Ok(()),
-        Program::Shared(_) if !volumes.is_empty() || !parse::messages(&start.task)?.is_empty() => {
-            Err(unsupported("volumes in the container of a default executor"))
-        }
-        // Same message as in Mesos.
-        _ if volumes.iter().any(|wanted| wanted.is_in_parent) => {
-            Err("SANDBOX_PATH volume PARENT type only works for nested container".to_owned())
-        }
-        _ => Ok(()),
+    if start.launch.program.is_nested() {
+        return Ok(());
     }
+    let is_default_executor = matches!(start.launch.program, Program::Shared(_));
+    if is_default_executor && (!volumes.is_empty() || !parse::messages(&start.task)?.is_empty()) {
+        return Err(unsupported("volumes in the container of a default executor"));
+    }
+    if volumes.iter().any(|wanted| wanted.is_in_parent) {
+        // Same message as in Mesos.
+        return Err("SANDBOX_PATH volume PARENT type only works for nested container".to_owned());
+    }
+    Ok(())
 }
 
 pub(super) fn has_any(start: &Start) -> bool {
@@ -104,7 +105,8 @@ fn created_in<'a>(allowed: &'a HostVolumes, task: &TaskInfo) -> &'a [PathBuf] {
     if is_docker(task.container.as_ref()) { &allowed.dirs } else { &allowed.created_in }
 }
 
-/// Many Compose files mount these. A directory in their place would break programs of the host.
+/// Whether a path is a time zone file that the host lacks. Many Compose files mount these, and creating a directory in
+/// their place would break programs of the host.
 fn is_skipped(path: &Path, task: &TaskInfo) -> bool {
     matches!(path.to_str(), Some("/etc/localtime" | "/etc/timezone"))
         && is_docker(task.container.as_ref())
@@ -135,8 +137,8 @@ pub(super) fn refused_host_paths(config: &Config, task: &TaskInfo) -> Vec<Refusa
 /// have planted symlinks there, which must not lead to the sandbox itself or to another task's.
 fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
     let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
-    let is_own = [CONTAINERS, TASKS].into_iter().any(|reserved| path.starts_with(reserved));
-    if !is_plain || path.as_os_str().is_empty() || is_own {
+    let is_reserved = [CONTAINERS, TASKS].into_iter().any(|reserved| path.starts_with(reserved));
+    if !is_plain || path.as_os_str().is_empty() || is_reserved {
         return Err(format!(
             "'{}' is not a directory that tasks can share: it has to be in the sandbox of their executor, outside of \
              '{CONTAINERS}' and '{TASKS}'",
@@ -183,12 +185,13 @@ fn make(path: &Path, dirs: &[PathBuf]) -> Result<bool, HostPathError> {
     // The operator's directory is created as well.
     std::fs::create_dir_all(dir).map_err(HostPathError::Failed)?;
     let is_missing = |error: &HostPathError| matches!(error, HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound);
-    let existing = path.ancestors().skip(1).map(|above| (above, find(above, dirs)));
+    // Find the deepest ancestor that exists, and create the rest below it without following links.
+    let existing = path.ancestors().skip(1).map(|ancestor| (ancestor, find(ancestor, dirs)));
     let existing = existing.into_iter().find(|(_, found)| !found.as_ref().is_err_and(is_missing));
-    let Some((above, found)) = existing else { return Ok(false) };
+    let Some((ancestor, found)) = existing else { return Ok(false) };
     let failed = |errno: Errno| HostPathError::Failed(errno.into());
     let mut directory = found?;
-    for name in path.strip_prefix(above).unwrap_or(path) {
+    for name in path.strip_prefix(ancestor).unwrap_or(path) {
         match mkdirat(&directory, name, Mode::from_raw_mode(0o755)) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(failed(errno)),
@@ -231,10 +234,10 @@ fn describe_refusal(path: &Path, error: &HostPathError) -> String {
 
 /// The paths of a container's named volumes, and the ids of its persistent ones.
 pub(super) fn names(start: &Start) -> Vec<String> {
-    let named = WantedNamedVolumes::of(start).unwrap_or_default().claims;
+    let claims = WantedNamedVolumes::of(start).unwrap_or_default().claims;
     let (resources, parent_resources) = persistent::resources_of(&start.launch);
     let ids = resources.volumes().chain(parent_resources.volumes()).filter_map(|volume| volume.volume_id());
-    ids.map(str::to_owned).chain(named.iter().map(|claim| claim.path.to_string())).collect()
+    ids.map(str::to_owned).chain(claims.iter().map(|claim| claim.path.to_string())).collect()
 }
 
 #[cfg(test)]

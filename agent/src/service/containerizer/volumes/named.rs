@@ -65,8 +65,8 @@ impl WantedNamedVolumes {
         let home = home(workload.as_str(), role, start.confinement.restrictions().is_some());
         let ids: ExpectedVolumes = read_label(start.task.labels.as_ref(), IDS_LABEL);
         let has_label =
-            |key: &str| start.task.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == key);
-        // A Marathon that states no terms predates the numbers of replicas, and gives all of them the first one's volumes.
+            |key: &str| start.task.labels.iter().flat_map(|list| &list.labels).any(|label| label.key == key);
+        // A Marathon that sets no terms label predates replica numbers, and gives all replicas the first one's volumes.
         let is_unnumbered = has_label(STACK_LABEL) && !has_label(TERMS_LABEL);
         let mut wanted = WantedNamedVolumes::default();
         for message in parse::messages(&start.task)? {
@@ -112,7 +112,8 @@ impl WantedNamedVolumes {
         self.claims.is_empty()
     }
 
-    /// Adds the volumes to a container's mounts. Blocks.
+    /// Claims the volumes, seeds new ones from the image, copies the files of a Compose project into them, and adds them
+    /// to a container's mounts. Blocks.
     pub(in super::super) fn add_to(
         self,
         mut mounts: Mounts,
@@ -130,10 +131,10 @@ impl WantedNamedVolumes {
             let project = take_project_image(&mut mounts, &target);
             let seed = |into: &Path| {
                 if let Some(project) = &project {
-                    let before = into.metadata().map(|about| about.permissions());
+                    let permissions = into.metadata().map(|about| about.permissions());
                     let is_copied = images::extract_directory(project, Path::new("/"), into)?;
                     // The top directory of a stored layer is private.
-                    if let Err(error) = before.and_then(|mode| std::fs::set_permissions(into, mode)) {
+                    if let Err(error) = permissions.and_then(|mode| std::fs::set_permissions(into, mode)) {
                         tracing::warn!(volume = %claim.path, "failed to set the volume's mode: {error}");
                     }
                     return Ok(is_copied);
@@ -149,17 +150,19 @@ impl WantedNamedVolumes {
             };
             if let Some(layers) = project {
                 let others = start.task.container.iter().flat_map(|container| &container.volumes);
-                let inside = others.filter_map(|other| {
+                let nested_targets = others.filter_map(|other| {
                     Path::new(&other.container_path).strip_prefix(&target).ok()?.to_str()
                 });
-                let except = inside.filter(|path| !path.is_empty()).map(str::to_owned).collect();
+                let except = nested_targets.filter(|path| !path.is_empty()).map(str::to_owned).collect();
                 copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
                 mounts.owned_trees.push(directory.clone());
             } else if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target))
             {
                 let files = take_files(&mut mounts, start, at, about, &owners);
-                let all = files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
-                let copied_paths = all.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
+                let paths_with_ancestors =
+                    files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
+                let copied_paths =
+                    paths_with_ancestors.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
                 mounts.copied.entry(directory.clone()).or_default().extend(copied_paths);
                 copy(ProjectSource::Files(files), about.clone())?;
             }

@@ -36,11 +36,11 @@ pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> 
         .iter()
         .filter(|volume| named_source(volume).is_none() && volume_image(volume).is_none())
         .collect();
-    let secret = |volume: &&v1::Volume| {
-        let secret = volume.source.as_ref()?.secret.as_ref()?;
-        Some(secret.value.as_ref()?.data.len())
+    let secret_size = |volume: &&v1::Volume| {
+        let secret_size = volume.source.as_ref()?.secret.as_ref()?;
+        Some(secret_size.value.as_ref()?.data.len())
     };
-    if unnamed.iter().filter_map(secret).sum::<usize>() > MAX_SECRET_BYTES {
+    if unnamed.iter().filter_map(secret_size).sum::<usize>() > MAX_SECRET_BYTES {
         let limit = MAX_SECRET_BYTES >> 10;
         return Err(format!("The secrets of the task's volumes have more than {limit} kB"));
     }

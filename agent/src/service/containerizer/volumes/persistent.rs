@@ -120,7 +120,7 @@ impl PersistentVolumes {
                 mounts.owned.push(directory.clone());
             }
             let source = VolumeSource::Host(directory);
-            if !mounts.volumes.iter().any(|have| have.target == target && have.source == source) {
+            if !mounts.volumes.iter().any(|mounted| mounted.target == target && mounted.source == source) {
                 mounts.volumes.push(Volume { target, source, read_only });
             }
         }

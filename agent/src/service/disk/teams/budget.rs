@@ -74,12 +74,18 @@ pub(super) struct Budget {
 }
 
 impl Budget {
+    /// Compares a team's usage with the lower of its quota and its share of the disk. If the team has grown beyond that,
+    /// garbage is deleted; if it exceeds the limit even without garbage, the writers of the item that grew most are stopped.
+    ///
     /// Garbage is in `items` oldest first. `space` is none if `--min_free_disk` is off.
     pub(super) fn judge(&mut self, items: &[Item], quota: TeamDiskQuota, space: Option<Space>) -> Verdict {
         let mut total: u64 = items.iter().map(|item| item.bytes).sum();
         let used: u64 = items.iter().filter(|item| !item.is_garbage).map(|item| item.bytes).sum();
         let quota = quota.limit.map(|limit| Limit::Quota { limit, used_elsewhere: quota.used_elsewhere });
-        let limit = quota.into_iter().chain(self.share(total, space)).min_by_key(|it| it.on_this_agent());
+        let limit = quota
+            .into_iter()
+            .chain(self.share(total, space))
+            .min_by_key(|candidate| candidate.on_this_agent());
         let allowed = limit.map_or(u64::MAX, Limit::on_this_agent);
         let exceeded = if used > allowed { limit } else { None };
         let mut verdict = Verdict { used, exceeded, ..Verdict::default() };
@@ -89,6 +95,7 @@ impl Budget {
         }
         if let Some(offender) = offender {
             let mut garbage: Vec<&Item> = items.iter().filter(|item| item.is_garbage).collect();
+            // Large sandboxes go first.
             garbage.sort_by_key(|item| item.bytes <= TOLERANCE);
             for item in garbage {
                 // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
@@ -103,9 +110,10 @@ impl Budget {
                 self.offenders.insert(offender.directory.clone());
             }
         }
+        // Offenders are remembered only while the limit is exceeded.
         let kept = items.iter().filter(|item| !item.is_garbage && verdict.exceeded.is_some());
         let (offenders, quiet) =
-            kept.map(|item| item.directory.clone()).partition(|it| self.offenders.contains(it));
+            kept.map(|item| item.directory.clone()).partition(|candidate| self.offenders.contains(candidate));
         self.offenders = offenders;
         if self.offenders.len() < MAX_OFFENDERS {
             verdict.quiet = quiet;
@@ -113,6 +121,7 @@ impl Budget {
         Verdict { room: limit.map(|_| allowed.saturating_sub(total)), ..verdict }
     }
 
+    /// The team's limit while disk space is scarce: its baseline plus half of the space that is left for growth.
     fn share(&mut self, total: u64, space: Option<Space>) -> Option<Limit> {
         let earlier = self.baseline.take();
         let space = space.filter(|space| space.spare < SCARCE)?;

@@ -52,10 +52,10 @@ impl Sandboxes {
         runtime: &Runtime,
     ) -> Vec<Item> {
         self.0.retain(|run, _| view.is_live(&run.container) || paths.sandbox(run).exists());
-        let named = NamedVolumes::new(paths);
+        let store = NamedVolumes::new(paths);
         let now = Instant::now();
         let mut items = Vec::new();
-        let mut old = Vec::new();
+        let mut finished_items = Vec::new();
         let mut volumes: BTreeMap<PathBuf, Vec<ContainerId>> = BTreeMap::new();
         for (run, finished) in &mut self.0 {
             let directory = paths.sandbox(run);
@@ -66,7 +66,8 @@ impl Sandboxes {
                     modified: directory.metadata().and_then(|metadata| metadata.modified()).ok(),
                 });
                 let is_garbage = bytes > TOLERANCE || since.elapsed() > READ_TIME;
-                old.push(((since, modified), Item { directory, bytes, writers: Vec::new(), is_garbage }));
+                finished_items
+                    .push(((since, modified), Item { directory, bytes, writers: Vec::new(), is_garbage }));
                 continue;
             }
             let mut bytes = size(&directory);
@@ -76,24 +77,25 @@ impl Sandboxes {
                     processes.extend(runtime.processes(&id).unwrap_or_default());
                 }
                 bytes += paths.writable_layers(&container.id).map(|layer| size(&layer)).sum::<u64>();
-                for volume in named.claimed_by(&container.id) {
-                    volumes.entry(named.directory(&volume)).or_default().push(run.container.clone());
+                for volume in store.claimed_by(&container.id) {
+                    volumes.entry(store.directory(&volume)).or_default().push(run.container.clone());
                 }
             }
             bytes += measure_deleted(processes, &directory);
             items.push(Item { directory, bytes, writers: vec![run.container.clone()], is_garbage: false });
         }
-        old.sort_by_key(|(finished, _)| *finished);
-        items.extend(old.into_iter().map(|(_, item)| item));
+        finished_items.sort_by_key(|(finished, _)| *finished);
+        items.extend(finished_items.into_iter().map(|(_, item)| item));
         let is_own = |role: &str| team.covers(&Path::of(role));
-        for volume in named.all().unwrap_or_default().iter().filter(|volume| is_own(volume.role())) {
-            volumes.entry(named.directory(volume)).or_default();
+        for volume in store.all().unwrap_or_default().iter().filter(|volume| is_own(volume.role())) {
+            volumes.entry(store.directory(volume)).or_default();
         }
         let used = view.running_sandboxes().map(|(run, resources)| (Some(run.container.clone()), resources));
         for (writer, resources) in used.chain([(None, view.total.as_ref().clone())]) {
             // A MOUNT disk belongs to its volume alone.
-            let team_volumes =
-                resources.volumes().filter(|it| !it.is_on_mount_disk() && is_own(it.reserved_for().as_str()));
+            let team_volumes = resources
+                .volumes()
+                .filter(|volume| !volume.is_on_mount_disk() && is_own(volume.reserved_for().as_str()));
             for directory in team_volumes.filter_map(|volume| VolumeDir::of(paths, volume).ok()) {
                 volumes.entry(directory.path).or_default().extend(writer.clone());
             }

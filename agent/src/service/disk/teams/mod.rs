@@ -71,7 +71,8 @@ struct Team {
 
 /// The team whose bounds apply to a workload with these restrictions.
 pub(crate) fn bounded_team(path: &Path, restrictions: Option<Restrictions<'_>>) -> Option<Path> {
-    restrictions.filter(|it| !it.allows(Rule::BeyondQuota) && !path.is_root()).map(|_| path.top_level())
+    let is_bounded = !restrictions?.allows(Rule::BeyondQuota) && !path.is_root();
+    is_bounded.then(|| path.top_level())
 }
 
 impl TeamDisks {
@@ -115,7 +116,8 @@ impl TeamDisks {
     /// Like [`TeamDisks::room`], but `None` until the team's usage and quota are known.
     pub(crate) fn known_room(&self, team: &Path) -> Option<u64> {
         let teams = lock(&self.teams);
-        let team = teams.get(team).filter(|it| it.is_measured && (it.has_quota || !self.enforces_quota))?;
+        let team =
+            teams.get(team).filter(|state| state.is_measured && (state.has_quota || !self.enforces_quota))?;
         let left = team.quota.limit.map(|limit| limit.saturating_sub(team.quota.used_elsewhere + team.used));
         Some(left.into_iter().chain(team.room).min().unwrap_or(u64::MAX))
     }
@@ -162,7 +164,11 @@ impl TeamDisks {
             let role = |team: &Path| team.as_str().trim_start_matches('/').to_owned();
             let bytes = lock(&self.teams).iter().map(|(path, team)| (role(path), team.used)).collect();
             let usage = TeamDiskUsage { bytes };
-            if !std::mem::replace(&mut was_empty, usage.bytes.is_empty()) || !was_empty {
+            let is_empty = usage.bytes.is_empty();
+            // An empty report is sent only once, after the last team has gone.
+            let needs_report = !is_empty || !was_empty;
+            was_empty = is_empty;
+            if needs_report {
                 let Some(outbox) = outbox.upgrade() else { return };
                 let _ = outbox.send(usage.into()).await;
             }
@@ -192,8 +198,8 @@ impl TeamDisks {
     /// Tracks the runs and volumes that are older than this process or than their policy.
     async fn track_existing(&self, context: &AgentContext) {
         let Some(view) = context.reader.view().await else { return };
-        let named = NamedVolumes::new(&context.paths);
-        let volumes = spawn_blocking(move || named.all().unwrap_or_default()).await.unwrap_or_default();
+        let store = NamedVolumes::new(&context.paths);
+        let volumes = spawn_blocking(move || store.all().unwrap_or_default()).await.unwrap_or_default();
         let volumes = volumes.iter().map(|volume| (Path::of(volume.role()), None));
         let grants = context.policy.now().grants;
         for (path, run) in view.runs_by_path().map(|(path, run)| (path, Some(run))).chain(volumes) {

@@ -64,7 +64,9 @@ impl Monitor {
             });
             let items;
             (self, items) = measuring.await.ok()?;
-            if std::mem::replace(&mut was_empty, items.is_empty()) && was_empty && self.retire() {
+            let is_empty_again = was_empty && items.is_empty();
+            was_empty = items.is_empty();
+            if is_empty_again && self.retire() {
                 return Some(());
             }
             let guarded_space = if self.disks.min_free.is_off() { None } else { space };
@@ -98,7 +100,10 @@ impl Monitor {
         let tightest = move || {
             // Volumes may have a disk of their own.
             let directories = [work_dir.join("volumes/named"), work_dir];
-            directories.iter().filter_map(|it| spare_space(limit, it)).min_by_key(|space| space.spare)
+            directories
+                .iter()
+                .filter_map(|directory| spare_space(limit, directory))
+                .min_by_key(|space| space.spare)
         };
         spawn_blocking(tightest).await.ok()?
     }
@@ -128,7 +133,8 @@ impl Monitor {
             && self.disks.provisioner.evict(Eviction::OfTeam(&self.team), bytes, None).await
     }
 
-    /// Waits until the next measurement is due. The last one has taken `cost`.
+    /// Waits until the next measurement is due: after an interval, when the quota changes, or once the disk has lost as
+    /// much free space as the team had room left. The last measurement has taken `cost`.
     async fn wait(&mut self, verdict: &Verdict, space: Option<Space>, cost: Duration, changed: &Notify) {
         let interval = match verdict.room {
             Some(0) => EXCEEDED_INTERVAL,
@@ -145,10 +151,10 @@ impl Monitor {
             let pause = Duration::from_millis(room / MAX_WRITE_RATE).clamp(shortest, MAX_POLL_INTERVAL);
             let _ = tokio::time::timeout(pause, changed.notified()).await;
             self.take_changes();
-            let now = self.space().await.map_or(spare, |space| space.spare);
+            let spare_now = self.space().await.map_or(spare, |space| space.spare);
             // All that was written to the disk may be this team's.
-            room = room.saturating_sub(spare.saturating_sub(now));
-            spare = now;
+            room = room.saturating_sub(spare.saturating_sub(spare_now));
+            spare = spare_now;
         }
     }
 }

@@ -146,7 +146,7 @@ impl Change {
 
 /// The names of a file's extended attributes.
 fn attribute_names(file: &std::fs::File) -> io::Result<Vec<Vec<u8>>> {
-    // Few files have any, so the kernel's limit is only the second guess.
+    // Few files have attributes, so try a small buffer before one of the kernel's maximum size.
     let mut list = vec![0; 256];
     let mut listed = rustix::fs::flistxattr(file, &mut list[..]);
     if listed == Err(rustix::io::Errno::RANGE) {

@@ -48,7 +48,7 @@ impl Receiver {
         Ok(Receiver { root: File::open(staging)?, directories: Vec::new(), file: None, bytes: 0 })
     }
 
-    /// About how much room it has taken. What it has removed again still counts.
+    /// The approximate disk space that the received files have taken, including those that were removed again.
     pub(in super::super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -137,7 +137,7 @@ impl Receiver {
     }
 }
 
-/// Returns how much room the block has added.
+/// Writes a block. In a new one, pages of zeros stay holes. Returns the bytes of disk space that it has added.
 fn write(file: &File, Block { offset, data, is_new }: &Block) -> io::Result<u64> {
     if !is_new {
         return file.write_all_at(data, *offset).map(|()| 0);
@@ -175,7 +175,8 @@ fn times_of(metadata: &Metadata) -> Timestamps {
     }
 }
 
-/// A change of the owner clears the setuid bit and capabilities, so it comes first.
+/// Sets a file's owner, extended attributes, mode and times. The owner comes first: changing it clears the setuid bit
+/// and capabilities.
 fn restore(file: &File, metadata: &Metadata) -> io::Result<()> {
     fchown(file, Some(metadata.user), Some(metadata.group))?;
     // A new file inherits the default ACL of its directory.

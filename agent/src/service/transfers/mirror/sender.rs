@@ -94,7 +94,7 @@ impl Sender {
         Ok(pass.bytes_read)
     }
 
-    /// Makes passes beside the containers for as long as that leaves much less for the last one.
+    /// Makes passes while the containers run, until a pass is small or reads more than half as much as the one before.
     pub(in super::super) fn copy_ahead(
         &mut self,
         directory: &Path,
@@ -177,7 +177,7 @@ impl<'a> Pass<'a> {
         // Another file system stays out, as with `cp -x`.
         let listed = if about.dev() == self.device { list(directory) } else { Ok(Vec::new()) };
         let names = self.tolerate(listed)?.unwrap_or_default();
-        // First, so that their room is free.
+        // Send removals first, to free their disk space.
         for gone in Vec::from_iter(before.keys().filter(|name| names.binary_search(name).is_err()).cloned()) {
             (self.sink)(Change::Remove(gone))?;
         }
@@ -194,7 +194,7 @@ impl<'a> Pass<'a> {
         Ok(entries)
     }
 
-    /// Returns what the receiver then has under the name.
+    /// Sends the changes of one directory entry since `before`. Returns what the receiver then has under the name.
     fn send_entry(&mut self, parent: &File, name: &[u8], before: Option<Known>) -> Result<Option<Known>> {
         let opened = loop {
             match self.open(parent, name, before.as_ref()) {
@@ -209,12 +209,12 @@ impl<'a> Pass<'a> {
             }
         };
         let opened = self.tolerate(opened)?;
-        let is_updated = matches!(
+        let is_updated_in_place = matches!(
             (&opened, &before),
             (Some((Opened::Directory(_), _)), Some(Known::Directory(_)))
                 | (Some((Opened::File(..) | Opened::Unchanged, _)), Some(Known::File { .. }))
         );
-        if before.is_some() && !is_updated {
+        if before.is_some() && !is_updated_in_place {
             (self.sink)(Change::Remove(name.to_vec()))?;
         }
         let Some((opened, about)) = opened else { return Ok(None) };
@@ -288,21 +288,23 @@ impl<'a> Pass<'a> {
         Ok((opened, about))
     }
 
-    /// Returns the hashes of what the receiver then has, which is what was read even if the file has changed meanwhile.
+    /// Sends the blocks that differ from `before`, and clears those that have become zeros. Returns the hashes of what the
+    /// receiver then has, which is what was read even if the file has changed meanwhile.
     fn send_blocks(
         &mut self,
         file: &File,
         size: u64,
         before: &[(u64, [u8; 16])],
     ) -> Result<Vec<(u64, [u8; 16])>> {
-        let find =
-            |all: &[(u64, [u8; 16])], offset: u64| all.binary_search_by_key(&offset, |(at, _)| *at).ok();
+        let find = |hashes: &[(u64, [u8; 16])], offset: u64| {
+            hashes.binary_search_by_key(&offset, |(at, _)| *at).ok()
+        };
         let mut blocks = Vec::new();
         let mut buffer = Vec::new();
-        let mut next = 0;
-        while let Some(offset) = next_block(file, next)?.filter(|offset| *offset < size) {
+        let mut next_offset = 0;
+        while let Some(offset) = next_block(file, next_offset)?.filter(|offset| *offset < size) {
             (self.check)()?;
-            next = offset + BLOCK as u64;
+            next_offset = offset + BLOCK as u64;
             buffer.resize(usize::try_from(size - offset).map_or(BLOCK, |rest| rest.min(BLOCK)), 0);
             read_padded(file, &mut buffer, offset)?;
             self.bytes_read += buffer.len() as u64;
@@ -370,7 +372,7 @@ fn read_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the extended attributes only with the open file.
+/// The metadata to send. It includes the extended attributes only if the open `file` is given.
 fn describe(about: &fs::Metadata, file: Option<&File>) -> io::Result<Metadata> {
     let mut attributes = Vec::new();
     if let Some(file) = file {
