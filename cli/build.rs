@@ -13,9 +13,10 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=commit.txt");
     println!("cargo::rerun-if-env-changed=TEPUI_COMMIT");
-    let given = std::env::var("TEPUI_COMMIT").ok();
+    let from_variable = std::env::var("TEPUI_COMMIT").ok();
     let archived = std::fs::read_to_string("commit.txt").ok();
-    let commit = [given, archived].into_iter().flatten().find(|text| is_commit(text)).or_else(of_clone);
+    let commit =
+        [from_variable, archived].into_iter().flatten().find(|text| is_commit(text)).or_else(of_clone);
     println!("cargo::rustc-env=TEPUI_COMMIT={}", commit.unwrap_or_default().trim());
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release")
         && linker_accepts(FOLD_IDENTICAL_CODE)

@@ -37,6 +37,7 @@ fn all_refused_flags(invocation: &Invocation, error: &clap::Error) -> Option<Com
     if error.kind() != ErrorKind::UnknownArgument || !DAEMONS.contains(&name) {
         return None;
     }
+    // Run the daemon without the unknown flags: it refuses them with the unsupported ones when it reads its flags.
     let mut rest = invocation.clone();
     rest.unknown_flags =
         take_unknown(tepui_for(&invocation.arguments).find_subcommand(name)?, &mut rest.arguments);
@@ -46,7 +47,7 @@ fn all_refused_flags(invocation: &Invocation, error: &clap::Error) -> Option<Com
         return None;
     }
     let error = (entries().find(|entry| entry.name == name)?.run)(&rest, matches).err()?;
-    matches!(&error, CommandError::Usage(BadUsage::Refused(all)) if all.len() > 1).then_some(error)
+    matches!(&error, CommandError::Usage(BadUsage::Refused(refused)) if refused.len() > 1).then_some(error)
 }
 
 /// Refuses a token that is not the value of `--join`, before a message about a bad argument can repeat it.
@@ -105,8 +106,8 @@ fn list_groups(program: &Command) -> String {
 /// The program with only the command that the arguments name, or else with all. Building the flags of all commands
 /// would double the start-up time.
 pub fn tepui_for(arguments: &[OsString]) -> Command {
-    let named = entries().find(|entry| arguments.get(1).is_some_and(|word| word == entry.name));
-    named.map_or_else(tepui, |entry| tepui_with(std::iter::once(entry)))
+    let selected = entries().find(|entry| arguments.get(1).is_some_and(|word| word == entry.name));
+    selected.map_or_else(tepui, |entry| tepui_with(std::iter::once(entry)))
 }
 
 fn tepui_with(entries: impl Iterator<Item = &'static Entry>) -> Command {

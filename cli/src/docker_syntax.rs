@@ -24,7 +24,7 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
         };
         let (name, value) = option.split_once('=').unwrap_or((option, word(at + 1).unwrap_or_default()));
         let is_joined = option.contains('=');
-        let meant = match name {
+        let replacement = match name {
             "--pull" => PULL.iter().find(|(when, _)| *when == value).map(|(_, flag)| (*flag).to_owned()),
             // A single word after `-h` is the image or nothing that could run, so `-h` means help.
             "-h" if !is_joined && !value.starts_with('-') && word(at + 2).is_some() => {
@@ -32,9 +32,9 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
             }
             _ => None,
         };
-        match meant {
-            Some(meant) => {
-                arguments[at] = meant.into();
+        match replacement {
+            Some(replacement) => {
+                arguments[at] = replacement.into();
                 if !is_joined {
                     arguments.remove(at + 1);
                 }

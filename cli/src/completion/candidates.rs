@@ -24,29 +24,32 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         before[0] = "task";
         before.insert(1, subcommand);
     }
-    let (mut command, mut positions, mut is_value) = (program, 0, false);
+    // Walk the earlier words to find the subcommand, count its positional arguments, and see if a flag awaits its value.
+    let mut command = program;
+    let mut positional_count = 0;
+    let mut expects_value = false;
     for word in before {
-        if is_value {
-            is_value = false;
+        if expects_value {
+            expects_value = false;
         } else if word == "--" {
             return Candidates::Files;
         } else if word.len() > 1 && word.starts_with('-') {
-            is_value = flag(command, word).is_some_and(takes_next_word);
-        } else if positions == 0
+            expects_value = flag(command, word).is_some_and(takes_next_word);
+        } else if positional_count == 0
             && let Some(subcommand) = command.find_subcommand(word)
         {
             command = subcommand;
         } else {
-            positions += 1;
+            positional_count += 1;
         }
     }
-    if is_value {
+    if expects_value {
         return Candidates::Files;
     }
     let mut places = command.get_positionals();
-    let place = places.nth(positions).or_else(|| command.get_positionals().last());
+    let place = places.nth(positional_count).or_else(|| command.get_positionals().last());
     // Arguments of a command to run.
-    if place.is_some_and(Arg::is_trailing_var_arg_set) && positions > 0 {
+    if place.is_some_and(Arg::is_trailing_var_arg_set) && positional_count > 0 {
         return Candidates::Files;
     }
     if typed.starts_with('-') {
@@ -60,8 +63,8 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         }
         return Candidates::Words(names);
     }
-    let named = place.and_then(|place| place.get_value_names()?.first().map(|name| name.as_str()));
-    match named {
+    let value_name = place.and_then(|place| place.get_value_names()?.first().map(|name| name.as_str()));
+    match value_name {
         Some("TASK") => Candidates::Tasks,
         Some("APP") => Candidates::Apps,
         Some("JOB") => Candidates::Jobs,
@@ -93,12 +96,12 @@ pub fn takes_next_word(flag: &Arg) -> bool {
 /// The flags of a command; those that take a value end with `=`. With `has_dashes`, names are written with dashes.
 fn flags(command: &Command, has_dashes: bool) -> Vec<String> {
     let shown = command.get_arguments().filter(|flag| !flag.is_hide_set());
-    let named = shown.filter_map(|flag| {
+    let spellings = shown.filter_map(|flag| {
         let name = flag.get_long()?;
         let name = if has_dashes { name.replace('_', "-") } else { name.to_owned() };
         Some(format!("--{name}{}", if takes_next_word(flag) { "=" } else { "" }))
     });
-    named.chain(["--help".to_owned()]).collect()
+    spellings.chain(["--help".to_owned()]).collect()
 }
 
 #[cfg(test)]

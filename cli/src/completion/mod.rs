@@ -61,7 +61,7 @@ pub fn describe_complete(command: Command) -> Command {
 pub fn run_complete(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
     let words = all_values(matches, "words");
-    let all = match candidates(&crate::dispatch::tepui(), &words) {
+    let completions = match candidates(&crate::dispatch::tepui(), &words) {
         Candidates::Words(words) => words,
         Candidates::Files => Vec::new(),
         kind => {
@@ -72,7 +72,7 @@ pub fn run_complete(invocation: &Invocation, matches: &ArgMatches) -> CommandRes
         }
     };
     let typed = words.last().map_or("", String::as_str);
-    let lines = all
+    let lines = completions
         .iter()
         .filter(|candidate| candidate.starts_with(typed))
         .map(|candidate| print::visible(candidate) + "\n");
