@@ -40,7 +40,9 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let check_flags: CheckFlags = flags.typed();
-    let (who, path, as_json): (Who, _, _) = (parsed(matches, "who")?, path_of(matches)?, flags.json()?);
+    let who: Who = parsed(matches, "who")?;
+    let path = path_of(matches)?;
+    let as_json = flags.json()?;
     let action = matches.get_one::<String>("action").map_or("", |text| text.trim());
     let [name, action, path] = [&who.to_string(), action, path.as_str()].map(encode);
     let object = check_flags.object.non_empty().map(|object| format!("&object={}", encode(object)));

@@ -30,7 +30,9 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn table(grants: &AccessRecord) -> TextTable {
     let members = |who: &Who| match who {
-        Who::Team(name) => grants.teams.get(name).map(|all| Vec::from_iter(all.iter().cloned()).join(" ")),
+        Who::Team(name) => {
+            grants.teams.get(name).map(|names| Vec::from_iter(names.iter().cloned()).join(" "))
+        }
         Who::Everyone | Who::Name(_) => None,
     };
     let mut table = TextTable::new(&["WHO", "ROLE", "PATH", "MEMBERS"]).with_whole_last_column();

@@ -47,9 +47,11 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let drain_flags: DrainFlags = flags.typed();
     let name = agent_of(matches)?;
-    let (waits, is_forced, marks_gone) =
-        (drain_flags.wait.get()?, drain_flags.force.get()?, drain_flags.mark_gone.get()?);
-    let (timeout, as_json) = (drain_flags.timeout.get()?, flags.json()?);
+    let waits = drain_flags.wait.get()?;
+    let is_forced = drain_flags.force.get()?;
+    let marks_gone = drain_flags.mark_gone.get()?;
+    let timeout = drain_flags.timeout.get()?;
+    let as_json = flags.json()?;
     if timeout.is_some() && !waits {
         return Err(usage("--timeout needs --wait"));
     }
@@ -64,12 +66,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
         let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await.unwrap_or_default();
         // The persistent volumes of other frameworks can't move.
-        for volume in volumes
-            .iter()
-            .filter(|volume| volume.volume.starts_with('/') || volume.app.is_some() && !volume.is_replaced)
-        {
-            let path = visible(&volume.volume);
-            print::note(format_args!("the volume {path} stays; `tepui volume move {path} AGENT` moves it"));
+        for volume in &volumes {
+            let is_named = volume.volume.starts_with('/');
+            let is_used_by_app = volume.app.is_some() && !volume.is_replaced;
+            if is_named || is_used_by_app {
+                let path = visible(&volume.volume);
+                print::note(format_args!(
+                    "the volume {path} stays; `tepui volume move {path} AGENT` moves it"
+                ));
+            }
         }
         let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);
         let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };

@@ -14,8 +14,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let all: WithJson<AgentList> = with_master(flags, async |master| Ok(master.get("/slaves").await?))?;
-    finish(if flags.json()? { print::json(&all.json) } else { table(&all).print() })
+    let agents: WithJson<AgentList> = with_master(flags, async |master| Ok(master.get("/slaves").await?))?;
+    finish(if flags.json()? { print::json(&agents.json) } else { table(&agents).print() })
 }
 
 fn table(answer: &AgentList) -> TextTable {

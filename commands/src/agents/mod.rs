@@ -73,14 +73,14 @@ async fn address_of_host(flags: &Flags, name: &str) -> Option<String> {
 
 /// Fetches all agents that match a search text.
 async fn search(master: &Master, text: &str) -> anyhow::Result<Vec<Agent>> {
-    let mut all: Vec<Agent> = Vec::new();
+    let mut agents: Vec<Agent> = Vec::new();
     loop {
-        let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(text), all.len())).await?;
+        let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(text), agents.len())).await?;
         let is_last =
-            page.len() < PAGE || all.first().map(|agent| &agent.id) == page.first().map(|agent| &agent.id);
-        all.extend(page);
+            page.len() < PAGE || agents.first().map(|agent| &agent.id) == page.first().map(|agent| &agent.id);
+        agents.extend(page);
         if is_last {
-            return Ok(all);
+            return Ok(agents);
         }
     }
 }
@@ -88,11 +88,12 @@ async fn search(master: &Master, text: &str) -> anyhow::Result<Vec<Agent>> {
 /// Number of agents per page.
 const PAGE: usize = 1000;
 
+/// The one agent whose id, id suffix, host name or address is `name`. Registered agents take precedence.
 fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
     agents.retain(|agent| {
         let ip = agent.address.rsplit_once(':').map(|(ip, _)| ip.trim_matches(['[', ']']));
-        let end = agent.id.rsplit('-').next();
-        let names = [Some(&*agent.id), Some(&*agent.hostname), Some(&*agent.address), ip, end];
+        let id_suffix = agent.id.rsplit('-').next();
+        let names = [Some(&*agent.id), Some(&*agent.hostname), Some(&*agent.address), ip, id_suffix];
         names.into_iter().flatten().any(|known_name| known_name.eq_ignore_ascii_case(name))
     });
     agents.sort_by(|a, b| a.id.cmp(&b.id));
@@ -105,9 +106,9 @@ fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
         0 => bail!("there is no agent '{}'; `tepui agents list` shows all", visible(name)),
         1 => Ok(agents.remove(0)),
         count => {
-            let some = agents.iter().take(5).map(|agent| format!("{} at {}", agent.id, agent.address));
-            let some = visible(&some.collect::<Vec<_>>().join(", "));
-            bail!("{count} agents are named '{}', such as {some}; give an id or ip:port", visible(name))
+            let examples = agents.iter().take(5).map(|agent| format!("{} at {}", agent.id, agent.address));
+            let examples = visible(&examples.collect::<Vec<_>>().join(", "));
+            bail!("{count} agents are named '{}', such as {examples}; give an id or ip:port", visible(name))
         }
     }
 }

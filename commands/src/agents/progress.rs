@@ -158,14 +158,14 @@ impl Progress {
     async fn report_tasks(&mut self) {
         let path = format!("/overview/tasks?agent_id={}&limit={MAX_NAMED}", escape(&self.id));
         let Ok(left) = self.master.get::<Tasks>(&path).await else { return };
-        let named = left.tasks.iter().map(|task| {
+        let names = left.tasks.iter().map(|task| {
             format!("{} of {}", task.name, task.framework.as_deref().unwrap_or(&task.framework_id))
         });
         let line = match left.found {
             0 => "waiting until frameworks acknowledge their tasks' terminal updates; `tepui frameworks \
                   list` shows those that are disconnected"
                 .to_owned(),
-            count => format!("tasks left: {count}, such as {}", named.collect::<Vec<_>>().join(", ")),
+            count => format!("tasks left: {count}, such as {}", names.collect::<Vec<_>>().join(", ")),
         };
         // It is printed again only after other news.
         if self.printed.insert(line.clone()) {

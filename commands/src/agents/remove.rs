@@ -127,7 +127,7 @@ impl Removal<'_> {
         Ok(())
     }
 
-    /// Returns the result as JSON and as text.
+    /// Removes an agent and its host, or confirms that an already removed one is off. Returns the result as JSON and text.
     async fn remove(&self, name: &str) -> anyhow::Result<(Value, String)> {
         let master = self.master;
         let hosts: Vec<HostInfo> = match &self.membership {
@@ -258,8 +258,8 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     Ok(Target { agent: Some(agent), host: host.cloned() })
 }
 
-/// The master knows all named volumes and the persistent ones of registered agents. Marathon knows those of its apps, even
-/// on a lost agent.
+/// Fetches the volumes on an agent. The master knows all named volumes and the persistent ones of registered agents.
+/// Marathon knows those of its apps, even on a lost agent.
 pub(super) async fn fetch_volumes(
     master: &Master,
     marathon: &Marathon,
@@ -311,7 +311,7 @@ pub(super) async fn fetch_volumes(
     Ok(volumes)
 }
 
-/// The tasks of a lost agent are no obstacle, since they can't be drained.
+/// Refuses an agent with volumes or tasks. The tasks of a lost agent are no obstacle, since they can't be drained.
 fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
