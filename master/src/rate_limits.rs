@@ -38,7 +38,7 @@ impl RateLimits {
     pub fn from_flags(flags: &Flags) -> Result<RateLimits, BadFlag> {
         let Some(text) = flags.rate_limits.non_empty() else { return Ok(RateLimits::default()) };
         let invalid = |why: String| flags.rate_limits.invalid(why);
-        let given: v1::RateLimits = wire::json::from_slice(text.as_bytes()).map_err(|why| {
+        let config: v1::RateLimits = wire::json::from_slice(text.as_bytes()).map_err(|why| {
             invalid(format!(
                 r#"expected {{"limits": [{{"principal": "p", "qps": 10, "capacity": 1000}}]}}: {why}"#
             ))
@@ -47,14 +47,14 @@ impl RateLimits {
             qps.map(|qps| Throttle::new(qps, capacity)).transpose().map_err(invalid)
         };
         let mut listed = BTreeMap::new();
-        for limit in &given.limits {
+        for limit in &config.limits {
             if listed.insert(limit.principal.clone(), throttle(limit.qps, limit.capacity)?).is_some() {
                 return Err(invalid(format!("the principal '{}' is listed twice", limit.principal)));
             }
         }
         Ok(RateLimits {
             listed,
-            others: throttle(given.aggregate_default_qps, given.aggregate_default_capacity)?,
+            others: throttle(config.aggregate_default_qps, config.aggregate_default_capacity)?,
         })
     }
 

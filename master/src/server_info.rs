@@ -85,7 +85,7 @@ impl ServerInfo {
 
     /// Whether the address of a leader is that of this master.
     pub fn is(&self, leader: &HostPort) -> bool {
-        *leader == self.address || leader.port == self.port && leader.host == self.ip.to_string()
+        *leader == self.address || (leader.port == self.port && leader.host == self.ip.to_string())
     }
 
     /// Data that is published in the leader election. Mesos: the MasterInfo in JSON.

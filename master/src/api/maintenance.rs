@@ -68,7 +68,7 @@ pub async fn handle(api: &Api, page: MaintenancePage, request: HttpRequest, call
     operator::operate(api, OperatorAction::Maintenance(action), caller).await
 }
 
-/// Mesos: same messages for the bodies of the older routes.
+/// Describes why the JSON body of an older route is invalid. Mesos: same messages.
 fn describe(error: &JsonError, body: &[u8]) -> String {
     match error {
         JsonError::Syntax { at, .. } => {
@@ -182,7 +182,7 @@ pub fn inverse_offer(offer: &InverseOffer) -> v1::InverseOffer {
 }
 
 pub fn inverse_offers_of(framework: &Framework, view: &View) -> Vec<v1::InverseOffer> {
-    let all = view.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
-    let framework_rows = all.take_while(|(key, _)| key.0 == framework.id);
+    let rows_from_framework = view.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
+    let framework_rows = rows_from_framework.take_while(|(key, _)| key.0 == framework.id);
     framework_rows.filter_map(|(_, row)| row.held_by(framework)).map(inverse_offer).collect()
 }

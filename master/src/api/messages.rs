@@ -78,9 +78,9 @@ pub fn offered(agent: &Agent) -> Resources {
 }
 
 fn sum<'a>(parts: impl Iterator<Item = &'a Resources>) -> Resources {
-    let mut all = Resources::none();
-    parts.for_each(|part| all.add(part));
-    all
+    let mut total = Resources::none();
+    parts.for_each(|part| total.add(part));
+    total
 }
 
 /// Mesos: the sums of agents and frameworks also have `role` and `reservation`.
@@ -142,7 +142,7 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
         inverse_offers: maintenance::inverse_offers_of(framework, view),
         // Mesos: an empty message if the framework has none.
         offer_constraints: Some(
-            framework.constraints.as_ref().map(|all| all.message.clone()).unwrap_or_default(),
+            framework.constraints.as_ref().map(|constraints| constraints.message.clone()).unwrap_or_default(),
         ),
     }
 }

@@ -194,7 +194,7 @@ impl Api {
         if matches!(found, Ok(Route::Scheduler)) {
             serving::audit::admit_change(|| self.policy().rights(caller.subject()))?;
         }
-        // Schedulers can't repeat their calls, and the console's own requests for a page are counted.
+        // Exempt from rate limits: schedulers, which can't retry calls, and the console, whose API requests are counted.
         if !matches!(found, Ok(Route::Scheduler | Route::Health | Route::Console)) {
             self.limits.admit(caller.principal.as_deref(), peer)?;
             // Agents count their own requests, since only they can tell which ones read logs.
@@ -303,16 +303,16 @@ impl Api {
             ) if !is_read(request.method()) => Some(READWRITE),
             found => found.and_then(Route::realm),
         };
-        let same = |listed: &str| found.is_some() && routes::find(listed).ok() == found;
+        let is_same_route = |listed: &str| found.is_some() && routes::find(listed).ok() == found;
         // A standby master doesn't know yet whether the grants are open.
-        let needs_name = matches!(found, Some(Route::Access(_))) || !*self.leading.borrow();
-        match self.guard.admit(request, realm, same).map_err(refusals::unauthenticated)? {
+        let needs_principal = matches!(found, Some(Route::Access(_))) || !*self.leading.borrow();
+        match self.guard.admit(request, realm, is_same_route).map_err(refusals::unauthenticated)? {
             Some(principal) if realm != Some(READONLY) => {
                 principal.clone().named()?;
                 Ok(Some(principal))
             }
-            // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
-            None if (needs_name || !is_open) && realm != Some(SCHEDULER) => {
+            // Mesos ignores credentials in a realm that requires none, but grants need the principal in every realm.
+            None if (needs_principal || !is_open) && realm != Some(SCHEDULER) => {
                 Ok(self.guard.optional_principal(request.headers()))
             }
             principal => Ok(principal),

@@ -109,7 +109,7 @@ fn checked(call: &Call) -> Result<Type, String> {
     // Mesos: an unknown number counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok());
     let kind = kind.ok_or_else(|| "Expecting 'type' to be present".to_owned())?;
-    let (there, field) = match kind {
+    let (is_present, field) = match kind {
         Type::GetMetrics => (call.get_metrics.is_some(), "get_metrics"),
         Type::SetLoggingLevel => (call.set_logging_level.is_some(), "set_logging_level"),
         Type::ListFiles => (call.list_files.is_some(), "list_files"),
@@ -136,7 +136,7 @@ fn checked(call: &Call) -> Result<Type, String> {
         Type::MarkAgentGone => (call.mark_agent_gone.is_some(), "mark_agent_gone"),
         _ => (true, ""),
     };
-    if there { Ok(kind) } else { Err(format!("Expecting '{field}' to be present")) }
+    if is_present { Ok(kind) } else { Err(format!("Expecting '{field}' to be present")) }
 }
 
 fn unsupported(kind: Type) -> String {

@@ -38,7 +38,7 @@ pub async fn quota(api: &Api, request: HttpRequest, caller: Caller) -> HttpResul
     change(api, action, caller).await
 }
 
-/// Mesos: errors show the path with `/master` in front.
+/// Parses the path of `DELETE /quota/ROLE`. Mesos: errors show the path with `/master` in front.
 fn removal(path: &str) -> Result<RoleAction, ErrorResponse> {
     let role = routes::subpath(path)?.join("/");
     if role.is_empty() {
@@ -87,24 +87,25 @@ fn weights_json(view: &ClientView<'_>) -> Vec<u8> {
 /// for one whose fields don't fit.
 fn invalid_body(request: &str, converting: &str, body: &[u8], error: &JsonError) -> ErrorResponse {
     let shown: String = String::from_utf8_lossy(body).chars().take(MAX_SHOWN).collect();
-    let parsing = format!("Failed to parse {request} request JSON '{shown}'");
+    let parse_failure = format!("Failed to parse {request} request JSON '{shown}'");
     if serde_json::from_slice::<serde_json::Value>(body).is_err() {
         let why = match wire::json::from_slice::<QuotaRequest>(body) {
             Err(JsonError::Syntax { at, what }) => wire::calls::describe_syntax_error(body, at, what),
             _ => format!("syntax error at line 1 near: {shown}"),
         };
-        return bad_request(format!("{parsing}: {why}"));
+        return bad_request(format!("{parse_failure}: {why}"));
     }
     let why = match error {
         JsonError::Type { path, .. } if path.is_empty() => {
-            return bad_request(format!("{parsing}: Unexpected JSON type parsed"));
+            return bad_request(format!("{parse_failure}: Unexpected JSON type parsed"));
         }
         error => field_error(body, error),
     };
     bad_request(format!("{converting} '{shown}': {why}"))
 }
 
-/// Mesos: names a field without the fields around it, and a missing one without the position in the outermost list.
+/// Describes an invalid field. Mesos: the message omits the field's parents or, for a missing field, the index in the
+/// outermost list.
 fn field_error(body: &[u8], error: &JsonError) -> String {
     let path = match error {
         JsonError::Type { path, .. } | JsonError::Field { path, .. } => path,
@@ -159,7 +160,7 @@ pub fn action(kind: Type, call: Call) -> OperatorAction {
     })
 }
 
-/// Builds the answer of GET_QUOTA. Mesos: each quota is in it twice, the second time in the older form.
+/// Builds the response to GET_QUOTA. Mesos: each quota is listed twice, in `configs` and in the deprecated `infos`.
 #[allow(deprecated)]
 pub fn get_quota(view: &ClientView<'_>) -> response::GetQuota {
     let mut status = QuotaStatus::default();
@@ -178,7 +179,8 @@ pub fn get_weights(view: &ClientView<'_>) -> Option<response::GetWeights> {
     let infos = shown.filter_map(|(role, config)| {
         Some(v1::WeightInfo { weight: config.weight?, role: Some(role.to_string()) })
     });
-    Some(response::GetWeights { weight_infos: infos.collect() }).filter(|all| !all.weight_infos.is_empty())
+    Some(response::GetWeights { weight_infos: infos.collect() })
+        .filter(|weights| !weights.weight_infos.is_empty())
 }
 
 /// An amount as a resource. Mesos: without role and reservation.

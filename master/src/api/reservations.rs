@@ -22,39 +22,41 @@ pub async fn call(api: &Api, call: Call, caller: Caller) -> HttpResult {
 }
 
 fn parse_call(call: Call) -> Result<(v1::AgentId, Operation), String> {
-    let check = |all: &[v1::Resource]| all.iter().try_for_each(|message| valid_resource(message).map(drop));
-    let agent_of = |agent: Option<v1::AgentId>| {
+    let check = |resources: &[v1::Resource]| {
+        resources.iter().try_for_each(|message| valid_resource(message).map(drop))
+    };
+    let require_agent = |agent: Option<v1::AgentId>| {
         let why = "Expecting 'agent_id' to be present; only agent default resources are supported right now";
         agent.ok_or_else(|| why.to_owned())
     };
     Ok(match call.r#type() {
         CallType::ReserveResources => {
-            let it = call.reserve_resources.unwrap_or_default();
-            check(&it.resources)?;
-            (it.agent_id, new_operation(Type::Reserve, it.resources, it.source))
+            let request = call.reserve_resources.unwrap_or_default();
+            check(&request.resources)?;
+            (request.agent_id, new_operation(Type::Reserve, request.resources, request.source))
         }
         CallType::UnreserveResources => {
-            let it = call.unreserve_resources.unwrap_or_default();
-            check(&it.resources)?;
-            (it.agent_id, new_operation(Type::Unreserve, it.resources, Vec::new()))
+            let request = call.unreserve_resources.unwrap_or_default();
+            check(&request.resources)?;
+            (request.agent_id, new_operation(Type::Unreserve, request.resources, Vec::new()))
         }
         CallType::CreateVolumes => {
-            let it = call.create_volumes.unwrap_or_default();
-            (it.agent_id, new_operation(Type::Create, it.volumes, Vec::new()))
+            let request = call.create_volumes.unwrap_or_default();
+            (request.agent_id, new_operation(Type::Create, request.volumes, Vec::new()))
         }
         CallType::DestroyVolumes => {
-            let it = call.destroy_volumes.unwrap_or_default();
-            (it.agent_id, new_operation(Type::Destroy, it.volumes, Vec::new()))
+            let request = call.destroy_volumes.unwrap_or_default();
+            (request.agent_id, new_operation(Type::Destroy, request.volumes, Vec::new()))
         }
         CallType::GrowVolume => {
-            let it = call.grow_volume.unwrap_or_default();
-            let grow_volume = Some(GrowVolume { volume: it.volume, addition: it.addition });
-            (agent_of(it.agent_id)?, Operation { grow_volume, ..of_type(Type::GrowVolume) })
+            let request = call.grow_volume.unwrap_or_default();
+            let grow_volume = Some(GrowVolume { volume: request.volume, addition: request.addition });
+            (require_agent(request.agent_id)?, Operation { grow_volume, ..of_type(Type::GrowVolume) })
         }
         _ => {
-            let it = call.shrink_volume.unwrap_or_default();
-            let shrink_volume = Some(ShrinkVolume { volume: it.volume, subtract: it.subtract });
-            (agent_of(it.agent_id)?, Operation { shrink_volume, ..of_type(Type::ShrinkVolume) })
+            let request = call.shrink_volume.unwrap_or_default();
+            let shrink_volume = Some(ShrinkVolume { volume: request.volume, subtract: request.subtract });
+            (require_agent(request.agent_id)?, Operation { shrink_volume, ..of_type(Type::ShrinkVolume) })
         }
     })
 }
@@ -96,7 +98,7 @@ pub async fn route(api: &Api, kind: Type, request: HttpRequest, caller: Caller) 
     operate(api, agent, new_operation(kind, resources, source), caller).await
 }
 
-/// Mesos: same messages, apart from those of syntax errors.
+/// Parses the JSON list of resources in the form field `name`. Mesos: same error messages, except for syntax errors.
 fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, ErrorResponse> {
     let parse_resource = |value: Value| match value {
         Value::Object(_) => {
@@ -109,13 +111,13 @@ fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, E
         Ok(_) => Err("Unexpected JSON type parsed".to_owned()),
         Err(why) => Err(why.to_string()),
     };
-    let error = if kind == Type::Reserve { "Error" } else { "Error in" };
+    let prefix = if kind == Type::Reserve { "Error" } else { "Error in" };
     list.map_err(|why| {
-        bad_request(format!("{error} parsing '{name}' query parameter in the request body: {why}"))
+        bad_request(format!("{prefix} parsing '{name}' query parameter in the request body: {why}"))
     })
 }
 
-/// Mesos: 202.
+/// Applies an operation to an agent's resources. Mesos: success is 202, not 200.
 async fn operate(api: &Api, agent: AgentId, operation: Operation, caller: Caller) -> HttpResult {
     let action = OperatorAction::Operation { agent, operation: Box::new(operation) };
     operator::operate(api, action, caller).await.map(|_| empty(StatusCode::ACCEPTED))

@@ -66,7 +66,7 @@ pub enum LegacyEndpoint {
 }
 
 impl Route {
-    /// Whether a request is refused on a full disk. Changes of access and of agents are not: they may be urgent.
+    /// Whether a request is refused on a full disk. Changes of access and of agents may be urgent, so they pass.
     pub fn adds_records(self, method: &http::Method) -> bool {
         match self {
             Route::Secrets => method == http::Method::PUT,

@@ -53,7 +53,7 @@ pub async fn handle(
                 media::accept(&headers)?;
             }
             // Mesos: 200 for UPDATE_FRAMEWORK, 202 for all other calls.
-            let done = match action {
+            let success_status = match action {
                 SchedulerAction::UpdateFramework { .. } => StatusCode::OK,
                 _ => StatusCode::ACCEPTED,
             };
@@ -61,11 +61,11 @@ pub async fn handle(
             act(api, caller, framework, stream_id(&headers), action).await?;
             // This is the connection for calls of a subscribed scheduler, which must stay open while idle.
             connection.keep_when_idle();
-            // Mesos: such a call crashes the master.
+            // Mesos: a call of type UNKNOWN crashes the master.
             if is_unknown {
                 return Err(not_implemented());
             }
-            Ok(empty(done))
+            Ok(empty(success_status))
         }
     }
 }

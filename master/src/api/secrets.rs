@@ -22,7 +22,7 @@ use crate::view::ClientView;
 const MAX_HASHES: usize = 10_000;
 /// Number of hex digits of a SHA-256.
 const HASH_LENGTH: usize = 64;
-/// How often one request makes room. Parallel requests may take it first.
+/// Maximum number of eviction rounds per request. Concurrent requests may take the freed space first.
 const MAX_EVICTIONS: usize = 3;
 /// How long a request waits to learn which secrets are in use.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -64,7 +64,8 @@ async fn delete(api: &Api, path: SecretPath, caller: Caller) -> HttpResult {
     operator::operate(api, OperatorAction::Secret(SecretChange { path, secret: None }), caller).await
 }
 
-/// At a limit, the history of the secret's top-level path makes room.
+/// Stores a secret. If a limit is reached, evicts secrets of the same top-level path that are kept only as history, and
+/// retries.
 async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Caller) -> HttpResult {
     let change = SecretChange { path: path.clone(), secret: Some(secret.clone()) };
     let write = || operator::operate(api, OperatorAction::Secret(change.clone()), caller.clone());
@@ -92,7 +93,7 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
         if evicted.is_empty() {
             return Err(refusal);
         }
-        // The caller may be limited to one of the team's stacks.
+        // Evicts as the server, because the caller's rights may cover only one of the team's stacks.
         let name = format!("the eviction for {}", caller.name);
         let server = Caller {
             principal: Some(SERVER_PRINCIPAL.to_owned()),
@@ -121,7 +122,7 @@ async fn seal(
         let why = format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10);
         return Err(ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, &why));
     }
-    // Often the result of a command that has failed, which must not replace a good value.
+    // An empty value is often the output of a failed command, and must not replace a good value.
     if value.is_empty() && !may_be_empty {
         return Err(bad_request("the value is empty"));
     }
@@ -172,8 +173,9 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord) -> Response<Body> {
             "problem": view.secrets.problem(secret).or_else(|| secret.orphan_problem(path, grants)),
         })
     };
-    let all: Vec<_> = view.secrets.table.iter().filter(|(path, _)| is_shown(path)).map(describe).collect();
-    let mut answer = json!({ "secrets": all });
+    let secrets: Vec<_> =
+        view.secrets.table.iter().filter(|(path, _)| is_shown(path)).map(describe).collect();
+    let mut answer = json!({ "secrets": secrets });
     // Marathon must not take a secret that is hidden from it for a missing one.
     if !view.rights.may_all(&[Action::ListSecrets]) {
         answer["partial"] = true.into();

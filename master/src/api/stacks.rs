@@ -42,8 +42,9 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 
 fn list(view: &ClientView<'_>, name: &str) -> Response<Body> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-    let named = view.whole.stacks.values().filter(|record| name.is_empty() || record.name == name);
-    let shown = named.filter(|record| view.rights.may(Action::ViewApp, &Object::at(Path::of(&record.name))));
+    let matches = view.whole.stacks.values().filter(|record| name.is_empty() || record.name == name);
+    let shown =
+        matches.filter(|record| view.rights.may(Action::ViewApp, &Object::at(Path::of(&record.name))));
     let stacks = shown.map(|record| StackRecord {
         lease: record.lease.clone().filter(|lease| lease.expires > now),
         ..StackRecord::clone(record)

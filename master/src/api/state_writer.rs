@@ -97,7 +97,8 @@ pub(super) fn task(out: &mut MessageWriter<'_>, task: &Task) {
 }
 
 fn labelled_task(out: &mut MessageWriter<'_>, task: &Task, labels: Option<&v1::Labels>) {
-    // All fields are named, so that a new one in the schema fails the build. The row has those with `_`.
+    // All fields are named, so that a new one in the schema fails the build. Fields bound to `_` are written from
+    // the task's row or from `labels` instead.
     let v1::Task {
         name,
         task_id: _,

@@ -31,9 +31,9 @@ pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> 
 
 /// The team's name, and the settings that are given.
 fn describe(settings: &TeamSettings) -> String {
-    let unchanged = json!(TeamSettings { name: settings.name.clone(), ..TeamSettings::default() });
-    let all = json!(settings);
-    let given =
-        all.as_object().into_iter().flatten().filter(|(key, value)| unchanged[key.as_str()] != **value);
-    given.fold(settings.name.clone(), |text, (key, value)| format!("{text} {key}={value}"))
+    let defaults = json!(TeamSettings { name: settings.name.clone(), ..TeamSettings::default() });
+    let fields = json!(settings);
+    let changed_fields =
+        fields.as_object().into_iter().flatten().filter(|(key, value)| defaults[key.as_str()] != **value);
+    changed_fields.fold(settings.name.clone(), |text, (key, value)| format!("{text} {key}={value}"))
 }

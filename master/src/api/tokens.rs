@@ -172,7 +172,7 @@ impl Call<'_> {
                 "is_current": self.own_id.as_ref() == Some(id),
             })
         });
-        // The users whom the client sees, but not with all of their tokens.
+        // The users that are visible to the client, but for whom the list may lack some tokens.
         let mut partial: Vec<_> =
             super::access::visible(&self.policy, self.caller).roles_by_name().into_keys().collect();
         partial.retain(|name| !self.policy.manages_name(&self.subject, name, self.now));
@@ -187,7 +187,7 @@ impl Call<'_> {
 
     async fn apply(&self, change: TokenChange) -> Result<(), ErrorResponse> {
         let logins = self.api.guard.authenticator().principals();
-        // A token's grant goes with it, and no framework that uses the token may prevent its revocation.
+        // Revoking a token also removes its grant. That is forced, so that a framework that uses the token can't block it.
         let force = change.grant().is_none();
         let request = GrantsRequest { change: change.at(self.now), logins, force, team: None };
         operator::operate(self.api, OperatorAction::Grants(request.into()), self.caller.clone())
@@ -237,6 +237,7 @@ impl Call<'_> {
         Ok(json!({}))
     }
 
+    /// Redeems an invitation, and returns the JWT of the new login. A retry signs the token that is already stored.
     async fn redeem(&self, redemption: Redemption) -> Result<Value, ErrorResponse> {
         self.require_server()?;
         let key = self.key()?;
@@ -244,8 +245,8 @@ impl Call<'_> {
         let invitation = &redemption.invitation;
         let inviter = invitation.origin.maker.as_ref().map_or("root on a server", |maker| &maker.name);
         let grant = self.policy.grants.grant_of_invitation(invitation);
-        let what = grant.map_or_else(|| invitation.name.clone(), |grant| grant.to_string());
-        audit::set_summary(format!("create login {id} for {what}, invited by {inviter}"));
+        let invitee = grant.map_or_else(|| invitation.name.clone(), |grant| grant.to_string());
+        audit::set_summary(format!("create login {id} for {invitee}, invited by {inviter}"));
         // The ACL file gives rights beyond a path.
         if self.has_acls(&invitation.name)
             && self.policy.grants.check_maker(&invitation.origin, &Path::root(), self.now).is_err()
@@ -276,8 +277,8 @@ impl Call<'_> {
 
     /// Grants a role to a name, and returns a token for the name that is limited to this role. With
     /// `may_shorten` it expires with the client's own token at the latest.
-    async fn create(&self, new: NewToken, may_shorten: bool) -> Result<Value, ErrorResponse> {
-        let NewToken { name: who, role, path, mut valid_seconds } = new;
+    async fn create(&self, request: NewToken, may_shorten: bool) -> Result<Value, ErrorResponse> {
+        let NewToken { name: who, role, path, mut valid_seconds } = request;
         let random = crate::service::uuid().map_err(|why| conflict(&why.to_string()))?;
         let id: String = random.chars().filter(char::is_ascii_hexdigit).take(ID_LENGTH).collect();
         audit::set_target([format!("grant {who} {role} {path}")]);
@@ -291,10 +292,10 @@ impl Call<'_> {
         }
         let key = self.key()?;
         self.check_name(name)?;
-        let own_left = self.own_expiry.map(|end| {
+        let caller_seconds_left = self.own_expiry.map(|end| {
             Duration::try_from_secs_f64(end).map_or(u64::MAX, |end| end.as_secs()).saturating_sub(self.now)
         });
-        if let Some(left) = own_left.filter(|left| valid_seconds > *left) {
+        if let Some(left) = caller_seconds_left.filter(|left| valid_seconds > *left) {
             if !may_shorten || left == 0 {
                 let why = format!(
                     "A token can't outlive the token that creates it, which expires in {left} seconds. Give a \

@@ -38,13 +38,13 @@ fn refusal(error: TransferError) -> ErrorResponse {
     ErrorResponse::new(status, &error.to_string())
 }
 
-/// What it takes to read or replace a volume's data.
+/// The permissions required to read or replace a volume's data.
 fn to_edit(volume: &VolumeRef) -> [(Action, Object); 2] {
     let object = || Object::role(&volume.role);
     [(Action::CreateVolume, object()), (Action::DestroyVolume, Object { name: None, ..object() })]
 }
 
-/// What a refusal says that the client has tried.
+/// Describes the attempted action, for a permission error.
 fn attempt(step: &Step) -> &'static str {
     match step {
         Step::Backup => "back up this volume",
@@ -56,13 +56,14 @@ fn attempt(step: &Step) -> &'static str {
     }
 }
 
+/// Validates and authorizes one step of a transfer, starts or polls its job, and returns the progress.
 pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) -> HttpResult {
     let volume = transfer.volume.clone();
     if !volume.is_valid() || transfer.job.len() > MAX_NAME {
         return Err(bad_request("The volume or the name of the job is invalid"));
     }
     audit::set_target([format!("{} {volume}", json!(transfer.step))]);
-    // Clients can't cancel the master's jobs, and viewers can't take the names of others.
+    // Job names are rewritten, so that clients can't cancel the master's jobs and viewers can't take others' job names.
     let is_list = transfer.step == Step::List;
     transfer.job = match transfer.step {
         Step::List => "list".to_owned(),
@@ -70,7 +71,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         Step::Backup if transfer.job == "backup" => format!("client-backup-{}", transfer.request),
         _ => format!("client-{}", transfer.job),
     };
-    let needs = match &transfer.step {
+    let permissions = match &transfer.step {
         Step::List => vec![(Action::ViewRole, Object::role(&volume.role))],
         Step::Scan | Step::Verify => vec![(Action::ManageServers, Object::cluster())],
         Step::Fetch { from, .. } if !from.is_valid() => return Err(bad_request("The source is invalid")),
@@ -83,7 +84,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
             to_edit(&volume).into_iter().chain([(Action::EditApp, Object::cluster())]).collect()
         }
         Step::Forget { id: Some(id), .. }
-            if id.len() != BACKUP_ID || !id.bytes().all(|it| it.is_ascii_hexdigit()) =>
+            if id.len() != BACKUP_ID || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) =>
         {
             return Err(bad_request("The id of the backup is invalid"));
         }
@@ -99,7 +100,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     };
     let policy = api.policy();
     let rights = policy.rights(caller.subject());
-    let allowed = needs.iter().try_for_each(|(action, object)| rights.require(*action, object));
+    let allowed = permissions.iter().try_for_each(|(action, object)| rights.require(*action, object));
     allowed.map_err(|denied| denied.attempting(attempt(&transfer.step)))?;
     let service = service(api);
     let is_admin = rights.may(Action::ChangeGrants, &Object::role(&volume.role));
@@ -122,7 +123,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     }
     audit::set_is_change(progress.is_new && !is_list);
     if !rights.may(Action::EditApp, &Object::cluster()) {
-        // A restore needs the full id, so a later team of the same name can't get these.
+        // Hides the backups of a deleted team. A restore needs the full id, so a later team of the same name can't use them.
         let team = Path::of_role(&volume.role, None).top_level();
         let time = |millis| Timestamp::ZERO + Duration::from_millis(millis);
         progress.backups.retain(|backup| !policy.grants.is_of_deleted_team(&team, time(backup.time_ms)));
@@ -130,6 +131,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     Ok(json_response(&json!(progress)))
 }
 
+/// Schedules a purge instead of running it, for callers who are not admins. The response says when it is due.
 async fn delay_purge(
     service: &Transfers,
     volume: VolumeRef,
@@ -170,6 +172,7 @@ pub(super) async fn give_up(api: &Api, volume: VolumeRef, caller: Caller) -> Htt
     record(api, BackupChange::GiveUp(volume)).await
 }
 
+/// Requires permission to edit every volume that a plan reads or replaces, and the app of its handover.
 fn require_plan(api: &Api, caller: &Caller, plan: &Plan) -> Result<(), ErrorResponse> {
     for part in &plan.parts {
         let from = if let Source::Backup { from, .. } = &part.source { Some(from) } else { None };
@@ -205,11 +208,12 @@ pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult 
     record(api, BackupChange::Cancel { operation: id, author: caller.name }).await
 }
 
-/// Earlier clients drive moves and restores themselves, and end them with this.
-pub(super) async fn replace(api: &Api, all: Vec<Replacement>, caller: Caller) -> HttpResult {
-    audit::set_target(all.iter().map(|replacement| format!("replace {}", replacement.path)));
-    let response = operator::operate(api, OperatorAction::ReplaceVolumes(all.clone()), caller).await?;
-    for replacement in &all {
+/// Completes a move or restore for older clients, which run the other steps themselves.
+pub(super) async fn replace(api: &Api, replacements: Vec<Replacement>, caller: Caller) -> HttpResult {
+    audit::set_target(replacements.iter().map(|replacement| format!("replace {}", replacement.path)));
+    let response =
+        operator::operate(api, OperatorAction::ReplaceVolumes(replacements.clone()), caller).await?;
+    for replacement in &replacements {
         service(api).mark_successor(replacement).await;
         service(api).retire(Some(replacement.path.as_str())).await;
     }
@@ -265,32 +269,34 @@ pub(super) async fn set_schedule(api: &Api, path: &str, coverage: Coverage, call
 }
 
 pub(super) fn overview(view: &ClientView<'_>, grants: &AccessRecord) -> BackupOverview {
-    let sees = |role: &str| view.rights.may(Action::ViewRole, &Object::role(role));
+    let may_view_role = |role: &str| view.rights.may(Action::ViewRole, &Object::role(role));
     let mut overview = BackupOverview::default();
     for entry in view.whole.volumes.backups.values() {
         match &**entry {
             BackupEntry::Target(target) => overview.target = Some(target.url.clone()),
             BackupEntry::FormerSchedule { path, due, .. }
-                if path == "/" || sees(path.trim_start_matches('/')) =>
+                if path == "/" || may_view_role(path.trim_start_matches('/')) =>
             {
                 overview.weakened.insert(path.clone(), *due);
             }
-            BackupEntry::Unneeded { path } if path == "/" || sees(path.trim_start_matches('/')) => {
+            BackupEntry::Unneeded { path } if path == "/" || may_view_role(path.trim_start_matches('/')) => {
                 overview.unneeded.insert(path.clone());
             }
-            BackupEntry::Purge(purge) if sees(&purge.volume.role) => overview.purges.push(purge.clone()),
+            BackupEntry::Purge(purge) if may_view_role(&purge.volume.role) => {
+                overview.purges.push(purge.clone());
+            }
             BackupEntry::Schedule { path, schedule, .. }
-                if path == "/" || sees(path.trim_start_matches('/')) =>
+                if path == "/" || may_view_role(path.trim_start_matches('/')) =>
             {
                 overview.schedules.insert(path.clone(), *schedule);
             }
-            BackupEntry::Status(status) if sees(&status.volume.role) => {
+            BackupEntry::Status(status) if may_view_role(&status.volume.role) => {
                 overview.statuses.push(status.clone());
             }
             _ => {}
         }
     }
-    let teams = grants.team_records.keys().filter(|team| sees(team));
+    let teams = grants.team_records.keys().filter(|team| may_view_role(team));
     overview.shares = view.whole.volumes.shares(&view.whole.roles, teams);
     overview
 }

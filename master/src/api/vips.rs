@@ -19,8 +19,8 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         return Err(not_allowed(request.method(), "GET"));
     }
     api.encode(&api.small_encoders, caller, |about, view| {
-        let all = list(view, about.config.settings.virtual_addresses);
-        json_response(&json!(all))
+        let addresses = list(view, about.config.settings.virtual_addresses);
+        json_response(&json!(addresses))
     })
     .await
 }
@@ -30,11 +30,11 @@ fn list(view: &View, range: Option<Subnet>) -> VirtualAddresses {
     let find = |name: &VirtualName| address_in(&view.virtual_addresses, range, name);
     let mut addresses: Vec<VirtualAddress> = Vec::new();
     for (port, instances) in view.virtual_ports.iter() {
-        let Some(kept) = find(&port.name) else { continue };
-        let (backends, draining) = instances.backends(port, kept);
+        let Some(assignment) = find(&port.name) else { continue };
+        let (backends, draining) = instances.backends(port, assignment);
         addresses.push(VirtualAddress {
             name: name_text(&port.name),
-            address: kept.address.to_string(),
+            address: assignment.address.to_string(),
             port: port.port,
             protocol: port.protocol().to_owned(),
             backends,
@@ -42,9 +42,9 @@ fn list(view: &View, range: Option<Subnet>) -> VirtualAddresses {
         });
     }
     let used: BTreeSet<&VirtualName> = view.virtual_ports.keys().map(|port| &port.name).collect();
-    let others = view.virtual_addresses.keys().filter(|name| !used.contains(name));
-    let named = others.filter(|name| matches!(name, VirtualName::Named(_)));
-    addresses.extend(named.filter_map(|name| {
+    let unused = view.virtual_addresses.keys().filter(|name| !used.contains(name));
+    let unused_names = unused.filter(|name| matches!(name, VirtualName::Named(_)));
+    addresses.extend(unused_names.filter_map(|name| {
         let address = find(name)?.address.to_string();
         Some(VirtualAddress { name: name_text(name), address, ..VirtualAddress::default() })
     }));

@@ -82,7 +82,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
             operator::operate(api, OperatorAction::ForgetVolume(forget.into()), caller).await
         }
         Change::Transfer(transfer) => Box::pin(transfers::transfer(api, *transfer, caller)).await,
-        Change::Replace(all) => Box::pin(transfers::replace(api, all, caller)).await,
+        Change::Replace(replacements) => Box::pin(transfers::replace(api, replacements, caller)).await,
         Change::Seal(volume) => Box::pin(transfers::seal(api, volume, caller)).await,
         Change::Target(target) => Box::pin(transfers::set_target(api, target, caller)).await,
         Change::Schedule { path, schedule } => {
@@ -125,7 +125,7 @@ fn is_visible(view: &ClientView<'_>, operation: &Operation) -> bool {
         .all(|part| view.rights.may(Action::ViewRole, &Object::role(&part.volume.role)))
 }
 
-/// `?operation=ID` or `?fence`, which are polled.
+/// Handles the polled queries: `?operation=ID`, or `?fence` if `operation` is none.
 async fn read_part(api: &Api, operation: Option<String>, caller: Caller) -> HttpResult {
     let board = api.operations.clone();
     let open_ports = api.about.config.settings.server_ports.clone().unwrap_or_default();
@@ -162,15 +162,16 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
     };
     let silent = view.agents.iter().filter(|(_, row)| row.link.is_none() || row.silent_since.is_some());
     let down = silent.map(|(id, _)| id).chain(view.recovered.keys()).chain(view.unreachable.keys());
-    let new = table.awaited.keys().filter(|id| !table.inventories.contains(*id));
-    let new = new.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));
+    let new_agents = table.awaited.keys().filter(|id| !table.inventories.contains(*id));
+    let new_agents =
+        new_agents.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));
     VolumeList {
         volumes: table.map.all().filter(is_shown).map(row).collect(),
         unlisted: table
             .unlisted
             .iter()
             .map(|(id, host)| (id.to_string(), String::clone(host)))
-            .chain(new)
+            .chain(new_agents)
             .collect(),
         backups: Some(transfers::overview(view, grants)),
         operations: Some(
@@ -190,7 +191,7 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
         with_trash: table
             .inventories
             .iter()
-            .filter(|(_, known)| known.has_trash)
+            .filter(|(_, inventory)| inventory.has_trash)
             .map(|(id, _)| id.to_string())
             .collect(),
     }
@@ -207,7 +208,7 @@ fn users<'a>(view: &'a ClientView<'_>) -> BTreeMap<&'a str, BTreeMap<String, BTr
             continue;
         };
         let has_path =
-            task.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == PATH_LABEL);
+            task.info.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == PATH_LABEL);
         let name = if has_path { demand.workload } else { task.id.to_string() };
         for path in demand.mounts.into_keys() {
             users.entry(task.agent.as_str()).or_default().entry(path).or_default().insert(name.clone());

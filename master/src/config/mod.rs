@@ -247,17 +247,17 @@ fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
 
 /// The flags for display: with the actual registry backend, and without the password of `--zk`.
 fn displayed_flags(values: &FlagValues, zk: Option<&ZooKeeperUrl>) -> Vec<(String, String)> {
-    let mut all: BTreeMap<String, String> =
+    let mut flags: BTreeMap<String, String> =
         values.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    all.entry("registry".to_owned()).or_insert_with(|| default_registry(zk.is_some()).to_owned());
+    flags.entry("registry".to_owned()).or_insert_with(|| default_registry(zk.is_some()).to_owned());
     if let Some(zk) = zk {
-        all.insert("zk".to_owned(), zk.to_string());
+        flags.insert("zk".to_owned(), zk.to_string());
     }
-    all.into_iter().collect()
+    flags.into_iter().collect()
 }
 
-fn default_registry(ensemble: bool) -> &'static str {
-    if ensemble { "zookeeper" } else { "file" }
+fn default_registry(has_ensemble: bool) -> &'static str {
+    if has_ensemble { "zookeeper" } else { "file" }
 }
 
 /// Warns of flags that have less effect than an operator may expect.
@@ -283,9 +283,9 @@ fn zookeeper_url(flags: &Flags, published: IpAddr) -> Result<Option<ZooKeeperUrl
 
 /// Whether agents, schedulers and operators must all authenticate.
 fn is_guarded(tls: Option<&TlsSettings>, guard: &GuardSettings, authenticate_agents: bool) -> bool {
-    let agents = authenticate_agents || tls.is_some_and(|tls| tls.require_agent_cert);
+    let must_agents_authenticate = authenticate_agents || tls.is_some_and(|tls| tls.require_agent_cert);
     tls.is_some_and(TlsSettings::is_client_cert_required)
-        || agents && guard.protects(READWRITE) && guard.protects(SCHEDULER)
+        || (must_agents_authenticate && guard.protects(READWRITE) && guard.protects(SCHEDULER))
 }
 
 fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
@@ -318,8 +318,8 @@ fn libmesos(flags: &Flags) -> Result<Libmesos, BadFlag> {
 
 fn authenticate_agents(flags: &Flags, guard: &GuardSettings) -> Result<bool, BadFlag> {
     let is_required = flags.authenticate_agents.get()?;
-    let has_own = flags.agent_credentials.non_empty().is_some();
-    if is_required && !has_own && !guard.has_logins() {
+    let has_agent_credentials = flags.agent_credentials.non_empty().is_some();
+    if is_required && !has_agent_credentials && !guard.has_logins() {
         return Err(flags.authenticate_agents.invalid_value(
             "true",
             "no agent could authenticate; give --agent_credentials or --credentials, too",
@@ -328,15 +328,15 @@ fn authenticate_agents(flags: &Flags, guard: &GuardSettings) -> Result<bool, Bad
     Ok(is_required)
 }
 
-fn registry(flags: &Flags, ensemble: bool) -> Result<RegistryBackend, BadFlag> {
-    let default = default_registry(ensemble);
+fn registry(flags: &Flags, has_ensemble: bool) -> Result<RegistryBackend, BadFlag> {
+    let default = default_registry(has_ensemble);
     match flags.registry.non_empty().unwrap_or(default) {
         "in_memory" => Ok(RegistryBackend::InMemory),
-        "zookeeper" if ensemble => Ok(RegistryBackend::Ensemble),
+        "zookeeper" if has_ensemble => Ok(RegistryBackend::Ensemble),
         "zookeeper" => Err(flags.registry.invalid("the ensemble must be given, as --zk=zk://host:2181/path")),
         // Mesos: the replicated log is shared by all masters.
-        "replicated_log" if ensemble => Ok(RegistryBackend::Ensemble),
-        "file" if ensemble => Err(flags.registry.invalid("with --zk another master may lead next, which would not see this file; leave the flag out to keep the \
+        "replicated_log" if has_ensemble => Ok(RegistryBackend::Ensemble),
+        "file" if has_ensemble => Err(flags.registry.invalid("with --zk another master may lead next, which would not see this file; leave the flag out to keep the \
              registry in ZooKeeper")),
         "file" | "replicated_log" => match flags.work_dir.non_empty() {
             Some(dir) => Ok(RegistryBackend::File(dir.into())),

@@ -56,7 +56,8 @@ fn minimum(text: &str) -> Result<Minimum, String> {
             Milli::from_f64(value.trim().parse().ok()?).filter(|amount| *amount >= Milli::ZERO)?,
         ))
     }
-    let alternatives = items(text, '|').map(|all| items(all, ';').map(amount).collect::<Option<Vec<_>>>());
+    let alternatives =
+        items(text, '|').map(|alternative| items(alternative, ';').map(amount).collect::<Option<Vec<_>>>());
     let alternatives = alternatives.collect::<Option<Vec<_>>>();
     Ok(Minimum::new(alternatives.ok_or("expected amounts such as cpus:0.01|mem:32 or cpus:1;mem:128")?))
 }

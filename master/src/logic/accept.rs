@@ -25,8 +25,8 @@ pub(super) fn accept(
     let framework = call.framework;
     let common = common_agent_and_role(state, framework, ids);
     let taken: Vec<Offer> = ids.iter().filter_map(|id| offers::take(state, framework, id)).collect();
-    let used = u64::try_from(taken.len()).unwrap_or(u64::MAX);
-    state.counters.framework(framework, |counters| counters.offers_accepted += used);
+    let offer_count = u64::try_from(taken.len()).unwrap_or(u64::MAX);
+    state.counters.framework(framework, |counters| counters.offers_accepted += offer_count);
     let (agent, role) = match common {
         Ok(common) => common,
         // Mesos: the valid offers are returned without a filter.
@@ -41,7 +41,7 @@ pub(super) fn accept(
     for operation in operations {
         execute(state, call, &mut rest, operation);
     }
-    // Mesos: the filter is not for the results of operations.
+    // Mesos: the decline filter covers only resources that were offered, not those that operations have produced.
     let mut results = rest.resources.clone();
     results.subtract_up_to(&offered);
     rest.resources.subtract_up_to(&results);

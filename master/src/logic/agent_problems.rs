@@ -59,9 +59,9 @@ fn agent_down(state: &State, id: &AgentId, host: &str, why: &AgentProblem) -> Pr
         cause += ", and a new agent has its address, as after a reinstallation";
     }
     if let Some(paths) = state.volume_work.paths_on(id) {
-        let named: Vec<&str> = paths.iter().take(MAX_NAMES).map(String::as_str).collect();
+        let listed_paths: Vec<&str> = paths.iter().take(MAX_NAMES).map(String::as_str).collect();
         let more = if paths.len() > MAX_NAMES { " and more" } else { "" };
-        cause += &format!(" (it has the named volumes {}{more})", named.join(", "));
+        cause += &format!(" (it has the named volumes {}{more})", listed_paths.join(", "));
     }
     Problem::critical(ProblemKind::AgentDown, subject, cause, remedy).on_agent(id)
 }

@@ -65,8 +65,8 @@ pub(super) fn unregister(state: &mut State, link: LinkId) {
 
 /// Removes an agent that unregistered while another change of it was being written.
 pub(super) fn resume_unregistration(state: &mut State, agent: &AgentId) {
-    let member = state.agents.contains(agent) || state.agents.unreachable().contains(agent);
-    if member && !state.writes.is_changing(agent) {
+    let is_known = state.agents.contains(agent) || state.agents.unreachable().contains(agent);
+    if is_known && !state.writes.is_changing(agent) {
         persist_removal(state, agent, RemovalReason::Unregistered);
     }
 }
@@ -160,6 +160,7 @@ pub(super) fn finish_gone(state: &mut State, agent: &AgentId, at: Timestamp, cal
     networks::on_agents_removed(state, std::slice::from_ref(agent));
 }
 
+/// Removes an agent with its offers, executors and tasks from the tables, and notifies frameworks and subscribers.
 fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
     state.liveness.unreachable_queue.remove(agent);
     let was_member = state.agents.recovered().contains(agent) || state.agents.contains(agent);
@@ -201,25 +202,25 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
         // The framework has received the terminal update; only its acknowledgement is missing.
         return state.complete(task);
     }
-    let ended = task.latest_state.is_terminal().then_some(task.latest_state);
-    let removed = Reason::AgentRemoved;
+    let terminal_state = task.latest_state.is_terminal().then_some(task.latest_state);
+    let default_reason = Reason::AgentRemoved;
     let update = match removal {
         AgentRemoval::Unreachable(since) => {
             let message = format!("Agent {hostname} is unreachable: health check timed out");
             task.unreachable_since = Some(since);
-            StatusUpdate::new(TaskState::Unreachable, removed, message)
+            StatusUpdate::new(TaskState::Unreachable, default_reason, message)
         }
         AgentRemoval::Removed(cause) => {
             let message = format!("Agent {hostname} removed: {}", cause.text());
-            // Mesos: LOST for these causes, also for frameworks with PARTITION_AWARE.
+            // Mesos: LOST unless the agent was replaced, even for frameworks with PARTITION_AWARE.
             let lost = if cause == RemovalReason::Replaced { TaskState::Gone } else { TaskState::Lost };
-            StatusUpdate::new(ended.unwrap_or(lost), removed, message)
+            StatusUpdate::new(terminal_state.unwrap_or(lost), default_reason, message)
         }
         AgentRemoval::Gone => {
             // Mesos: this reason only for frameworks with PARTITION_AWARE.
             let is_aware = state.frameworks.get(&task.framework).is_some_and(|row| row.partition_aware());
-            let reason = if is_aware { Reason::AgentRemovedByOperator } else { removed };
-            StatusUpdate::new(ended.unwrap_or(TaskState::GoneByOperator), reason, MARKED_GONE)
+            let reason = if is_aware { Reason::AgentRemovedByOperator } else { default_reason };
+            StatusUpdate::new(terminal_state.unwrap_or(TaskState::GoneByOperator), reason, MARKED_GONE)
         }
     };
     task.withhold_unless_running();

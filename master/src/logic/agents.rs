@@ -48,10 +48,11 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     if let Some(why) = address_conflict(state, None, &registration) {
         return refuse(state, link, why);
     }
-    let same = state.agents.get(&known).is_some_and(|agent| agent.incarnation == registration.incarnation);
+    let is_same_process =
+        state.agents.get(&known).is_some_and(|agent| agent.incarnation == registration.incarnation);
     if state.writes.is_changing(&known) {
         refuse(state, link, format!("agent '{known}' at this address is being updated; try again"));
-    } else if same {
+    } else if is_same_process {
         // This process is registered already, but the response was lost.
         reregistration::reconnect_agent(state, &known, link, AgentReport::new(registration));
     } else {
@@ -108,7 +109,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
         return join_reregistration(state, &agent, link, report);
     }
     let info = registered_info(&report.registration, &agent);
-    let written = match state.agents.get(&agent) {
+    let is_info_stored = match state.agents.get(&agent) {
         Some(known) if is_duplicate(known, &report.registration) => {
             let why = format!(
                 "agent '{agent}' is still connected from {}. If this host has a copy of that agent's --work_dir, \
@@ -122,7 +123,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     };
     let owner =
         report.registration.proof.changed_identity(state.agents.owners().get(&agent).map(|owner| &**owner));
-    if written && owner.is_none() {
+    if is_info_stored && owner.is_none() {
         reregistration::readmit(state, &agent, Some(link), report);
     } else {
         let write = AgentWrite {
@@ -141,8 +142,9 @@ fn check_right(
 ) -> Result<(), String> {
     let proof = &registration.proof;
     // The agent's own record comes first, so that a failover doesn't search all records for each agent.
-    let known = state.agents.owners();
-    let mut owners = agent.and_then(|agent| known.get(agent)).into_iter().chain(known.values());
+    let owners_by_agent = state.agents.owners();
+    let mut owners =
+        agent.and_then(|agent| owners_by_agent.get(agent)).into_iter().chain(owners_by_agent.values());
     let is_returning = agent.is_some() && super::lost_grants::is_recovering(state);
     proof.require_agent_right(&state.policy, || is_returning || owners.any(|owner| proof.is_owner(owner)))
 }
@@ -189,6 +191,7 @@ fn admit(state: &mut State, link: LinkId, registration: AgentRegistration) {
 /// Handles a registration from an address while a write for `agent` is pending there.
 fn join_registration(state: &mut State, agent: &AgentId, link: LinkId, registration: AgentRegistration) {
     match state.writes.change_mut(agent) {
+        // A retry of the pending registration only replaces the link.
         Some(AgentChange::Register(first))
             if first.incarnation == registration.incarnation && first.proof == registration.proof => {}
         Some(AgentChange::Remove { successor, .. }) => *successor = Some(registration.into()),
@@ -198,14 +201,14 @@ fn join_registration(state: &mut State, agent: &AgentId, link: LinkId, registrat
 }
 
 /// Handles a re-registration while a change of the same agent is being written.
-fn join_reregistration(state: &mut State, agent: &AgentId, link: LinkId, new: AgentReport) {
+fn join_reregistration(state: &mut State, agent: &AgentId, link: LinkId, new_report: AgentReport) {
     match state.writes.change_mut(agent) {
         Some(AgentChange::Reregister(report))
-            if report.registration.incarnation == new.registration.incarnation
-                && report.registration.info == new.registration.info
-                && report.registration.proof == new.registration.proof =>
+            if report.registration.incarnation == new_report.registration.incarnation
+                && report.registration.info == new_report.registration.info
+                && report.registration.proof == new_report.registration.proof =>
         {
-            **report = new;
+            **report = new_report;
             replace_link(state, agent, link);
         }
         _ => refuse(state, link, "another update of this agent is being written; try again"),
@@ -355,11 +358,12 @@ fn has_moved(known: &Agent, registration: &AgentRegistration) -> bool {
     let ip = |address: &str| {
         address.rsplit_once(':').map_or(address, |(ip, _)| ip).trim_matches(['[', ']']).to_owned()
     };
-    let was = ip(&known.facts.address);
-    let is = ip(&registration.address);
-    let name = &known.facts.info.hostname;
-    let nowhere = was == "::1" || was.starts_with("127.");
-    !nowhere && !registration.is_located && (was != is || *name != registration.info.hostname && *name != was)
+    let old_ip = ip(&known.facts.address);
+    let new_ip = ip(&registration.address);
+    let old_hostname = &known.facts.info.hostname;
+    let was_loopback = old_ip == "::1" || old_ip.starts_with("127.");
+    let is_renamed = *old_hostname != registration.info.hostname && *old_hostname != old_ip;
+    !was_loopback && !registration.is_located && (old_ip != new_ip || is_renamed)
 }
 
 fn registered_info(registration: &AgentRegistration, agent: &AgentId) -> v1::AgentInfo {

@@ -68,7 +68,7 @@ fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
     }
     let kind = action.kind();
     state.counters.framework(framework, |counters| *counters.calls.entry(kind).or_default() += 1);
-    let message = match kind {
+    let counter = match kind {
         Type::Teardown => CounterName::UnregisterFramework,
         Type::Accept => CounterName::LaunchTasks,
         Type::Decline => CounterName::DeclineOffers,
@@ -83,7 +83,7 @@ fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
         Type::AcknowledgeOperationStatus => CounterName::OperationAcknowledgement,
         _ => return,
     };
-    state.counters.increment(message);
+    state.counters.increment(counter);
 }
 
 /// Checks whether the caller may make this call. Mesos checks in this order: the framework is known, it belongs to the
@@ -167,10 +167,10 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
     }
     match action {
         OperatorAction::Teardown { framework } => {
-            let known = state.frameworks.contains(&framework);
-            let outcome = if known { Ok(()) } else { Err(CallError::NothingToTearDown) };
+            let is_known = state.frameworks.contains(&framework);
+            let outcome = if is_known { Ok(()) } else { Err(CallError::NothingToTearDown) };
             state.answer(call.id, outcome);
-            if known {
+            if is_known {
                 frameworks::remove(state, &framework, &format!("torn down by {}", call.caller.name));
             }
         }
@@ -186,7 +186,9 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
         OperatorAction::Maintenance(action) => maintenance::on_call(state, call, action),
         OperatorAction::Stack(request) => super::stacks::on_call(state, call, *request),
         OperatorAction::Claims(action) => super::claims::on_call(state, call, *action),
-        OperatorAction::ReplaceVolumes(all) => super::volumes::replace(state, call.id, &all),
+        OperatorAction::ReplaceVolumes(replacements) => {
+            super::volumes::replace(state, call.id, &replacements);
+        }
         OperatorAction::Backups(change) => super::volumes::backups::on_call(state, call, *change),
         OperatorAction::ForgetVolume(volume) => super::volumes::forget(state, call.id, &volume),
         OperatorAction::Secret(change) => super::secrets::on_call(state, call, change),

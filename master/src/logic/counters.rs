@@ -124,12 +124,12 @@ impl Default for MasterCounters {
 }
 
 impl MasterCounters {
-    pub fn increment(&mut self, count: CounterName) {
-        self.counts[count as usize] += 1;
+    pub fn increment(&mut self, name: CounterName) {
+        self.counts[name as usize] += 1;
     }
 
-    pub fn get(&self, count: CounterName) -> u64 {
-        self.counts[count as usize]
+    pub fn get(&self, name: CounterName) -> u64 {
+        self.counts[name as usize]
     }
 
     /// Counts a finished operation.
@@ -142,7 +142,7 @@ impl MasterCounters {
         let source = status.source.and_then(|number| Source::try_from(number).ok());
         let reason = status.reason.and_then(|number| Reason::try_from(number).ok());
         let state = TaskState::from(status.state());
-        let count = match state {
+        let counter = match state {
             TaskState::Finished => CounterName::TasksFinished,
             TaskState::Failed => CounterName::TasksFailed,
             TaskState::Killed => CounterName::TasksKilled,
@@ -153,7 +153,7 @@ impl MasterCounters {
             TaskState::GoneByOperator => CounterName::TasksGoneByOperator,
             _ => return,
         };
-        self.increment(count);
+        self.increment(counter);
         if let (Some(source), Some(reason)) = (source, reason) {
             *self.transitions.entry((state, source, reason)).or_default() += 1;
         }
@@ -161,9 +161,9 @@ impl MasterCounters {
     }
 
     /// Updates the counters of a framework that is in the table.
-    pub fn framework(&mut self, framework: &FrameworkId, count: impl FnOnce(&mut FrameworkCounters)) {
+    pub fn framework(&mut self, framework: &FrameworkId, update: impl FnOnce(&mut FrameworkCounters)) {
         if let Some(counters) = self.frameworks.get_mut(framework) {
-            count(counters);
+            update(counters);
         }
     }
 }

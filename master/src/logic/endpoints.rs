@@ -32,7 +32,7 @@ impl Task {
         }
         let (state, agent, address, hostname) = if self.unreachable_since.is_some() {
             let row = lost.get(&self.agent)?;
-            // Any other state has withheld the task: see `withhold_unless_running`.
+            // Running is safe to assume: `withhold_unless_running` has withheld a task that was in any other state.
             (TaskState::Running, Reachability::Unreachable, &row.address, &row.hostname)
         } else {
             let row = agents.get(&self.agent)?;
@@ -74,7 +74,7 @@ impl State {
         }
     }
 
-    /// Does so for all tasks of an agent.
+    /// Schedules the endpoints of all tasks of an agent for re-evaluation.
     pub(super) fn touch_endpoints_on(&mut self, agent: &AgentId) {
         self.tasks.keys_on(agent).iter().for_each(|key| self.touch_endpoint(key));
     }
@@ -89,8 +89,8 @@ pub(super) fn set_cut_off(state: &mut State, agent: &AgentId, is_cut_off: bool) 
 }
 
 /// Handles the expiry of [`DISCONNECT_GRACE`] for an agent that lost its link at this time.
-pub(super) fn on_grace_over(state: &mut State, agent: &AgentId, lost: Moment) {
-    if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(lost)) {
+pub(super) fn on_grace_over(state: &mut State, agent: &AgentId, disconnected_at: Moment) {
+    if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(disconnected_at)) {
         set_cut_off(state, agent, true);
     }
 }
@@ -106,9 +106,10 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
     let key = TaskKey::new(framework, report.task_id);
     let task = state.tasks.get(&key);
     let is_service = state.networks.services.contains(&key);
-    if task.is_some_and(|task| {
+    let changes_readiness = task.is_some_and(|task| {
         task.is_withheld == report.ready && (is_service || has_readiness_gate(&task.info))
-    }) {
+    });
+    if changes_readiness {
         state.tasks.update(&key, |task| task.is_withheld = !report.ready);
         state.touch_endpoint(&key);
     }

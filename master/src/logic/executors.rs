@@ -18,10 +18,10 @@ use super::tasks;
 /// no answer repeats its report over the same link, and may have sent it before a launch arrived.
 pub(super) fn update_reported(state: &mut State, agent: &AgentId, reported: Vec<ReportedExecutor>) {
     let link = state.agents.link_of(agent);
-    let mut ended = state.executors.keys_on(agent);
+    let mut unreported = state.executors.keys_on(agent);
     for ReportedExecutor { framework, id, info, resources } in reported {
         let key = ExecutorKey { framework, agent: agent.clone(), id };
-        ended.remove(&key);
+        unreported.remove(&key);
         if state.executors.update(&key, |row| row.launched_over = None) {
             continue;
         }
@@ -36,8 +36,9 @@ pub(super) fn update_reported(state: &mut State, agent: &AgentId, reported: Vec<
             send_shutdown(state, &key);
         }
     }
-    for key in ended {
+    for key in unreported {
         let launched_over = state.executors.get(&key).and_then(|row| row.launched_over);
+        // An executor that was launched over the current link may be newer than the report.
         if launched_over.is_none() || launched_over != link {
             state.drop_executor(&key);
         }

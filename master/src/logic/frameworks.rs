@@ -35,41 +35,41 @@ pub(super) fn subscribe(
     caller: &Caller,
     request: Subscription,
 ) {
-    let valid = subscription::check(state, *request.info, &request.suppressed_roles)
+    let spec = subscription::check(state, *request.info, &request.suppressed_roles)
         .map_err(SubscriptionError::Invalid);
-    let valid = valid.and_then(|valid| permissions::check_subscription(state, caller, valid));
-    let valid = valid.and_then(|valid| {
-        subscription::with_constraints(state, valid, request.constraints).map_err(SubscriptionError::Invalid)
+    let spec = spec.and_then(|spec| permissions::check_subscription(state, caller, spec));
+    let spec = spec.and_then(|spec| {
+        subscription::with_constraints(state, spec, request.constraints).map_err(SubscriptionError::Invalid)
     });
-    let valid = match valid {
-        Ok(valid) => valid,
+    let spec = match spec {
+        Ok(spec) => spec,
         Err(why) => {
             tracing::info!("subscription of {} refused: {why}", caller.name);
             return close_stream(state, stream, why);
         }
     };
-    let id = match &valid.info.id {
+    let id = match &spec.info.id {
         Some(id) => FrameworkId::from(id),
         None => state.next_framework_id(),
     };
-    let known = state.frameworks.contains(&id);
-    state.counters.increment(if valid.info.id.is_some() {
+    let is_known = state.frameworks.contains(&id);
+    state.counters.increment(if spec.info.id.is_some() {
         CounterName::ReregisterFramework
     } else {
         CounterName::RegisterFramework
     });
-    if known {
-        update(state, &id, valid);
+    if is_known {
+        update(state, &id, spec);
     } else {
         // Mesos: a framework that brings an id keeps it.
-        tracing::info!(framework_id = %id, name = %valid.info.name, "framework subscribed");
-        insert(state, &id, valid, false);
+        tracing::info!(framework_id = %id, name = %spec.info.name, "framework subscribed");
+        insert(state, &id, spec, false);
     }
     state.record_subscriber(&id, caller);
     claims::on_framework(state, &id);
     connect(state, &id, stream, token);
     state.counters.framework(&id, |counters| *counters.calls.entry(call::Type::Subscribe).or_default() += 1);
-    let event = if known { OperatorEvent::FrameworkUpdated } else { OperatorEvent::FrameworkAdded };
+    let event = if is_known { OperatorEvent::FrameworkUpdated } else { OperatorEvent::FrameworkAdded };
     state.publish_framework(&id, event);
 }
 
@@ -79,33 +79,33 @@ fn insert(state: &mut State, id: &FrameworkId, spec: FrameworkSpec, recovered: b
 }
 
 /// Subscribes a known framework again, maybe while its older stream is still open.
-fn update(state: &mut State, id: &FrameworkId, mut valid: FrameworkSpec) {
-    tracing::info!(framework_id = %id, name = %valid.info.name, "framework subscribed again");
+fn update(state: &mut State, id: &FrameworkId, mut spec: FrameworkSpec) {
+    tracing::info!(framework_id = %id, name = %spec.info.name, "framework subscribed again");
     // Mesos: outstanding offers are dropped without RESCIND.
     offers::drop_of_framework(state, id);
     state.allocator.deactivate_framework(id);
-    if let Some(before) = state.frameworks.disconnect(id) {
-        close_stream(state, before, SubscriptionError::FailedOver);
+    if let Some(old_stream) = state.frameworks.disconnect(id) {
+        close_stream(state, old_stream, SubscriptionError::FailedOver);
     }
-    let Some(old) = state.frameworks.get(id).map(|row| row.info.clone()) else { return };
+    let Some(old_info) = state.frameworks.get(id).map(|row| row.info.clone()) else { return };
     // Mesos: user and checkpoint keep their old values silently.
-    valid.info.user.clone_from(&old.user);
-    valid.info.checkpoint = old.checkpoint;
+    spec.info.user.clone_from(&old_info.user);
+    spec.info.checkpoint = old_info.checkpoint;
     // The first subscription of a recovered framework is not a re-subscription.
     state.frameworks.update(id, |row| {
         if !std::mem::take(&mut row.recovered) {
             row.reregistered = Some(state.now.wall);
         }
     });
-    let new = state.frameworks.describe(id, valid);
-    let changed = new.is_some();
-    let info = new.unwrap_or(old);
-    if changed {
+    let new_info = state.frameworks.describe(id, spec);
+    let has_changed = new_info.is_some();
+    let info = new_info.unwrap_or(old_info);
+    if has_changed {
         state.update_virtual_ports_of(id);
     }
     // An agent that gets the update also resends at once all statuses that the framework hasn't acknowledged. Mesos
     // sends the update to all agents.
-    let agents = if changed { state.agents_of(id) } else { state.agents_with_updates(id) };
+    let agents = if has_changed { state.agents_of(id) } else { state.agents_with_updates(id) };
     for agent in agents {
         state.update_framework_on(&agent, &info);
     }
@@ -144,7 +144,7 @@ pub(super) fn on_stream_lost(state: &mut State, stream: StreamId) {
 }
 
 /// Handles a closed stream whose credentials are no longer valid. The scheduler may be healthy, and its failover
-/// timeout is zero by default, so its tasks get time until it has new ones.
+/// timeout is zero by default, so its tasks keep running for [`CREDENTIALS_GRACE`] while it gets new credentials.
 pub(super) fn on_stream_revoked(state: &mut State, stream: StreamId) {
     let Some(id) = state.frameworks.by_stream().get(&stream).cloned() else { return };
     on_stream_lost(state, stream);

@@ -97,7 +97,8 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     let before =
         AccessPolicy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
     let after = AccessPolicy { acls: None, grants };
-    // An attached task ends with its command, which can't stop it any more. Its login may have been revoked earlier.
+    // An attached `tepui run` that loses access can no longer kill its task, so its framework is removed. This includes
+    // disconnected frameworks, whose token may have been revoked earlier.
     let attached = state.frameworks.values().filter(|row| is_user_command(row, &before) && !is_detached(row));
     let abandoned = attached.filter(|row| loses_control(state, row, &before, &after));
     for framework in abandoned.map(|row| row.id.clone()).collect::<Vec<_>>() {
@@ -107,16 +108,17 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     for framework in losers.map(|row| row.id.clone()).collect::<Vec<_>>() {
         super::frameworks::revoke_subscription(state, &framework);
     }
-    let has_changed = |row: &&Arc<Framework>| {
+    // Offer requirements depend on team membership.
+    let has_membership_changed = |row: &&Arc<Framework>| {
         let subject = state.subject_of(row);
         is_member(&before, &subject) != is_member(&after, &subject)
     };
     for framework in
-        state.frameworks.values().filter(has_changed).map(|row| row.id.clone()).collect::<Vec<_>>()
+        state.frameworks.values().filter(has_membership_changed).map(|row| row.id.clone()).collect::<Vec<_>>()
     {
         super::offers::start_offers(state, &framework);
     }
-    // Operator streams check their rights at each event.
+    // Operator streams check their rights at each event, so a heartbeat applies the new grants to them at once.
     state.publish(|_| Some(super::watch::OperatorEvent::Heartbeat));
 }
 
@@ -183,8 +185,9 @@ fn changed(
     if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
         policy.role.iter().try_for_each(|role| check_role(state, role))?;
     }
-    let is_loss = request.change.grant().is_none() || before.grants.rows.len() == after.rows.len();
-    if is_loss && !request.force {
+    // Only a grant that adds a row can't take rights away.
+    let may_remove_rights = request.change.grant().is_none() || before.grants.rows.len() == after.rows.len();
+    if may_remove_rights && !request.force {
         check_frameworks(state, &before, &after)?;
     }
     Ok((after, networks))

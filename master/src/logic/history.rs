@@ -78,16 +78,21 @@ pub(super) fn on_history(state: &mut State, link: LinkId, agent: &AgentId, ended
     }
 }
 
-/// Adds an agent's terminal tasks to the lists of completed tasks, without events to frameworks or operators. `met`
-/// means that this leader may have seen the agent before; then tasks that are in the lists already are skipped.
-pub(super) fn merge_history(state: &mut State, agent: &AgentId, mut ended: Vec<ReportedTask>, met: bool) {
-    if met {
+/// Adds an agent's terminal tasks to the lists of completed tasks, without events to frameworks or operators.
+/// If this leader may have seen the agent before (`may_be_known`), tasks that are already in the lists are skipped.
+pub(super) fn merge_history(
+    state: &mut State,
+    agent: &AgentId,
+    mut ended: Vec<ReportedTask>,
+    may_be_known: bool,
+) {
+    if may_be_known {
         let listed = listed_tasks(state, agent, &ended);
         let launches: BTreeSet<LaunchId> = listed.iter().filter_map(|task| task.launch).collect();
-        let known: BTreeSet<&Bytes> = listed.iter().flat_map(|task| uuids(&task.statuses)).collect();
+        let listed_uuids: BTreeSet<&Bytes> = listed.iter().flat_map(|task| uuids(&task.statuses)).collect();
         ended.retain(|task| {
             let is_launch_listed = task.launch.is_some_and(|launch| launches.contains(&launch));
-            !is_launch_listed && !uuids(&task.statuses).any(|uuid| known.contains(uuid))
+            !is_launch_listed && !uuids(&task.statuses).any(|uuid| listed_uuids.contains(uuid))
         });
     }
     for report in ended {
@@ -126,12 +131,12 @@ impl<'a> ReportedEnds<'a> {
     /// Finds how this launch of a task terminated. Task ids are reused, so launches of older agents, which have no ids,
     /// are identified by the UUIDs of their statuses.
     pub(super) fn of_launch(&self, key: &TaskKey, task: &Task) -> Option<StatusUpdate> {
-        let same_uuid = |uuid: &Bytes| uuids(&task.statuses).any(|other| other == uuid);
-        let same = |ended: &&&ReportedTask| match (task.launch, ended.launch) {
+        let is_uuid_of_task = |uuid: &Bytes| uuids(&task.statuses).any(|other| other == uuid);
+        let is_same_launch = |ended: &&&ReportedTask| match (task.launch, ended.launch) {
             (Some(launch), Some(other)) => launch == other,
-            _ => uuids(&ended.statuses).any(same_uuid),
+            _ => uuids(&ended.statuses).any(is_uuid_of_task),
         };
-        let ended = self.0.get(key)?.iter().find(same)?;
+        let ended = self.0.get(key)?.iter().find(is_same_launch)?;
         let message = ended.statuses.last().and_then(|status| status.message.clone());
         let message = message
             .unwrap_or_else(|| "The task ended while its agent was connected to another master".to_owned());

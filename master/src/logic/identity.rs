@@ -62,9 +62,9 @@ impl PeerAuthentication {
                 .map_or("is unauthenticated".to_owned(), |name| format!("is '{name}'"));
             return Some(format!("it was registered by principal '{principal}', this link {other}"));
         }
-        let shared =
+        let has_common_name =
             identity.names.iter().chain(self.earlier_addresses(known)).any(|name| known.names.contains(name));
-        if self.by_certificate && !known.names.is_empty() && !shared && !self.has_moved_from(known) {
+        if self.by_certificate && !known.names.is_empty() && !has_common_name && !self.has_moved_from(known) {
             let names = known.names.join(", ");
             let other = match &identity.names[..] {
                 [] => "none".to_owned(),
@@ -77,17 +77,17 @@ impl PeerAuthentication {
 
     /// The identity to store, if it differs from the known one.
     pub(super) fn changed_identity(&self, known: Option<&Identity>) -> Option<Identity> {
-        let mut new = known.cloned().unwrap_or_default();
+        let mut updated = known.cloned().unwrap_or_default();
         if self.identity.principal.is_some() {
-            new.principal.clone_from(&self.identity.principal);
+            updated.principal.clone_from(&self.identity.principal);
         }
         if !self.identity.names.is_empty() {
-            new.names.clone_from(&self.identity.names);
-            new.names.extend(known.into_iter().flat_map(|known| self.earlier_addresses(known)).cloned());
-            new.names.sort_unstable();
-            new.names.dedup();
+            updated.names.clone_from(&self.identity.names);
+            updated.names.extend(known.into_iter().flat_map(|known| self.earlier_addresses(known)).cloned());
+            updated.names.sort_unstable();
+            updated.names.dedup();
         }
-        (new != known.cloned().unwrap_or_default()).then_some(new)
+        (updated != known.cloned().unwrap_or_default()).then_some(updated)
     }
 }
 

@@ -34,22 +34,22 @@ impl State {
         let agents = !self.agents.is_same(&checked.agents);
         let frameworks = !self.frameworks.is_same(&checked.frameworks);
         let tasks = !self.tasks.is_same(&checked.tasks);
-        let lost = !self.tasks.unreachable().is_same(&checked.unreachable_tasks);
+        let unreachable_changed = !self.tasks.unreachable().is_same(&checked.unreachable_tasks);
         let executors = !self.executors.is_same(&checked.executors);
         let offers = !self.offers.is_same(&checked.offers);
         if agents || tasks || executors {
             for (id, agent) in self.agents.iter() {
-                let row = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
-                let sum = if row { self.check_resource_sum(id, agent) } else { Ok(()) };
-                let is_checked = row || tasks || executors;
-                let used = || if is_checked { self.check_used_resources(id, agent) } else { Ok(()) };
-                sum.and_then(|()| used()).map_err(|why| format!("agent {id}: {why}"))?;
+                let is_row_changed = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
+                let sum_check = if is_row_changed { self.check_resource_sum(id, agent) } else { Ok(()) };
+                let is_checked = is_row_changed || tasks || executors;
+                let check_used = || if is_checked { self.check_used_resources(id, agent) } else { Ok(()) };
+                sum_check.and_then(|()| check_used()).map_err(|why| format!("agent {id}: {why}"))?;
             }
         }
-        if tasks || lost {
+        if tasks || unreachable_changed {
             self.tasks.check()?;
         }
-        if agents || frameworks || tasks || lost {
+        if agents || frameworks || tasks || unreachable_changed {
             self.check_task_owners()?;
         }
         if agents || frameworks || executors {
@@ -133,11 +133,15 @@ impl State {
                 used.entry(framework.clone()).or_default().add(resources);
             }
         }
-        let same = used.len() == agent.used.len()
+        let is_consistent = used.len() == agent.used.len()
             && used
                 .iter()
                 .all(|(id, sum)| agent.used.get(id).is_some_and(|u| u.contains(sum) && sum.contains(u)));
-        if same { Ok(()) } else { Err(format!("uses {:?}, its tasks and executors {used:?}", agent.used)) }
+        if is_consistent {
+            Ok(())
+        } else {
+            Err(format!("uses {:?}, its tasks and executors {used:?}", agent.used))
+        }
     }
 
     /// Checks that the framework and the agent of each task exist.
@@ -225,8 +229,8 @@ impl State {
             });
             let held = agent.used.values().chain(agent.offers.values()).flatten().filter(|resource| {
                 let kind = &resource.kind;
-                let is_its = kind.allocated_to.as_ref().is_some_and(|to| to.is_within(role));
-                is_its && kind.reservations.is_empty() && !kind.shared
+                let is_allocated_to_role = kind.allocated_to.as_ref().is_some_and(|to| to.is_within(role));
+                is_allocated_to_role && kind.reservations.is_empty() && !kind.shared
             });
             sum.add(&Quantities::of(reserved.chain(held)));
         }

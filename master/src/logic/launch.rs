@@ -45,7 +45,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     }
     let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
     let (resources, executor) = match admit_task(context, &mut info) {
-        Ok(valid) => valid,
+        Ok(admitted) => admitted,
         Err(update) => return fail_task(state, framework, &info, update),
     };
     let demands = match volumes::check_launch(context, std::slice::from_ref(&info)) {
@@ -88,9 +88,9 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     }
     let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
     let admitted = admit_group(context, &mut launch)
-        .and_then(|valid| Ok((valid, volumes::check_launch(context, &launch.task_group.tasks)?)));
+        .and_then(|validated| Ok((validated, volumes::check_launch(context, &launch.task_group.tasks)?)));
     let ((resources, executor), demands) = match admitted {
-        Ok(valid) => valid,
+        Ok(validated) => validated,
         Err(update) => {
             let tasks = launch.task_group.tasks.iter();
             return tasks.for_each(|info| fail_task(state, framework, info, update.clone()));
@@ -125,8 +125,8 @@ fn admit_task(
         tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
         StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why)
     })?;
-    let valid = validate::task(context, info).map_err(|why| invalid(&info.task_id, why))?;
-    resolve_secrets(context, std::slice::from_mut(info)).map(|()| valid)
+    let validated = validate::task(context, info).map_err(|why| invalid(&info.task_id, why))?;
+    resolve_secrets(context, std::slice::from_mut(info)).map(|()| validated)
 }
 
 /// Whether the agent of a launch has an overlay or CNI network with this name.
@@ -148,8 +148,8 @@ fn admit_group(
     };
     let workload = Workload { context, executor: Some(&launch.executor), tasks: &launch.task_group.tasks };
     authorize(&workload).map_err(|why| refuse(Reason::TaskGroupUnauthorized, why))?;
-    let valid = validate::group(context, launch).map_err(|why| refuse(Reason::TaskGroupInvalid, why))?;
-    resolve_secrets(context, &mut launch.task_group.tasks).map(|()| valid)
+    let validated = validate::group(context, launch).map_err(|why| refuse(Reason::TaskGroupInvalid, why))?;
+    resolve_secrets(context, &mut launch.task_group.tasks).map(|()| validated)
 }
 
 /// Checks permissions, workload policies and claims.
@@ -161,7 +161,7 @@ fn authorize(workload: &Workload<'_>) -> Result<(), String> {
     workload.tasks.iter().try_for_each(|task| super::services::check_launch(workload.context, task))
 }
 
-/// The images of the servers are for their own paths.
+/// Checks images from the cluster's own registry: the task's path may use them, and the agent can pull them.
 fn check_images(workload: &Workload<'_>) -> Result<(), String> {
     let executor_container = workload.executor.and_then(|executor| executor.container.as_ref());
     for task in workload.tasks {
@@ -237,13 +237,14 @@ fn complete(info: &mut v1::TaskInfo, resources: &Resources) {
     }
 }
 
+/// Adds a launched task to the table, and publishes TASK_ADDED.
 fn add(state: &mut State, task: NewTask) {
     let key = task.row.key();
     state.add_task(task.row);
     state.publish(|state| {
         let mut row = state.tasks.get(&key)?.clone();
         if !task.names_user {
-            // Mesos: the event has no user that the task only has from its framework.
+            // Mesos: the event omits a user that the task inherits from its framework.
             Arc::make_mut(&mut Arc::make_mut(&mut row).info).user = None;
         }
         Some(OperatorEvent::TaskAdded(row))

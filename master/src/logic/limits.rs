@@ -59,7 +59,7 @@ fn network_problems(state: &State) -> Vec<Problem> {
     problems
 }
 
-/// Only volumes count, because the sandboxes of finished tasks make room by themselves.
+/// Teams near their disk quota. Only volumes count, because the sandboxes of finished tasks are removed automatically.
 fn disk_quota_problems(state: &State) -> Vec<Problem> {
     let mut by_team = BTreeMap::<&str, u64>::new();
     for volume in state.volumes.map.all().filter(|volume| !volume.is_lost()) {
@@ -82,7 +82,7 @@ fn team_of_volume(path: &str) -> &str {
 }
 
 fn framework_problems(state: &State) -> Vec<Problem> {
-    // Telling a member's framework from others is too slow to do for all.
+    // `is_team_framework` is too slow to call for every framework, so it runs only for teams that may be near the limit.
     let mut by_team = BTreeMap::<Path, Vec<_>>::new();
     for framework in state.frameworks.values() {
         for path in framework.paths() {

@@ -33,10 +33,12 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
     let current = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);
     let adopted = state.access.adopted.filter(|adopted| adopted.version == current.version);
     let is_replaceable = adopted.is_some_and(|adopted| state.now < adopted.replaceable_until);
-    if !(copy.overrides(current) || is_replaceable && copy.is_ahead_of(current)) {
+    let should_adopt = copy.overrides(current) || (is_replaceable && copy.is_ahead_of(current));
+    if !should_adopt {
         return;
     }
-    // After a loss all agents have copies. If others have long had none, this one comes from another cluster.
+    // After a registry loss, every agent sends a copy. If other agents have long been registered without sending one,
+    // this copy comes from another cluster.
     let timeout = state.settings.agent_reregister_timeout;
     let others = || state.agents.values().filter(|row| row.link.is_some_and(|other| other != link));
     if !is_replaceable && others().any(|row| row.registered + timeout < state.now) {
@@ -56,7 +58,7 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
     state.access.adopted = Some(AdoptedCopy { version: copy.version, replaceable_until });
     let grants = Arc::new(copy);
     state.access.unwritten = Some(grants.clone());
-    // The cluster closes before the write: the copy is on the agent's disk.
+    // The grants are enforced before the write. That is safe, because the copy is already on the agent's disk.
     super::grants::enforce(state, grants.clone());
     state.persist(RegistryOperation::SetGrants(grants.clone()), PendingWrite::Grants { grants, call: None });
 }

@@ -140,7 +140,8 @@ impl State {
     /// First half of a step: applies the event. Returns whether the second half, [`State::finish_step`], must follow.
     pub(crate) fn begin_step(&mut self, now: Moment, event: Event) -> bool {
         // Events are ignored before the election and after a registry failure.
-        if self.has_stepped_down() || self.phase == Phase::Starting && !matches!(event, Event::Elected(_)) {
+        let is_before_election = self.phase == Phase::Starting && !matches!(event, Event::Elected(_));
+        if self.has_stepped_down() || is_before_election {
             return false;
         }
         self.now = now;

@@ -60,8 +60,8 @@ fn offer(state: &mut State, grant: Grant) -> Option<OfferOut> {
     let refinement = framework.has(Capability::ReservationRefinement);
     let is_of_team = state.is_team_framework(framework);
     let lease = is_of_team.then(|| team_limits::offer_lease(state, &grant.agent, &grant.role));
-    let Grant { agent: of, framework, role, resources } = grant;
-    let offer = Offer { id: state.next_offer_id(), framework, agent: of, role, resources, lease };
+    let Grant { agent: agent_id, framework, role, resources } = grant;
+    let offer = Offer { id: state.next_offer_id(), framework, agent: agent_id, role, resources, lease };
     let timeout = state.settings.offer_timeout.map(|timeout| state.now + timeout);
     if let Some(due) = timeout.into_iter().chain(lease.map(|lease| lease.deadline)).min() {
         state.timers.set(due, Timer::OfferExpires(offer.id.clone()));

@@ -44,6 +44,7 @@ impl State {
     pub(super) fn record_subscriber(&mut self, framework: &FrameworkId, caller: &Caller) {
         let frameworks = &self.frameworks;
         let subscribers = &mut self.access.subscribers;
+        // Entries of removed frameworks are pruned in batches, once they outnumber the frameworks.
         if subscribers.len() > 2 * frameworks.len() {
             subscribers.retain(|id, _| frameworks.contains(id));
         }
@@ -69,33 +70,33 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
 pub(super) fn check_subscription(
     state: &State,
     caller: &Caller,
-    valid: FrameworkSpec,
+    spec: FrameworkSpec,
 ) -> Result<FrameworkSpec, SubscriptionError> {
-    let subject = scheduler_subject(caller, &valid.info);
-    let known = state.frameworks.named_in(&valid.info);
-    let checked = require_roles(state, &subject, &valid).and_then(|()| {
+    let subject = scheduler_subject(caller, &spec.info);
+    let known = state.frameworks.named_in(&spec.info);
+    let checked = require_roles(state, &subject, &spec).and_then(|()| {
         known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject.clone()), known))
     });
     let Err(denied) = checked else {
-        return super::team_limits::check_frameworks(state, &subject, &valid)
-            .map(|()| valid)
+        return super::team_limits::check_frameworks(state, &subject, &spec)
+            .map(|()| spec)
             .map_err(SubscriptionError::Invalid);
     };
     // Mesos: same message.
-    let id = valid.info.id.as_ref().map_or("", |id| &id.value);
-    let roles = valid.roles.iter().map(Role::as_str).collect::<Vec<_>>().join(", ");
+    let id = spec.info.id.as_ref().map_or("", |id| &id.value);
+    let roles = spec.roles.iter().map(Role::as_str).collect::<Vec<_>>().join(", ");
     let message = format!("Not authorized to register framework {id} with roles {{ {roles} }}");
     Err(SubscriptionError::Unauthorized(explained(message, &denied)))
 }
 
-/// Requires that a framework may have its roles. Mesos: each one is decided by itself.
-pub(super) fn require_roles(state: &State, subject: &Subject, valid: &FrameworkSpec) -> Result<(), Denied> {
-    if valid.roles.is_empty() {
+/// Requires that a framework may have its roles. Mesos: each role is authorized separately.
+pub(super) fn require_roles(state: &State, subject: &Subject, spec: &FrameworkSpec) -> Result<(), Denied> {
+    if spec.roles.is_empty() {
         return state.policy.require(subject, Action::ViewCluster, &Object::cluster());
     }
-    valid.roles.iter().try_for_each(|role| {
+    spec.roles.iter().try_for_each(|role| {
         let object =
-            Object::named(role.as_str(), Path::of_role(role.as_str(), valid.info.principal.as_deref()));
+            Object::named(role.as_str(), Path::of_role(role.as_str(), spec.info.principal.as_deref()));
         state.policy.require(subject, Action::RegisterFramework, &object)
     })
 }
@@ -121,13 +122,15 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     let path = context.path_of(task);
     let executor_command = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
     // A command without a user runs as its executor's user. Each of the two commands must be allowed.
-    let outer =
+    let executor_user =
         model::user::of_task(executor_command.and_then(|command| command.user.as_deref()), &info.user);
-    let task_user =
-        model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
+    let task_user = model::user::of_task(
+        task.command.as_ref().and_then(|command| command.user.as_deref()),
+        executor_user,
+    );
     // The framework may have lost its rights for the role since it subscribed.
     let role_path = Path::of_role(offer.role.as_str(), info.principal.as_deref());
-    for user in [task_user].into_iter().chain(executor_command.map(|_| outer)) {
+    for user in [task_user].into_iter().chain(executor_command.map(|_| executor_user)) {
         let require =
             |at: &Path| state.policy.require(&subject, Action::RunTask, &Object::user(user, at.clone()));
         if let Err(denied) = require(&path).and_then(|()| require(&role_path)) {
@@ -147,7 +150,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
 /// Checks a call of an operator that changes something.
 pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAction) -> Result<(), Denied> {
     let rights = state.policy.rights(caller.subject());
-    let in_cluster = |action| rights.require(action, &Object::cluster());
+    let require_in_cluster = |action| rights.require(action, &Object::cluster());
     match action {
         OperatorAction::Teardown { framework } => {
             // Mesos: an unknown framework is 400 for every client.
@@ -162,8 +165,8 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             let action = if is_weight { Action::UpdateWeight } else { Action::UpdateQuota };
             change.roles().into_iter().try_for_each(|role| rights.require(action, &Object::role(role)))
         }
-        OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
-        OperatorAction::Maintenance(action) => in_cluster(match action {
+        OperatorAction::MarkAgentGone { .. } => require_in_cluster(Action::MarkAgentGone),
+        OperatorAction::Maintenance(action) => require_in_cluster(match action {
             MaintenanceAction::UpdateSchedule(_) => Action::UpdateMaintenanceSchedule,
             MaintenanceAction::MachinesDown(_) => Action::StartMaintenance,
             MaintenanceAction::MachinesUp(_) => Action::StopMaintenance,
@@ -172,24 +175,24 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             MaintenanceAction::Reactivate(_) => Action::ReactivateAgent,
         }),
         // `operations/permissions.rs` checks its resources when they are parsed.
-        OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
+        OperatorAction::Operation { .. } => require_in_cluster(Action::ViewCluster),
         OperatorAction::Stack(request) => {
             let allowed = rights.require(Action::EditApp, &Object::at(Path::of(&request.name)));
             allowed.map_err(|denied| denied.attempting("change this stack"))
         }
         // `claims/calls.rs` checks each path.
-        OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
-        OperatorAction::ReplaceVolumes(all) => all.iter().try_for_each(|replacement| {
+        OperatorAction::Claims(_) => require_in_cluster(Action::ViewCluster),
+        OperatorAction::ReplaceVolumes(replacements) => replacements.iter().try_for_each(|replacement| {
             let directory = replacement.path.rsplit_once('/').unwrap_or_default().0;
             rights.require(Action::DestroyVolume, &Object::at(Path::of(directory)))
         }),
         OperatorAction::Backups(change) => match &**change {
-            // Retention deletes data.
+            // A schedule's retention deletes backups, so changing it needs the permission to destroy volumes.
             super::BackupChange::Schedule(path, _) => {
                 let allowed = rights.require(Action::DestroyVolume, &Object::at(path.clone()));
                 allowed.map_err(|denied| denied.attempting("change this backup schedule"))
             }
-            _ => in_cluster(Action::ManageServers),
+            _ => require_in_cluster(Action::ManageServers),
         },
         OperatorAction::ForgetVolume(volume) => {
             let directory = volume.path.rsplit_once('/').unwrap_or_default().0;
@@ -198,7 +201,7 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         OperatorAction::Secret(change) => {
             rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
         }
-        OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
+        OperatorAction::Network(_) => require_in_cluster(Action::ChangeNetworks),
         OperatorAction::Grants(request) => state.policy.require_change(rights.subject(), &request.change),
         OperatorAction::Team(request) => {
             super::teams::authorize(&state.policy, rights.subject(), &request.change)

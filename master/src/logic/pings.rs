@@ -68,18 +68,18 @@ pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u6
         return;
     };
     pings.missed = if pings.unanswered { pings.missed + 1 } else { 0 };
-    let count = pings.missed;
-    if count > 0 && state.agents.is_connected(agent) {
+    let missed = pings.missed;
+    if missed > 0 && state.agents.is_connected(agent) {
         // Agents of earlier versions send no heartbeats, so a missed ping is the first sign of a problem.
         problems::set_silent_since(
             state,
             agent,
-            Some(state.now.wall - state.settings.agent_ping_timeout * count),
+            Some(state.now.wall - state.settings.agent_ping_timeout * missed),
         );
     }
     // Mesos: pings continue while the agent is disconnected, so that it is marked unreachable before its
     // re-registration timeout expires.
-    if count >= state.settings.max_agent_ping_timeouts {
+    if missed >= state.settings.max_agent_ping_timeouts {
         unreachable_queue::schedule(state, agent);
     }
     send_ping(state, agent);
@@ -122,9 +122,9 @@ pub(super) fn mark_disconnected(state: &mut State, agent: &AgentId) {
     state.changed_agents.insert(agent.clone());
 }
 
-/// Marks an agent unreachable if it is disconnected since `lost` without interruption.
-pub(super) fn on_reregister_timeout(state: &mut State, agent: &AgentId, lost: Moment) {
-    if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(lost)) {
+/// Marks an agent unreachable if it has been disconnected since `disconnected_at` without interruption.
+pub(super) fn on_reregister_timeout(state: &mut State, agent: &AgentId, disconnected_at: Moment) {
+    if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(disconnected_at)) {
         unreachable_queue::schedule(state, agent);
     }
 }
@@ -141,9 +141,10 @@ fn complete_unrecoverable_tasks(state: &mut State, agent: &AgentId) {
             continue;
         }
         let Some(mut task) = state.drop_task(&key) else { continue };
-        let end = if task.latest_state.is_terminal() { task.latest_state } else { TaskState::Lost };
+        let final_state = if task.latest_state.is_terminal() { task.latest_state } else { TaskState::Lost };
         let message = format!("Agent {hostname} disconnected");
-        state.update_task_state(&mut task, StatusUpdate::new(end, Reason::AgentDisconnected, message));
+        state
+            .update_task_state(&mut task, StatusUpdate::new(final_state, Reason::AgentDisconnected, message));
         state.complete(task);
     }
 }

@@ -50,9 +50,9 @@ fn current_status(
     if let Some(task) = state.tasks.get(&key) {
         return Some(known_status(state, framework, task));
     }
-    let lost = state.tasks.unreachable().get(&key);
+    let unreachable_task = state.tasks.unreachable().get(&key);
     // The request may name the wrong agent; the row of the task has the right one.
-    let agent = lost.map(|task| &task.agent).or(agent);
+    let agent = unreachable_task.map(|task| &task.agent).or(agent);
     let in_transition = match agent {
         Some(agent) => state.agents.recovered().contains(agent) || state.writes.is_changing(agent),
         None => !state.agents.recovered().is_empty(),
@@ -60,10 +60,10 @@ fn current_status(
     if in_transition {
         return None;
     }
-    let since = lost
+    let since = unreachable_task
         .and_then(|task| task.unreachable_since)
         .or_else(|| Some(state.agents.unreachable().get(agent?)?.since));
-    let (found, message) = match agent {
+    let (task_state, message) = match agent {
         Some(agent) if state.agents.contains(agent) => match declared_end(framework, task, agent) {
             Some(end) => (end, LATEST),
             None => (TaskState::Gone, "Reconciliation: Task is gone: its agent does not know it"),
@@ -74,9 +74,9 @@ fn current_status(
         _ if since.is_some() => (TaskState::Unreachable, "Reconciliation: Task is unreachable"),
         _ => (TaskState::Unknown, "Reconciliation: Task is unknown"),
     };
-    let update = StatusUpdate::new(found, Reason::Reconciliation, message);
+    let update = StatusUpdate::new(task_state, Reason::Reconciliation, message);
     let mut status = master_status(state.now.wall, framework, task, agent, update);
-    status.unreachable_time = if found == TaskState::Unreachable { since.map(time_info) } else { None };
+    status.unreachable_time = if task_state == TaskState::Unreachable { since.map(time_info) } else { None };
     Some(status)
 }
 
@@ -94,7 +94,7 @@ fn known_status(state: &State, framework: &Framework, task: &Task) -> v1::TaskSt
     let update = StatusUpdate::new(task.sent_state, Reason::Reconciliation, LATEST);
     let mut status = task_status(state.now.wall, framework, task, update);
     super::restore::add_facts(state, framework, task, &mut status);
-    // A task that has returned with its agent still has the master's status about its absence, which has none of these.
+    // A task that has returned with its agent still has the master's UNREACHABLE or LOST status, which lacks these fields.
     let is_absence = |status: &v1::TaskStatus| {
         status.uuid.is_none()
             && matches!(status.state(), v1::TaskState::TaskUnreachable | v1::TaskState::TaskLost)

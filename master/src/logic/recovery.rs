@@ -53,12 +53,12 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
 /// `--recovery_agent_removal_limit`, the cause is probably not those agents, and the master exits.
 pub(super) fn on_recovery_timeout(state: &mut State) {
     let lost = state.agents.recovered().len();
-    let all = state.liveness.recovered_at_election;
+    let total = state.liveness.recovered_at_election;
     let limit = state.settings.recovery_agent_removal_limit;
-    if share(lost, all) > limit {
+    if share(lost, total) > limit {
         let percent = limit * 100.0;
         let why = format!(
-            "{lost} of {all} agents did not reregister, more than the {percent}% of \
+            "{lost} of {total} agents did not reregister, more than the {percent}% of \
              --recovery_agent_removal_limit"
         );
         state.phase = Phase::SteppedDown;
@@ -69,8 +69,8 @@ pub(super) fn on_recovery_timeout(state: &mut State) {
 
 /// Marks the next agents that did not come back as unreachable, ordered by id. A timer continues with the rest.
 pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
-    let beyond = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-    let next = state.agents.recovered().range(beyond).take(MAX_TIMERS_PER_STEP);
+    let remaining = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+    let next = state.agents.recovered().range(remaining).take(MAX_TIMERS_PER_STEP);
     let batch: Vec<AgentId> = next.map(|(agent, _)| agent.clone()).collect();
     for agent in &batch {
         unreachable_queue::schedule(state, agent);
@@ -84,8 +84,8 @@ pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
 }
 
 #[allow(clippy::cast_precision_loss)]
-fn share(part: usize, all: usize) -> f64 {
-    if all == 0 { 0.0 } else { part as f64 / all as f64 }
+fn share(part: usize, total: usize) -> f64 {
+    if total == 0 { 0.0 } else { part as f64 / total as f64 }
 }
 
 /// Handles the result of a registry write.
@@ -188,9 +188,9 @@ pub(super) fn outdated<'a, T: Ord + Clone + 'a>(
 ) -> Vec<T> {
     let mut by_age: Vec<(Timestamp, &T)> = entries.collect();
     by_age.sort_unstable();
-    let beyond = by_age.len().saturating_sub(limits.count);
+    let excess = by_age.len().saturating_sub(limits.count);
     let too_old = by_age.partition_point(|(since, _)| age(*since) > limits.age);
-    by_age[..beyond.max(too_old)].iter().map(|(_, entry)| (*entry).clone()).collect()
+    by_age[..excess.max(too_old)].iter().map(|(_, entry)| (*entry).clone()).collect()
 }
 
 #[cfg(test)]

@@ -137,8 +137,8 @@ pub struct ReportedExecutor {
 
 /// Collects items into a list without spare capacity. Decoding and collecting may reserve more memory than needed, and
 /// the memory allocator doesn't move a list that shrinks by less than half.
-fn fitted<T>(all: impl ExactSizeIterator<Item = T>) -> Vec<T> {
-    let mut list = Vec::with_capacity(all.len());
-    list.extend(all);
+fn fitted<T>(items: impl ExactSizeIterator<Item = T>) -> Vec<T> {
+    let mut list = Vec::with_capacity(items.len());
+    list.extend(items);
     list
 }

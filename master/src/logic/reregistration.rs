@@ -36,12 +36,13 @@ pub(super) fn readmit(state: &mut State, agent: &AgentId, link: Option<LinkId>, 
 pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, mut report: AgentReport) {
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent re-registered");
     state.counters.increment(CounterName::Reregistrations);
-    // A report that is repeated on the same link lacks the operations that are on their way to the agent.
+    // A report that is repeated on the same link lacks the operations that are still on their way to the agent, so the
+    // master keeps its own total and operations.
     let resources = &report.registration.info.resources;
     let row = state.agents.get(agent);
-    let same = row.filter(|row| row.link == Some(link) && row.facts.info.resources == *resources);
-    let is_repeated = same.is_some();
-    if let Some(row) = same {
+    let unchanged_row = row.filter(|row| row.link == Some(link) && row.facts.info.resources == *resources);
+    let is_repeated = unchanged_row.is_some();
+    if let Some(row) = unchanged_row {
         report.registration.total = row.total.clone();
     }
     agents::refresh(state, agent, &report.registration);
@@ -51,7 +52,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     agents::send_registered(state, agent);
     pings::mark_responding(state, agent);
     state.drop_stale_tasks(agent);
-    let named = report.tasks.iter().map(ReportedTask::launch_key).collect();
+    let reported_launches = report.tasks.iter().map(ReportedTask::launch_key).collect();
     add_reported_tasks(state, agent, &report.frameworks, report.tasks, Absence::Disconnected);
     executors::update_reported(state, agent, report.executors);
     if !is_repeated {
@@ -63,7 +64,13 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     }
     // A launch that was lost with the old link may use the result of an operation that was lost, too.
     let drops_missing = is_new_link && is_overcommitted(state);
-    complete_missing_tasks(state, agent, &named, drops_missing, &ReportedEnds::of(&report.completed));
+    complete_missing_tasks(
+        state,
+        agent,
+        &reported_launches,
+        drops_missing,
+        &ReportedEnds::of(&report.completed),
+    );
     tasks::repeat_kills(state, agent);
     executors::repeat_shutdowns(state, agent);
     history::request_history_again(state, agent);
@@ -76,14 +83,16 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent reregistered");
     state.counters.increment(CounterName::Reregistrations);
     unreachable_queue::cancel(state, agent);
-    let met = !state.agents.recovered().contains(agent);
+    let may_be_known = !state.agents.recovered().contains(agent);
     let was_unreachable = state.agents.unreachable().contains(agent);
     agents::add_registered_agent(state, agent, link, &report.registration);
     state.agents.update(agent, |row| row.reregistered = Some(state.now));
-    let absence = match (was_unreachable, met) {
-        (true, _) => Absence::Disconnected,
-        (false, true) => Absence::Unknown,
-        (false, false) => Absence::Failover,
+    let absence = if was_unreachable {
+        Absence::Disconnected
+    } else if may_be_known {
+        Absence::Unknown
+    } else {
+        Absence::Failover
     };
     add_reported_tasks(state, agent, &report.frameworks, report.tasks, absence);
     executors::update_reported(state, agent, report.executors);
@@ -107,7 +116,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
         executors::repeat_shutdowns(state, agent);
     }
     super::reconcile::announce_for_adoption(state, agent);
-    history::merge_history(state, agent, report.completed, met);
+    history::merge_history(state, agent, report.completed, may_be_known);
     history::request_history(state, agent);
 }
 
@@ -176,6 +185,7 @@ fn add_reported_task(
         // The framework was removed, and the agent has got a request to shut it down.
         return None;
     }
+    // If the task id is in use, the report is about the same launch, a later one that replaces it, or a stale one.
     let vacant = match state.tasks.look_up(key) {
         Err(vacant) => vacant,
         Ok(row) if row.is_launch(agent, report.launch) => {
@@ -201,23 +211,23 @@ fn add_reported_task(
             return None;
         }
     };
-    let is_other = |row: &Arc<Task>| !row.is_launch(agent, report.launch);
-    let elsewhere = state.tasks.unreachable().get(key).is_some_and(is_other);
-    if elsewhere || !state.frameworks.contains(&key.framework) {
+    let is_other_launch = |row: &Arc<Task>| !row.is_launch(agent, report.launch);
+    let is_id_taken = state.tasks.unreachable().get(key).is_some_and(is_other_launch);
+    if is_id_taken || !state.frameworks.contains(&key.framework) {
         kill_stale_task(state, agent, report);
         return None;
     }
     let lost = state.drop_unreachable_task(key);
-    // Before an agent's first report, none of its tasks is among the completed ones. Searching these takes long.
+    // Before an agent's first report, none of its tasks is among the completed ones, so the slow search is skipped.
     if lost.is_none()
         && absence != Absence::Failover
         && let Some(ended) = ended_here(state, agent, &report.launch_key())
     {
-        let end = ended.latest_state;
+        let end_state = ended.latest_state;
         if is_end_known(ended, report.launch) {
             // The agent has not received the acknowledgement.
             state.add_stale_task(agent, report.launch_key(), Resources::none());
-        } else if end == latest_state && report.unacknowledged == Some(end) {
+        } else if end_state == latest_state && report.unacknowledged == Some(end_state) {
             // The terminal update was sent, but maybe not received: the agent sends it again, and until then the task
             // counts as terminal but unacknowledged.
             state.frameworks.reopen_task(agent, &report.launch_key());
@@ -246,11 +256,11 @@ fn add_reported_task(
 /// framework knows that terminal state, or else it could not have used the task id again: the agent has not received
 /// all acknowledgements.
 fn is_later_launch(row: &Task, report: &ReportedTask) -> bool {
-    let is_other = row.launch.is_some() && report.launch.is_some() && row.launch != report.launch;
+    let is_other_launch = row.launch.is_some() && report.launch.is_some() && row.launch != report.launch;
     let since = row.statuses.first().and_then(|status| status.timestamp);
     let is_later = since.is_some_and(|since| since < report.first_status_time());
     // A launch of this master is always later than one that an agent reports.
-    row.is_reported && is_other && row.latest_state.is_terminal() && is_later
+    row.is_reported && is_other_launch && row.latest_state.is_terminal() && is_later
 }
 
 /// Removes a terminal launch whose task id belongs to a later one. This master acknowledges its terminal update.
@@ -262,9 +272,9 @@ fn retire_launch(state: &mut State, key: &TaskKey) {
 
 /// Sends operators an event if a task's state differs from `before`.
 fn publish(state: &mut State, key: &TaskKey, before: TaskState) {
-    let Some(now) = state.tasks.get(key).map(|task| task.latest_state) else { return };
-    if let Some(status) = returned_status(state, key, now) {
-        state.publish_task(&key.framework, before, now, &status);
+    let Some(latest_state) = state.tasks.get(key).map(|task| task.latest_state) else { return };
+    if let Some(status) = returned_status(state, key, latest_state) {
+        state.publish_task(&key.framework, before, latest_state, &status);
     }
 }
 
@@ -294,8 +304,9 @@ pub(super) fn is_over(state: &State, agent: &AgentId, launch: &LaunchKey, report
         .is_some_and(|ended| ended.latest_state != reported || is_end_known(ended, launch.id))
 }
 
+/// Builds the row of a reported task. `lost` is its former unreachable row, whose statuses and kill request are kept.
 pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<Task>) -> Task {
-    // A new leader doesn't know what the scheduler has reported. It fails open until the report is repeated.
+    // A new leader doesn't know the task's readiness. The task counts as ready until its scheduler reports again.
     let is_withheld = lost.as_ref().is_some_and(|task| task.is_withheld) && has_readiness_gate(&report.info);
     let (statuses, kill) = lost.map_or((report.statuses, None), |task| (task.statuses, task.kill));
     let launch = LaunchKey { task: report.key, id: report.launch };
@@ -337,7 +348,7 @@ fn kill_stale_task(state: &mut State, agent: &AgentId, report: ReportedTask) {
 fn complete_missing_tasks(
     state: &mut State,
     agent: &AgentId,
-    named: &BTreeSet<LaunchKey>,
+    reported_launches: &BTreeSet<LaunchKey>,
     drops_missing: bool,
     ends: &ReportedEnds<'_>,
 ) {
@@ -345,7 +356,10 @@ fn complete_missing_tasks(
     for key in state.tasks.keys_on(agent) {
         let Some(task) = state.tasks.get(&key) else { continue };
         // Older agents report no launch ids.
-        if [task.launch, None].into_iter().any(|id| named.contains(&LaunchKey { task: key.clone(), id })) {
+        if [task.launch, None]
+            .into_iter()
+            .any(|id| reported_launches.contains(&LaunchKey { task: key.clone(), id }))
+        {
             continue;
         }
         let end = ends.of_launch(&key, task).or_else(|| {

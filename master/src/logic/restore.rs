@@ -48,7 +48,7 @@ impl State {
 
 impl Framework {
     pub(super) fn adopts_tasks(&self) -> bool {
-        self.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == ADOPTS_TASKS_LABEL)
+        self.info.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == ADOPTS_TASKS_LABEL)
     }
 }
 
@@ -63,6 +63,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         since: task.statuses.first().and_then(|status| status.timestamp),
         ..TaskFacts::default()
     };
+    // The facts cover all live tasks of the same executor.
     let mut group = vec![task];
     if let Some(executor) = &task.info.executor_id {
         let key = ExecutorKey {
@@ -80,7 +81,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         facts.group.push(member.id.to_string());
         facts.resources.extend(member.resources.to_wire());
         let ports = member.info.discovery.iter().flat_map(|discovery| &discovery.ports);
-        facts.ports.extend(ports.flat_map(|all| all.ports.iter().cloned()));
+        facts.ports.extend(ports.flat_map(|list| list.ports.iter().cloned()));
         facts.images.extend(image_of(&member.info));
         let demand = demand_of(&state.volumes.map, member, framework);
         facts.volumes.extend(demand.into_iter().flat_map(|demand| demand.mounts.into_keys()));

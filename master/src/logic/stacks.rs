@@ -84,6 +84,7 @@ fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
         return None;
     }
     let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
+    // Nothing is evicted below the limit.
     siblings().nth(MAX_NESTED_STACKS - 1)?;
     siblings()
         .filter(|record| is_evictable(record))
@@ -170,6 +171,7 @@ fn decide(
     };
     let time = now.as_secs_f64();
     let expires = (now + LEASE_TIME).as_secs_f64();
+    // Every request first renews or takes the lease. Only `Seize` takes an unexpired lease from another client.
     record.lease = Some(match (record.lease.take(), &change) {
         (Some(lease), _) if lease.id == id => Lease { expires, ..lease },
         (Some(other), StackChange::Acquire) if other.expires > time => {
@@ -181,9 +183,9 @@ fn decide(
         _ => return Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
     });
     let has_begun = record.lease.as_ref().is_some_and(|lease| lease.has_begun);
-    if !has_begun
-        && matches!(change, StackChange::Begin { .. } | StackChange::Finish { .. } | StackChange::Delete(_))
-    {
+    let sets_result =
+        matches!(change, StackChange::Begin { .. } | StackChange::Finish { .. } | StackChange::Delete(_));
+    if !has_begun && sets_result {
         archive_result(&mut record);
     }
     let result = |is_success, message: &str, origin: &Origin| {
@@ -193,7 +195,7 @@ fn decide(
     match change {
         StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
         StackChange::Begin { origin, settings } => {
-            // This remains if the client dies.
+            // This provisional result remains if the client dies before `Finish`.
             record.last_result = result(false, NOT_FINISHED, &origin);
             record.origin = origin;
             record.settings = settings;
@@ -212,8 +214,12 @@ fn decide(
                 record.origin = Origin::default();
             }
             let StackSettings { images, mut pulled, hosts, mut addresses, .. } = record.settings;
-            addresses.retain(|_, _| !(volumes.is_empty() && hosts.is_empty()));
-            pulled.retain(|_| !images.is_empty());
+            if volumes.is_empty() && hosts.is_empty() {
+                addresses.clear();
+            }
+            if images.is_empty() {
+                pulled.clear();
+            }
             record.settings =
                 StackSettings { volumes, pulled, images, hosts, addresses, ..StackSettings::default() };
             record.last_result = result(true, "deleted", &Origin::default());
@@ -244,7 +250,7 @@ fn new_record(table: &StackTable, name: &str) -> Result<StackRecord, CallError> 
             "the name of a stack is a path of at most {MAX_NAME_LENGTH} lower-case letters, digits, '-' and '.'"
         )));
     }
-    // '0' follows '/'.
+    // '0' follows '/' in ASCII, so the range has exactly the names that start with `{top}/`.
     if let Some((top, _)) = name.split_once('/')
         && table.range(format!("{top}/")..format!("{top}0")).count() >= MAX_NESTED_STACKS
     {

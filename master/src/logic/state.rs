@@ -83,8 +83,8 @@ pub struct Settings {
     pub virtual_addresses: Option<Subnet>,
     /// How long a deletion of backups waits if no admin has asked for it.
     pub backup_purge_delay: Duration,
-    /// The TCP ports of the servers. Only `tepui server` sets them, and so has removed hosts fenced and volumes with
-    /// backups awaited.
+    /// The TCP ports of the servers. Only `tepui server` sets them, which also turns on the fencing of removed hosts
+    /// and the waiting for volumes that have backups.
     pub server_ports: Option<std::collections::BTreeSet<u16>>,
     /// Whether agents get images from each other.
     pub image_sharing: ImageSharing,

@@ -61,6 +61,7 @@ pub(super) fn check(
         }
         // After `tepui adopt`, agents report the principal that a server's scheduler had as a separate daemon.
         let is_server = info.principal.as_deref() == Some(security::access::SERVER_PRINCIPAL);
+        // Only such a recovered framework may change its principal.
         if let Some(known) = state.frameworks.get(&id)
             && known.info.principal != info.principal
             && !(is_server && known.recovered)
@@ -88,10 +89,13 @@ pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     let roles = info.roles.iter().map(|name| Role::new(name)).collect::<Result<Vec<_>, _>>();
     let mut roles = roles.map_err(|bad| format!("'FrameworkInfo.roles' contains invalid role: {bad}"))?;
     roles.sort();
-    let twice: Vec<&str> =
-        roles.chunk_by(|a, b| a == b).filter_map(|same| same.get(1)).map(Role::as_str).collect();
-    if !twice.is_empty() {
-        return Err(format!("'FrameworkInfo.roles' contains duplicate items: {{ {} }}", twice.join(", ")));
+    let duplicates: Vec<&str> =
+        roles.chunk_by(|a, b| a == b).filter_map(|run| run.get(1)).map(Role::as_str).collect();
+    if !duplicates.is_empty() {
+        return Err(format!(
+            "'FrameworkInfo.roles' contains duplicate items: {{ {} }}",
+            duplicates.join(", ")
+        ));
     }
     Ok(roles)
 }
@@ -134,13 +138,13 @@ fn minimums(info: &FrameworkInfo) -> Result<BTreeMap<Role, Minimum>, String> {
         });
         amounts.collect()
     }
-    let mut all = BTreeMap::new();
+    let mut by_role = BTreeMap::new();
     for (name, filters) in &info.offer_filters {
-        let Some(least) = &filters.min_allocatable_resources else { continue };
-        let alternatives = least.quantities.iter().map(alternative).collect::<Result<Vec<_>, _>>()?;
-        all.extend(Role::new(name).ok().map(|role| (role, Minimum::new(alternatives))));
+        let Some(minimum) = &filters.min_allocatable_resources else { continue };
+        let alternatives = minimum.quantities.iter().map(alternative).collect::<Result<Vec<_>, _>>()?;
+        by_role.extend(Role::new(name).ok().map(|role| (role, Minimum::new(alternatives))));
     }
-    Ok(all)
+    Ok(by_role)
 }
 
 /// Returns the requirements for offers from a framework's capabilities, `offer_filters` and `offer_constraints`.
@@ -155,7 +159,11 @@ pub(super) fn offer_requirements(framework: &Framework, takes_turns: bool) -> Of
             named_volumes: super::volumes::watched_paths(framework).is_some(),
         },
         minimums: minimums(&framework.info).unwrap_or_default(),
-        constraints: framework.constraints.as_ref().map(|all| all.by_role.clone()).unwrap_or_default(),
+        constraints: framework
+            .constraints
+            .as_ref()
+            .map(|constraints| constraints.by_role.clone())
+            .unwrap_or_default(),
         takes_turns,
     }
 }

@@ -72,9 +72,10 @@ impl State {
         if !self.admit_line(KILLS) {
             return;
         }
-        let by = self.frameworks.get(&key.framework).map(|row| scheduler_name(&row.info)).unwrap_or_default();
-        let by = if self.is_draining(agent) { "the drain of its agent".to_owned() } else { by };
-        tracing::info!(task_id = %key.id, framework_id = %key.framework, agent_id = %agent, "{by} kills a task");
+        let requester =
+            self.frameworks.get(&key.framework).map(|row| scheduler_name(&row.info)).unwrap_or_default();
+        let requester = if self.is_draining(agent) { "the drain of its agent".to_owned() } else { requester };
+        tracing::info!(task_id = %key.id, framework_id = %key.framework, agent_id = %agent, "{requester} kills a task");
     }
 
     /// Logs the exit of an executor, with its status as from wait(2) if it ran.

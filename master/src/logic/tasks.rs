@@ -37,8 +37,9 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
         tracing::warn!(framework_id = %key.framework, task_id = %key.id, "update of an unknown framework ignored");
         return state.counters.increment(CounterName::InvalidStatusUpdates);
     }
-    let known = state.tasks.get(key).map(|task| task.is_launch(&agent, update.launch.id));
-    state.counters.increment(if known == Some(true) {
+    // None if the task id is unknown, and false if it belongs to another launch.
+    let launch_match = state.tasks.get(key).map(|task| task.is_launch(&agent, update.launch.id));
+    state.counters.increment(if launch_match == Some(true) {
         CounterName::ValidStatusUpdates
     } else {
         CounterName::InvalidStatusUpdates
@@ -46,7 +47,7 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
     update.latest_state =
         maintenance::mark_drained_status(state, &agent, key, &mut update.status, update.latest_state);
     let reported = TaskState::from(update.status.state());
-    match known {
+    match launch_match {
         Some(true) => {
             let is_logged = state.tasks.get(key).is_some_and(|task| task.is_end_logged);
             // If the framework is disconnected, the terminal update comes late or never. The reason is known now.
@@ -57,7 +58,7 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
             }
             record_update(state, &update);
         }
-        // The task id belongs to another launch now. The framework would mistake this status for one of that.
+        // The task id belongs to another launch now. The framework would attribute this status to that launch.
         Some(false) => return acknowledge_for_framework(state, &agent, &update),
         None if reregistration::is_over(state, &agent, &update.launch, reported) => {
             return acknowledge_for_framework(state, &agent, &update);
@@ -91,15 +92,16 @@ fn record_update(state: &mut State, update: &AgentUpdate) {
         record_status(task, status);
     });
     state.touch_endpoint(key);
+    // A status without a UUID needs no acknowledgement.
     let is_complete = reported.is_terminal() && status.uuid.is_none();
     if is_complete {
         state.set_latest_state(key, reported);
     }
-    let now = state.tasks.get(key).map_or(before, |task| task.latest_state);
-    if now != before && now.is_terminal() && !reported.is_terminal() {
-        state.publish_early_end(&key.framework, before, now, status, update.end_reason.as_deref());
+    let after = state.tasks.get(key).map_or(before, |task| task.latest_state);
+    if after != before && after.is_terminal() && !reported.is_terminal() {
+        state.publish_early_end(&key.framework, before, after, status, update.end_reason.as_deref());
     } else {
-        state.publish_task(&key.framework, before, now, status);
+        state.publish_task(&key.framework, before, after, status);
     }
     if is_first_terminal {
         state.counters.status(&key.framework, status);
@@ -141,16 +143,17 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
     if !state.agents.is_connected(agent) {
         return state.counters.increment(CounterName::InvalidAcknowledgements);
     }
-    let current = state
+    let acknowledged = state
         .tasks
         .get(&key)
         .filter(|task| task.agent == *agent && task.unacknowledged.as_ref() == Some(&uuid))
         .map(|task| (task.sent_state.is_terminal(), task.launch));
-    state.counters.increment(match current {
+    state.counters.increment(match acknowledged {
         Some(_) => CounterName::ValidAcknowledgements,
         None => CounterName::InvalidAcknowledgements,
     });
-    match current {
+    match acknowledged {
+        // The acknowledged update was terminal.
         Some((true, _)) => {
             if let Some(task) = state.drop_task(&key) {
                 state.complete(Task { is_end_acknowledged: true, ..task });
@@ -160,7 +163,7 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
         None => {}
     }
     // An acknowledgement that isn't the expected one has no launch id: the agent finds the update by its UUID.
-    let launch = LaunchKey { task: key, id: current.and_then(|(_, launch)| launch) };
+    let launch = LaunchKey { task: key, id: acknowledged.and_then(|(_, launch)| launch) };
     send_acknowledgement(state, agent, &launch, uuid.into());
 }
 

@@ -76,7 +76,7 @@ pub(super) fn on_usage(state: &mut State, link: LinkId, usage: TeamDiskUsage) {
 /// The disk limit of a role in bytes.
 pub(super) fn limit_of(roles: &model::CowMap<Role, super::RoleConfig>, role: &str) -> Option<u64> {
     let quota = roles.get(&Role::new(role).ok()?)?.quota.as_ref()?;
-    // An unlimited amount overflows.
+    // Converts thousandths of a megabyte to bytes. An unlimited amount overflows `u64`, which gives `None`.
     u64::try_from(i128::from(quota.quantities().limit.get("disk").millis()) * (1 << 20) / 1000).ok()
 }
 

@@ -52,24 +52,23 @@ pub(super) fn offer_lease(state: &State, agent: &AgentId, role: &Role) -> OfferL
 }
 
 /// Limits the frameworks of each team in which a member's subscription has a role.
-pub(super) fn check_frameworks(
-    state: &State,
-    subject: &Subject,
-    valid: &FrameworkSpec,
-) -> Result<(), String> {
+pub(super) fn check_frameworks(state: &State, subject: &Subject, spec: &FrameworkSpec) -> Result<(), String> {
     if !is_member(&state.policy, subject) {
         return Ok(());
     }
-    let roles = valid.roles.iter().map(Role::as_str).chain(valid.roles.is_empty().then_some("*"));
+    let roles = spec.roles.iter().map(Role::as_str).chain(spec.roles.is_empty().then_some("*"));
     let mut added: BTreeMap<Path, usize> = BTreeMap::new();
     for role in roles {
-        *added.entry(Path::of_role(role, valid.info.principal.as_deref()).top_level()).or_default() += 1;
+        *added.entry(Path::of_role(role, spec.info.principal.as_deref()).top_level()).or_default() += 1;
     }
     for (team, wanted) in added {
-        let count = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
-        let existing = state.frameworks.named_in(&valid.info).map_or(0, |row| count(row));
-        let rows = state.frameworks.values().filter(|row| count(row) > 0 && state.is_team_framework(row));
-        if wanted > existing && rows.map(|row| count(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + existing
+        let roles_in_team = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
+        let existing = state.frameworks.named_in(&spec.info).map_or(0, |row| roles_in_team(row));
+        let rows =
+            state.frameworks.values().filter(|row| roles_in_team(row) > 0 && state.is_team_framework(row));
+        // The sum includes this framework's `existing` roles, which `wanted` replaces.
+        if wanted > existing
+            && rows.map(|row| roles_in_team(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + existing
         {
             return Err(format!(
                 "The members of {team} may have at most {MAX_FRAMEWORKS} frameworks, counted once for each role. Wait \
@@ -86,8 +85,9 @@ pub(super) fn check_reservation_count(agent: &Agent, steps: &[Conversion]) -> Re
     let Ok(total) = agent.total.converted(steps) else { return Ok(()) };
     for team in reserved_roles(steps).iter().map(team_of) {
         let sizes = |total: &Resources| -> Vec<usize> {
-            let reserved =
-                total.iter().filter(|it| it.is_checkpointed() && it.reserved_for().is_within(&team));
+            let reserved = total
+                .iter()
+                .filter(|resource| resource.is_checkpointed() && resource.reserved_for().is_within(&team));
             reserved.map(|resource| resource.to_wire().encoded_len()).collect()
         };
         let before = sizes(&agent.total);
@@ -123,15 +123,18 @@ pub(super) fn check_port_share(
             .fold(0, |sum: u64, (first, last)| sum.saturating_add(last - first).saturating_add(1))
     };
     let team = team_of(role);
-    let mut held = agent.total.filter(|it| it.reserved_for().is_within(&team)).ports();
+    let mut held = agent.total.filter(|resource| resource.reserved_for().is_within(&team)).ports();
     for used in agent.used.values() {
         held.add(
-            &used.filter(|it| it.kind.allocated_to.as_ref().is_some_and(|to| to.is_within(&team))).ports(),
+            &used
+                .filter(|resource| resource.kind.allocated_to.as_ref().is_some_and(|to| to.is_within(&team)))
+                .ports(),
         );
     }
     let share = (count(&agent.total.ports()) / 2).max(MIN_PORT_SHARE);
     let before = count(&held);
     held.add(wanted);
+    // A team that is already above its share may still use the ports that it holds.
     if count(&held) <= share.max(before) {
         return Ok(());
     }
@@ -153,9 +156,10 @@ pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Re
         let Some(quota) = state.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
             continue;
         };
-        let is_own = |resource: &&Resource| resource.reserved_for().is_within(&role);
-        let given = Quantities::of(steps.iter().flat_map(|step| &step.given).filter(is_own));
-        let added = given.minus(&Quantities::of(steps.iter().flat_map(|step| &step.taken).filter(is_own)));
+        let is_in_role = |resource: &&Resource| resource.reserved_for().is_within(&role);
+        let produced = Quantities::of(steps.iter().flat_map(|step| &step.given).filter(is_in_role));
+        let added =
+            produced.minus(&Quantities::of(steps.iter().flat_map(|step| &step.taken).filter(is_in_role)));
         if added.positive().is_empty() {
             continue;
         }
@@ -186,7 +190,8 @@ pub(super) fn rescind_offers_of(state: &mut State, roles: &[Role]) {
 
 /// The roles for which the results of an operation are reserved.
 pub(super) fn reserved_roles(steps: &[Conversion]) -> Vec<Role> {
-    let reserved = steps.iter().flat_map(|step| &step.given).filter(|it| !it.kind.reservations.is_empty());
+    let reserved =
+        steps.iter().flat_map(|step| &step.given).filter(|resource| !resource.kind.reservations.is_empty());
     let mut roles: Vec<Role> = reserved.map(Resource::reserved_for).collect();
     roles.sort();
     roles.dedup();

@@ -19,47 +19,47 @@ const MAX_NAMED: usize = 10;
 /// How long before its expiry a CI token is reported, in seconds.
 const EXPIRY_NOTICE: u64 = 14 * 86_400;
 
-/// The time by which tokens expire.
+/// The current time in seconds since 1970, against which tokens expire.
 pub(super) fn unix_secs(state: &State) -> u64 {
     state.now.wall.micros().unsigned_abs() / 1_000_000
 }
 
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
     let before = super::grants::latest(state).grants;
-    let Some(mut next) = before.with_removals_of(copy) else { return };
-    revoke_derived(&before, &mut next, unix_secs(state));
+    let Some(mut after) = before.with_removals_of(copy) else { return };
+    revoke_derived(&before, &mut after, unix_secs(state));
     tracing::info!("adopted an agent's removals of tokens, grants or members that are newer than the backup");
-    let grants = Arc::new(next);
+    let grants = Arc::new(after);
     state.access.unwritten = Some(grants.clone());
     state.persist(RegistryOperation::SetGrants(grants.clone()), PendingWrite::Grants { grants, call: None });
 }
 
 /// Revokes the logins and tokens that were created, directly or not, with access that only the restore had revived.
-fn revoke_derived(before: &AccessRecord, next: &mut AccessRecord, now: u64) {
-    let mut new: Vec<_> =
+fn revoke_derived(before: &AccessRecord, after: &mut AccessRecord, now: u64) {
+    let mut newer_tokens: Vec<_> =
         before.tokens.current(now).filter(|(_, token)| !before.tokens.is_restored(token)).collect();
-    // A maker's login is older than what it has created.
-    new.sort_by_key(|(_, token)| token.serial);
-    for (id, token) in new {
-        if before.is_backed(token, now) && !next.is_backed(token, now) {
+    // A maker's login is older than the tokens that it has created, so in this order revocations cascade in one pass.
+    newer_tokens.sort_by_key(|(_, token)| token.serial);
+    for (id, token) in newer_tokens {
+        if before.is_backed(token, now) && !after.is_backed(token, now) {
             tracing::warn!(
                 id,
                 name = token.name,
                 "revoking a token whose maker had lost access before the restore"
             );
-            next.apply(&TokenChange::Revoke { id: id.clone() }.at(now)).expect("a revocation can't fail");
+            after.apply(&TokenChange::Revoke { id: id.clone() }.at(now)).expect("a revocation can't fail");
         }
     }
 }
 
-/// A pipeline stops when the maker of its token leaves a team, which is easy to overlook.
+/// Reports tokens whose maker has lost access. Their CI pipelines stop, which is easy to overlook.
 pub(super) fn suspended(state: &State) -> Vec<Problem> {
     let record = &state.policy.grants;
     let now = unix_secs(state);
     let problems = record.tokens.current(now).filter_map(|(id, token)| {
         let (limit, maker) = (token.limit.as_ref()?, &token.maker.as_ref()?.name);
-        let left = record.limits_of(token, now).filter(|left| !left.contains(limit))?;
-        let cause = if left.is_empty() {
+        let remaining = record.limits_of(token, now).filter(|remaining| !remaining.contains(limit))?;
+        let cause = if remaining.is_empty() {
             format!("it is suspended, because its maker {maker} has lost access")
         } else {
             format!("it has lost the role {} at {}, as has its maker {maker}", limit.0, limit.1)
@@ -73,7 +73,7 @@ pub(super) fn suspended(state: &State) -> Vec<Problem> {
     problems.collect()
 }
 
-/// A pipeline also stops when the name of its token is removed from a team.
+/// Reports tokens whose name has lost its role, for example by removal from a team.
 fn tokens_without_role(record: &AccessRecord, now: u64) -> Vec<Problem> {
     let tokens = record.tokens.current(now).filter(|(_, token)| record.lacks_role(token));
     let problems = tokens.filter_map(|(id, token)| {
@@ -108,7 +108,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     problems
 }
 
-/// Commands warn only the holder of a login, who may run none for months.
+/// Reports the expiry of the last admin login. The CLI warns only its holder, who may run no command for months.
 fn expiring_admin_login(record: &AccessRecord, now: u64) -> Option<Problem> {
     let login = record.last_admin_login()?;
     if now + MAX_NOTICE < login.until {

@@ -55,9 +55,10 @@ pub(super) fn on_timer(state: &mut State) {
     }
 }
 
+/// Marks the first queued agent unreachable if the rate limit allows it, and sets a timer for the remaining ones.
 fn mark_next(state: &mut State, interval: Duration) {
     let waiting = &mut state.liveness.unreachable_queue;
-    if waiting.next.is_none_or(|next| next <= state.now)
+    if waiting.next.is_none_or(|due| due <= state.now)
         && let Some((_, agent)) = waiting.queue.pop_first()
     {
         waiting.scheduled.remove(&agent);
@@ -67,10 +68,10 @@ fn mark_next(state: &mut State, interval: Duration) {
     let waiting = &mut state.liveness.unreachable_queue;
     if !waiting.queue.is_empty()
         && !waiting.timer
-        && let Some(next) = waiting.next
+        && let Some(due) = waiting.next
     {
         waiting.timer = true;
-        state.timers.set(next, Timer::Removal);
+        state.timers.set(due, Timer::Removal);
     }
 }
 

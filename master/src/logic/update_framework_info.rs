@@ -22,19 +22,19 @@ pub(super) fn update_framework_info(
     };
     let invalid = |what: &str, why: String| CallError::Invalid(format!("{what} is not valid: {why}"));
     unchanged(&row.info, &request.info).map_err(|why| invalid("FrameworkInfo update", why))?;
-    let valid = subscription::check(state, *request.info, &request.suppressed_roles);
-    let valid = valid.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
+    let spec = subscription::check(state, *request.info, &request.suppressed_roles);
+    let spec = spec.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
     let subject = state.subject_of(&row);
-    super::permissions::require_roles(state, &subject, &valid)?;
-    super::team_limits::check_frameworks(state, &subject, &valid).map_err(CallError::Invalid)?;
-    let valid = subscription::with_constraints(state, valid, request.constraints).map_err(|why| {
+    super::permissions::require_roles(state, &subject, &spec)?;
+    super::team_limits::check_frameworks(state, &subject, &spec).map_err(CallError::Invalid)?;
+    let spec = subscription::with_constraints(state, spec, request.constraints).map_err(|why| {
         CallError::Invalid(format!("'UpdateFramework.offer_constraints' are not valid: {why}"))
     })?;
-    apply(state, framework, &row, valid);
+    apply(state, framework, &row, spec);
     Ok(())
 }
 
-/// Mesos: same messages.
+/// Requires that principal, user and checkpoint are unchanged. Mesos: same messages.
 fn unchanged(before: &v1::FrameworkInfo, after: &v1::FrameworkInfo) -> Result<(), String> {
     if before.principal != after.principal {
         return Err("Changing framework's principal is not allowed.".to_owned());
@@ -51,10 +51,9 @@ fn unchanged(before: &v1::FrameworkInfo, after: &v1::FrameworkInfo) -> Result<()
     ))
 }
 
-fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: FrameworkSpec) {
-    let removed: Vec<Role> =
-        before.roles.iter().filter(|role| !valid.roles.contains(role)).cloned().collect();
-    let changed = state.frameworks.describe(id, valid);
+fn apply(state: &mut State, id: &FrameworkId, before: &Framework, spec: FrameworkSpec) {
+    let removed: Vec<Role> = before.roles.iter().filter(|role| !spec.roles.contains(role)).cloned().collect();
+    let changed = state.frameworks.describe(id, spec);
     rescind_of_roles(state, id, &removed);
     offers::start_offers(state, id);
     // Mesos: agents and operators get the new description only if it really changed.
@@ -70,8 +69,8 @@ fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: Framewo
 
 /// Rescinds offers for roles that the framework no longer has, as Mesos does.
 fn rescind_of_roles(state: &mut State, id: &FrameworkId, roles: &[Role]) {
-    let all = state.offers.ids_of(id);
+    let offer_ids = state.offers.ids_of(id);
     let is_for_roles = |offer: &OfferId| state.offers.get(offer).is_some_and(|row| roles.contains(&row.role));
-    let gone: Vec<OfferId> = all.into_iter().filter(is_for_roles).collect();
-    gone.iter().for_each(|offer| offers::rescind(state, offer));
+    let outdated: Vec<OfferId> = offer_ids.into_iter().filter(is_for_roles).collect();
+    outdated.iter().for_each(|offer| offers::rescind(state, offer));
 }

@@ -124,13 +124,13 @@ impl State {
         &mut self,
         framework: &FrameworkId,
         before: TaskState,
-        now: TaskState,
+        after: TaskState,
         status: &v1::TaskStatus,
     ) {
-        if before != now || is_check(status) {
+        if before != after || is_check(status) {
             self.publish(|_| {
                 let status = Arc::new(status.clone());
-                Some(OperatorEvent::TaskUpdated { framework: framework.clone(), state: now, status })
+                Some(OperatorEvent::TaskUpdated { framework: framework.clone(), state: after, status })
             });
         }
     }

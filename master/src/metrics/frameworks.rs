@@ -56,6 +56,7 @@ impl FrameworkWriter<'_> {
         self.put(key, MetricKind::Counter, count, &key.replace('/', "_"), None);
     }
 
+    /// Adds one metric for each member of a family, also for those whose count is zero.
     fn members<K: Ord>(
         &mut self,
         directory: &str,

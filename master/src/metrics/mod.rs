@@ -46,8 +46,8 @@ pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) 
         unreadable.unwrap_or(inputs.service_metrics.unreadable_secrets()),
     );
     let Some(view) = view else { return snapshot };
-    for (count, key) in CounterName::ALL {
-        snapshot.counter(*key, view.counters.get(*count));
+    for (counter, key) in CounterName::ALL {
+        snapshot.counter(*key, view.counters.get(*counter));
     }
     agents(&mut snapshot, view);
     tasks(&mut snapshot, view);
@@ -89,21 +89,21 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
 }
 
 fn agents(snapshot: &mut Snapshot, view: &View) {
-    let all = view.agents.len();
+    let total = view.agents.len();
     let connected = view.agents.values().filter(|agent| agent.link.is_some()).count();
     let active = view.agents.values().filter(|agent| agent.is_active()).count();
     snapshot.gauge_count("master/slaves_connected", connected);
-    snapshot.gauge_count("master/slaves_disconnected", all - connected);
+    snapshot.gauge_count("master/slaves_disconnected", total - connected);
     snapshot.gauge_count("master/slaves_active", active);
-    snapshot.gauge_count("master/slaves_inactive", all - active);
+    snapshot.gauge_count("master/slaves_inactive", total - active);
     snapshot.gauge_count("master/slaves_unreachable", view.unreachable.len());
-    let all = view.frameworks.len();
+    let total = view.frameworks.len();
     let connected = view.frameworks.values().filter(|framework| framework.stream.is_some()).count();
     let active = view.frameworks.values().filter(|framework| framework.active).count();
     snapshot.gauge_count("master/frameworks_connected", connected);
-    snapshot.gauge_count("master/frameworks_disconnected", all - connected);
+    snapshot.gauge_count("master/frameworks_disconnected", total - connected);
     snapshot.gauge_count("master/frameworks_active", active);
-    snapshot.gauge_count("master/frameworks_inactive", all - active);
+    snapshot.gauge_count("master/frameworks_inactive", total - active);
     snapshot.gauge_count("master/outstanding_offers", view.offers.len());
     snapshot.gauge_count("master/operator_event_stream_subscribers", view.operator_subscribers);
 }

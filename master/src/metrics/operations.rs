@@ -27,18 +27,20 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
     }
     let types: Vec<Type> =
         known_types().filter(|kind| !matches!(kind, Type::Launch | Type::LaunchGroup)).collect();
+    // `None` stands for all types, and below for all states.
     for kind in [None].into_iter().chain(types.iter().copied().map(Some)) {
-        let part = kind.map(|kind| format!("{}/", kind.as_str_name().to_lowercase())).unwrap_or_default();
+        let type_segment =
+            kind.map(|kind| format!("{}/", kind.as_str_name().to_lowercase())).unwrap_or_default();
         let states = STATES.map(|(state, name)| (Some(state), name));
         for (state, name) in [(None, "total")].into_iter().chain(states) {
             let is_counted = |key: &(Type, OperationState)| {
                 types.contains(&key.0)
-                    && kind.is_none_or(|it| it == key.0)
-                    && state.is_none_or(|it| it == key.1)
+                    && kind.is_none_or(|wanted| wanted == key.0)
+                    && state.is_none_or(|wanted| wanted == key.1)
             };
             let count: u64 = counts.iter().filter(|(key, _)| is_counted(key)).map(|(_, count)| count).sum();
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            snapshot.gauge_count(format!("master/operations/{part}{name}"), count);
+            snapshot.gauge_count(format!("master/operations/{type_segment}{name}"), count);
         }
     }
 }

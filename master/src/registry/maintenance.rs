@@ -31,12 +31,12 @@ pub(super) fn to_json(records: &MaintenanceRecords) -> Value {
 }
 
 /// Reads the maintenance of an export. Exports of earlier versions have none.
-pub(super) fn from_json(all: &Value) -> Result<MaintenanceRecords, String> {
-    if all.is_null() {
+pub(super) fn from_json(section: &Value) -> Result<MaintenanceRecords, String> {
+    if section.is_null() {
         return Ok(MaintenanceRecords::default());
     }
-    let list = |name: &str| all[name].as_array().into_iter().flatten();
-    let schedule: v1::maintenance::Schedule = message_in(&all["schedule"])?;
+    let list = |name: &str| section[name].as_array().into_iter().flatten();
+    let schedule: v1::maintenance::Schedule = message_in(&section["schedule"])?;
     let down: Vec<v1::MachineId> = list("down").map(message_in).collect::<Result<_, _>>()?;
     let schedule = Schedule::new(schedule.windows, &down).map_err(|why| format!("maintenance: {why}"))?;
     let agent = |entry: &Value| {

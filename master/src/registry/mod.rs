@@ -88,12 +88,12 @@ pub async fn import(
     // With `force` the existing registry isn't read, because it may be damaged and the import may be meant to repair
     // it.
     if !force {
-        let there = store.read().await?.unwrap_or_default();
-        if agents(&there) > 0 {
-            return Err(RegistryTransferError::NotEmpty(agents(&there)));
+        let existing = store.read().await?.unwrap_or_default();
+        if agents(&existing) > 0 {
+            return Err(RegistryTransferError::NotEmpty(agents(&existing)));
         }
-        if !there.secrets.is_empty() {
-            return Err(RegistryTransferError::HasSecrets(there.secrets.len()));
+        if !existing.secrets.is_empty() {
+            return Err(RegistryTransferError::HasSecrets(existing.secrets.len()));
         }
     }
     store.replace(&state).await?;
@@ -114,7 +114,8 @@ pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferE
     let mut store = open_without_masters(at).await?;
     store.read().await?.ok_or(RegistryTransferError::None(location))?;
     let mut grants = store.lead(0).await?.grants.reopened();
-    // Agents and schedulers open only for a version above that of their copy, which a lost registry doesn't know.
+    // Agents and schedulers accept open grants only with a version above that of their copy. A lost registry doesn't know
+    // that version, so the current time is used as a lower bound.
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     grants.version = grants.version.max(now.as_secs());
     Ok(store.apply(&[RegistryOperation::SetGrants(grants.into())]).await?)
@@ -181,7 +182,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
     };
     let lost = |(agent, lost): (&AgentId, &Arc<LostAgent>)| json!({"id": agent.as_str(), "micros": lost.since.micros(), "hostname": lost.hostname, "address": lost.address});
     let owner = |(agent, owner): (&AgentId, &Arc<Identity>)| json!({"id": agent.as_str(), "principal": owner.principal, "names": owner.names});
-    let mut all = json!({
+    let mut document = json!({
         "format": FORMAT,
         "epoch": contents.epoch,
         "admitted": contents.admitted.values().map(info).collect::<Vec<_>>(),
@@ -199,20 +200,21 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "virtual_addresses": vips::to_json(&contents.virtual_addresses),
     });
     if !contents.volumes.backups.is_empty() {
-        all["volume_backups"] = json!(contents.volumes.backups);
+        document["volume_backups"] = json!(contents.volumes.backups);
     }
-    format!("{all:#}\n")
+    format!("{document:#}\n")
 }
 
 pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
-    let all: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    match all["format"].as_u64() {
+    let document: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    match document["format"].as_u64() {
         Some(FORMAT) => {}
         Some(newer) => return Err(format!("its format is {newer}, this version reads {FORMAT}")),
         None => return Err("it has no format".to_owned()),
     }
-    let list = |name: &str| all[name].as_array().cloned().ok_or_else(|| format!("it has no list {name}"));
-    let epoch = all["epoch"].as_u64().ok_or("it has no epoch")?;
+    let list =
+        |name: &str| document[name].as_array().cloned().ok_or_else(|| format!("it has no list {name}"));
+    let epoch = document["epoch"].as_u64().ok_or("it has no epoch")?;
     if epoch > MAX_EPOCH {
         return Err(format!("its epoch {epoch} is too large; the maximum is {MAX_EPOCH}"));
     }
@@ -249,7 +251,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         return Err(format!("the agent {id} is both unreachable and gone"));
     }
     // Exports of earlier versions have no owners.
-    for entry in all["owners"].as_array().into_iter().flatten() {
+    for entry in document["owners"].as_array().into_iter().flatten() {
         let id = entry["id"].as_str().ok_or("an owner has no id")?;
         let names = entry["names"].as_array().into_iter().flatten();
         let names: Option<_> = names.map(|name| name.as_str().map(str::to_owned)).collect();
@@ -261,32 +263,32 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         contents.owners.insert(checked(id)?, Arc::new(owner));
     }
     // Exports of earlier versions have no grants.
-    if let Some(grants) = all.get("access") {
+    if let Some(grants) = document.get("access") {
         contents.grants =
             Arc::new(AccessRecord::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
     }
     // Exports of earlier versions have no claims.
-    if let Some(claims) = all.get("claims") {
+    if let Some(claims) = document.get("claims") {
         let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
         contents.claims = (1..).zip(rows).collect();
     }
-    if let Some(stacks) = all.get("stacks") {
+    if let Some(stacks) = document.get("stacks") {
         contents.stacks =
             serde_json::from_value(stacks.clone()).map_err(|why| format!("its stacks: {why}"))?;
     }
-    if let Some(volumes) = all.get("volumes") {
+    if let Some(volumes) = document.get("volumes") {
         let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
         contents.volumes.records = (1..).zip(records).collect();
     }
-    if let Some(backups) = all.get("volume_backups") {
+    if let Some(backups) = document.get("volume_backups") {
         contents.volumes.backups = serde_json::from_value(backups.clone())
             .map_err(|why| format!("its backups of volumes: {why}"))?;
     }
-    contents.maintenance = maintenance::from_json(&all["maintenance"])?;
-    contents.roles = roles::from_json(&all["roles"])?;
-    contents.networks = networks::from_json(&all["networks"])?;
-    contents.secrets = secrets::from_json(&all["secrets"])?;
-    contents.virtual_addresses = vips::from_json(&all["virtual_addresses"])?;
+    contents.maintenance = maintenance::from_json(&document["maintenance"])?;
+    contents.roles = roles::from_json(&document["roles"])?;
+    contents.networks = networks::from_json(&document["networks"])?;
+    contents.secrets = secrets::from_json(&document["secrets"])?;
+    contents.virtual_addresses = vips::from_json(&document["virtual_addresses"])?;
     contents.forget_unknown_agents();
     Ok(contents)
 }

@@ -34,8 +34,8 @@ fn network_json(name: &str, network: &Network) -> Value {
     entry
 }
 
-fn texts<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
-    all.into_iter().map(|value| value.to_string()).collect()
+fn texts<T: ToString>(values: impl IntoIterator<Item = T>) -> Vec<String> {
+    values.into_iter().map(|value| value.to_string()).collect()
 }
 
 /// Reads the networks of an export. Exports of earlier versions have none.

@@ -9,7 +9,10 @@ use crate::logic::{RoleConfig, RoleQuota, RoleTable, check_stored};
 
 pub(super) fn to_json(table: &RoleTable) -> Vec<Value> {
     let entry = |(role, config): (&Role, &Arc<RoleConfig>)| {
-        let quota = config.quota.as_ref().map(|it| json!({"guarantees": it.guarantees, "limits": it.limits}));
+        let quota = config
+            .quota
+            .as_ref()
+            .map(|quota| json!({"guarantees": quota.guarantees, "limits": quota.limits}));
         json!({"name": role.as_str(), "quota": quota, "weight": config.weight})
     };
     table.iter().map(entry).collect()

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use crate::logic::{StoredVip, VipOwner, VipTable};
 
 pub(super) fn to_json(table: &VipTable) -> Vec<Value> {
-    let entry = |(name, kept): (&VirtualName, &StoredVip)| {
+    let entry = |(name, vip): (&VirtualName, &StoredVip)| {
         json!({
             "name": name.to_string(),
-            "address": kept.address.to_string(),
-            "framework": kept.owner.as_ref().map(|owner| owner.framework.as_str()),
-            "role": kept.owner.as_ref().map(|owner| &owner.role),
-            "unused_since": kept.unused_since.map(Timestamp::micros),
+            "address": vip.address.to_string(),
+            "framework": vip.owner.as_ref().map(|owner| owner.framework.as_str()),
+            "role": vip.owner.as_ref().map(|owner| &owner.role),
+            "unused_since": vip.unused_since.map(Timestamp::micros),
         })
     };
     table.iter().map(entry).collect()
@@ -33,7 +33,7 @@ pub(super) fn from_json(list: &Value) -> Result<VipTable, String> {
             VirtualName::Named(_) => address.is_ipv4(),
             VirtualName::Fixed(fixed) => *fixed == address,
         };
-        if !is_possible || table.values().any(|kept| kept.address == address) {
+        if !is_possible || table.values().any(|vip| vip.address == address) {
             return Err(format!("the VIP '{name}' has an invalid or duplicate address: {address}"));
         }
         let owner = entry["framework"].as_str().map(|framework| VipOwner {

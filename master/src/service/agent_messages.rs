@@ -135,11 +135,11 @@ fn update(link: LinkId, message: link::Status) -> Result<Event, String> {
     if status.uuid.as_ref().is_none_or(|uuid| uuid.len() != 16) {
         return Err("a status without a UUID of 16 bytes".to_owned());
     }
-    let known = |state: i32| wire::v1::TaskState::try_from(state).map(TaskState::from).ok();
-    if known(status.state).is_none() || status.timestamp.is_some_and(|at| !at.is_finite()) {
+    let parse_state = |state: i32| wire::v1::TaskState::try_from(state).map(TaskState::from).ok();
+    if parse_state(status.state).is_none() || status.timestamp.is_some_and(|at| !at.is_finite()) {
         return Err("a status of an unknown state, or with an invalid timestamp".to_owned());
     }
-    let latest_state = known(message.latest_state).ok_or("a status with an unknown latest state")?;
+    let latest_state = parse_state(message.latest_state).ok_or("a status with an unknown latest state")?;
     let end_reason = message.end_reason.map(registration::shorten);
     let launch = LaunchId::parse(&message.launch_id);
     Ok(Event::TaskUpdate { link, framework, launch, status: Box::new(status), latest_state, end_reason })

@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The pause after a delayed purge or a scan has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Never returns.
+/// Starts the work that is due at each [`INTERVAL`] while this master leads, and publishes the target. Never returns.
 pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<ClusterTarget>>) {
     let mut running: JoinSet<Vec<String>> = JoinSet::new();
     // The agents with a job, and the repositories under maintenance.

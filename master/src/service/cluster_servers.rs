@@ -36,7 +36,7 @@ pub struct Announcement {
 impl Gateways {
     pub fn announce(&self, ingress: GatewayPorts) -> Announcement {
         let ingress = Arc::new(ingress);
-        self.0.send_modify(|all| all.push(ingress.clone()));
+        self.0.send_modify(|announced| announced.push(ingress.clone()));
         Announcement { gateways: self.clone(), ingress }
     }
 }
@@ -49,7 +49,7 @@ impl Drop for Announcement {
         if tokio::runtime::Handle::try_current().is_ok() {
             background::spawn(async move {
                 sleep(RENEWAL_TIME).await;
-                gateways.0.send_modify(|all| all.retain(|other| !Arc::ptr_eq(other, &ingress)));
+                gateways.0.send_modify(|announced| announced.retain(|other| !Arc::ptr_eq(other, &ingress)));
             });
         }
     }
@@ -105,6 +105,7 @@ async fn find_hosts(about: &ServerInfo, session: Option<&Session>) -> Option<BTr
     }
     let mut hosts = BTreeSet::new();
     let lookups = names.into_iter().map(|name| timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 0))));
+    // Lookups that time out or fail are skipped.
     for address in lookups.collect::<JoinSet<_>>().join_all().await.into_iter().flatten().flatten().flatten()
     {
         match address.ip() {

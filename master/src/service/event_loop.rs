@@ -221,18 +221,18 @@ impl EventLoop {
         if self.state.next_wakeup().is_some_and(|when| when <= clock::now()) {
             self.step(Event::Tick);
         }
-        let mut more = MAX_EVENTS;
-        while more > 0 && began.elapsed() < MAX_TIME && self.term_end.is_none() {
+        let mut budget = MAX_EVENTS;
+        while budget > 0 && began.elapsed() < MAX_TIME && self.term_end.is_none() {
             let Some(event) = self.next_event() else { break };
             self.handle_event(event);
-            more -= 1;
+            budget -= 1;
         }
         self.flush();
         self.reclaimer.reclaim();
         let took = began.elapsed();
         if took > LONG_ITERATION {
             tracing::warn!(
-                events = MAX_EVENTS - more,
+                events = MAX_EVENTS - budget,
                 "the master's main loop was blocked for {took:?}; agents and schedulers had to wait. If this repeats, check \
                  the CPU load of this host"
             );
@@ -338,7 +338,7 @@ impl EventLoop {
                 let _ = answer.send(self.open_tunnel(&agent, *request));
             }
             Input::PullImage(key, agents, answer) => {
-                let is_supported = |link| self.links.get(&link).is_some_and(|it| it.features.pulls_images);
+                let is_supported = |link| self.links.get(&link).is_some_and(|row| row.features.pulls_images);
                 let outcome = self.state.pull_image(clock::now().instant, &key, &agents, &is_supported);
                 for (link, message) in outcome.iter().flat_map(|outcome| &outcome.messages) {
                     self.send_to_agent(*link, message.clone().into());
@@ -392,14 +392,15 @@ impl EventLoop {
         self.view.insert(self.reclaimer.share(View::of(&self.state), version)).clone()
     }
 
+    /// Applies an event and executes its effects, then does the same for the disconnects that those have caused.
     fn step(&mut self, event: Event) {
-        let mut next = Some(event);
-        while let Some(event) = next {
+        let mut pending = Some(event);
+        while let Some(event) = pending {
             let now = clock::now();
             if self.state.begin_step(now, event) {
                 self.finish_step(now);
             }
-            // After the first change, rows are copied only if a reader still has the view.
+            // An outdated view is dropped at once, so that later changes copy rows only if a reader still holds it.
             self.view.take_if(|view| !view.is_current(&self.state));
             self.is_view_old = true;
             self.publish_grants();
@@ -412,7 +413,7 @@ impl EventLoop {
             // The next step reuses the memory.
             effects.clear();
             self.state.effects = effects;
-            next = self.disconnected.pop_front();
+            pending = self.disconnected.pop_front();
         }
     }
 
@@ -459,10 +460,10 @@ impl EventLoop {
         match effect {
             Effect::Persist { write_id, change } => self.writes.push((write_id, change)),
             Effect::ToAgent { link, message } => {
-                // An agent that counts as registered has the current grants.
+                // The grants precede `Registered`, so that a registered agent always has the current ones.
                 if matches!(*message, from_master::Body::Registered(_)) {
                     if let Some(waker) =
-                        self.links.get(&link).and_then(|it| it.peer.outbox.as_ref()?.take_waker())
+                        self.links.get(&link).and_then(|agent| agent.peer.outbox.as_ref()?.take_waker())
                     {
                         self.wakeups.defer(waker);
                     }
@@ -594,6 +595,6 @@ impl EventLoop {
 }
 
 /// Whether this term of leadership is still the current one.
-fn is_in(term: &LeaderTerm, now: &Leadership) -> bool {
-    now.term().is_some_and(|now| now.lease.is(&term.lease))
+fn is_in(term: &LeaderTerm, current: &Leadership) -> bool {
+    current.term().is_some_and(|current| current.lease.is(&term.lease))
 }

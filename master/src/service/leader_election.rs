@@ -76,10 +76,10 @@ async fn run_terms(
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), MasterError> {
     let mut leadership = context.coordination.contend(context.about.candidate_info());
-    let mut led = false;
+    let mut has_led = false;
     loop {
         let Some(term) = elected(&mut leadership, &mut sources, &mut stop).await? else { break Ok(()) };
-        let id = if std::mem::replace(&mut led, true) { Some(MasterId::new(uuid()?)) } else { None };
+        let id = if std::mem::replace(&mut has_led, true) { Some(MasterId::new(uuid()?)) } else { None };
         let (end, returned) =
             Box::pin(run_term(&mut context, &term, id, &mut leadership, sources, &mut stop)).await;
         sources = returned;
@@ -88,6 +88,7 @@ async fn run_terms(
             TermEnd::Failed(error) => break Err(error),
             TermEnd::Lost(why) => why,
         };
+        // If the lease still holds, this master has stepped down by itself, and must withdraw for another one to win.
         let gave_up = term.lease.holds();
         tracing::warn!(why, "this master stopped leading; it stands by until it is elected again");
         if gave_up {
@@ -108,11 +109,11 @@ async fn elected(
     sources: &mut EventSources,
     stop: &mut oneshot::Receiver<()>,
 ) -> Result<Option<LeaderTerm>, MasterError> {
-    let holds = |now: &Leadership| now.term().is_some_and(|term| term.lease.holds());
+    let has_lease = |current: &Leadership| current.term().is_some_and(|term| term.lease.holds());
     loop {
         tokio::select! {
             biased;
-            won = leadership.wait_for(holds) => {
+            won = leadership.wait_for(has_lease) => {
                 let won = won.map_err(|_| MasterError::Ended("leader election"))?;
                 return Ok(won.term().cloned());
             }
@@ -204,13 +205,13 @@ async fn load(
     };
     // Agents ignore a master with a lower epoch than the last one. So a registry that was deleted, or is only in
     // memory, must not start at epoch one again. Milliseconds of wall time grow with every start.
-    let least = u64::try_from(clock::now().wall.micros() / 1000).unwrap_or(0);
+    let min_epoch = u64::try_from(clock::now().wall.micros() / 1000).unwrap_or(0);
     let began = std::time::Instant::now();
     let limit = context.about.config.registry_fetch_timeout;
     let slow = MasterError::Slow { what: "loading the registry", limit, flag: "registry_fetch_timeout" };
     let starts_closed = context.about.config.starts_closed;
     let loading = async {
-        let mut contents = store.lead(least).await?;
+        let mut contents = store.lead(min_epoch).await?;
         if starts_closed && *contents.grants == AccessRecord::default() {
             contents.grants = AccessRecord::closed().into();
             store.apply(&[RegistryOperation::SetGrants(contents.grants.clone())]).await?;

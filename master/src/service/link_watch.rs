@@ -41,7 +41,7 @@ impl LinkWatch {
         lock(&self.0).push(link);
     }
 
-    /// Never returns.
+    /// Checks new links, and all links whenever credentials, revocations or grants have changed. Never returns.
     pub(super) async fn run(
         self,
         authenticator: Authenticator,
@@ -49,7 +49,7 @@ impl LinkWatch {
         policy: watch::Receiver<AccessPolicy>,
     ) {
         let mut links: Vec<OpenLink> = Vec::new();
-        let mut checked = [0; 3];
+        let mut checked_versions = [0; 3];
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let policy = policy.borrow().clone();
@@ -60,10 +60,10 @@ impl LinkWatch {
             ];
             links.retain(|link| link.alive.strong_count() > 0);
             // New links are always checked: a change may have come since their admission.
-            let unchanged =
-                if std::mem::replace(&mut checked, versions) == versions { links.len() } else { 0 };
+            let already_checked =
+                if std::mem::replace(&mut checked_versions, versions) == versions { links.len() } else { 0 };
             links.append(&mut lock(&self.0));
-            for link in &links[unchanged..] {
+            for link in &links[already_checked..] {
                 if let Err(why) = link.check(&authenticator, tls.as_ref(), &policy) {
                     tracing::warn!(peer = %link.connection.peer(), "disconnected an agent: {why}");
                     link.connection.force_close();

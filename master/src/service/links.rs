@@ -218,6 +218,7 @@ impl Stream for MessagesToAgent {
 }
 
 impl LinkServer {
+    /// Opens a link: authenticates the agent, reads and validates its registration, and hands the link to the event loop.
     async fn attach(
         &self,
         request: Request<RequestBody>,

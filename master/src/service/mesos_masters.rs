@@ -15,8 +15,8 @@ pub(super) async fn watch(
 ) -> MasterError {
     let Some(zk) = zk else { return std::future::pending().await };
     loop {
-        let now = eligibility.borrow_and_update().clone();
-        match now {
+        let current = eligibility.borrow_and_update().clone();
+        match current {
             Eligibility::Refused(master) => {
                 let path = if zk.path() == "/tepui" { "/tepui2" } else { "/tepui" };
                 let suggestion = format!("zk://{}{path}", zk.servers());

@@ -87,9 +87,9 @@ pub fn start(
 ) -> BoxFuture<'static, Result<RunningMaster, MasterError>> {
     Box::pin(async move {
         let started = clock::now();
-        let refused = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
-        let listener = serving::server::listen(config.ip, config.port).map_err(refused)?;
-        let address = listener.local_addr().map_err(refused)?;
+        let listen_error = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
+        let listener = serving::server::listen(config.ip, config.port).map_err(listen_error)?;
+        let address = listener.local_addr().map_err(listen_error)?;
         let tls = config.tls.clone().map(ServerTls::load).transpose()?;
         let guard = Arc::new(RequestGuard::load(&config.guard)?);
         guard.warn_of_listeners(config.ip, config.tls.as_ref());
@@ -105,18 +105,18 @@ pub fn start(
         let leader = coordination.leader();
         let agents = AgentAuthenticator::of(config, guard.clone())?;
         // Dropping the set aborts its tasks.
-        let mut files = JoinSet::new();
-        files.spawn(agents.watch_files());
-        files.spawn(agents.watch_links(tls.clone(), &handle));
+        let mut background_tasks = JoinSet::new();
+        background_tasks.spawn(agents.watch_files());
+        background_tasks.spawn(agents.watch_links(tls.clone(), &handle));
         let links =
             links::LinkServer::new(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
-        files.spawn(guard.watch_files());
-        files.spawn(standby_secrets::watch_key(
+        background_tasks.spawn(guard.watch_files());
+        background_tasks.spawn(standby_secrets::watch_key(
             about.clone(),
             is_leading.clone(),
             handle.service_metrics().clone(),
         ));
-        files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
+        background_tasks.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
         let api = Arc::new(Api::new(
             about.clone(),
             handle.clone(),
@@ -126,11 +126,11 @@ pub fn start(
             guard,
         )?);
         let drivers = Arc::new(Drivers::load(api.clone())?);
-        files.spawn(drivers.watch_files());
+        background_tasks.spawn(drivers.watch_files());
         let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
-        files.spawn(operations::run(transfers.clone(), api.operations.clone()));
-        files.spawn(backup_timer::run(transfers, config.backup_target.clone()));
-        files.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
+        background_tasks.spawn(operations::run(transfers.clone(), api.operations.clone()));
+        background_tasks.spawn(backup_timer::run(transfers, config.backup_target.clone()));
+        background_tasks.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
         let (stop, stopped) = oneshot::channel();
         let service_metrics = handle.service_metrics().clone();
         tracing::info!(%address, master_id=%id, "listening");
@@ -144,7 +144,7 @@ pub fn start(
             leading,
         };
         let task = background::spawn(async move {
-            let _files = files;
+            let _background_tasks = background_tasks;
             let tunnels = api.tunnels.server();
             let serving = Server { api, drivers, links, tunnels };
             Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await

@@ -57,7 +57,7 @@ struct TrashEntry {
     is_restored: bool,
 }
 
-/// Never returns.
+/// Spawns a driver for each running operation while this master leads. Never returns.
 pub(super) async fn run(transfers: Transfers, board: OperationBoard) {
     let mut drivers: JoinSet<String> = JoinSet::new();
     let mut driven = Vec::new();
@@ -130,7 +130,7 @@ impl Driver {
         self.id
     }
 
-    /// The inner option is `None` between two steps.
+    /// `None` if the operation no longer runs or this master doesn't lead; `Some(None)` between two steps.
     async fn current_order(&self) -> Option<Option<OperationOrder>> {
         self.transfers.handle.epoch()?;
         let view = self.transfers.handle.view().await.ok()?;
@@ -195,7 +195,7 @@ impl Driver {
         }
     }
 
-    /// `None` if the agent asks for the same request again.
+    /// Posts to an agent and returns the body; `None` if the request must be repeated.
     async fn post(&self, agent: &str, path: &str, body: Bytes) -> Result<Option<Bytes>> {
         let Transfers { handle, tunnels } = &self.transfers;
         let sent = Box::pin(tunnels.post(handle, AgentId::from(agent), path, body));
@@ -231,7 +231,8 @@ impl Driver {
         self.post(&job.agent_id, &path, data).await
     }
 
-    /// Continues at the receiver's offset. If either job has started over, the sender refuses that offset.
+    /// Copies chunks from one job to another, starting at the receiver's offset. If either job has started over, the sender
+    /// refuses that offset.
     async fn pipe(&self, from: &AgentJob, to: &AgentJob, extent: Extent) -> Result<StepResult> {
         let (send, receive) =
             if extent == Extent::Whole { (Step::Export, Step::Import) } else { (Step::Send, Step::Receive) };
@@ -259,6 +260,7 @@ impl Driver {
                 continue;
             };
             while self.chunk("write", to, &receiver.run, offset, data.clone()).await?.is_none() {}
+            // An empty chunk marks the end of the stream.
             if data.is_empty() {
                 return self.complete(to, &receive).await;
             }

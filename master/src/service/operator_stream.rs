@@ -76,17 +76,17 @@ impl EncodedEvent {
         let view = forms.view.as_deref().map(|shared| &**shared);
         let message = forms.message().unwrap_or_else(|| make(&self.event, view));
         let form = forms.of(media).insert(media::encode_record(media, &message)).clone();
-        let mut more = form.len();
+        let mut added_bytes = form.len();
         // The view is large and outdated soon. So it is dropped, and the protobuf form is stored as the source of the
         // message.
         if media == ContentType::Json && forms.view.is_some() {
-            more += forms.protobuf.insert(media::encode_record(ContentType::Protobuf, &message)).len();
+            added_bytes += forms.protobuf.insert(media::encode_record(ContentType::Protobuf, &message)).len();
         }
-        self.size.fetch_add(more, Ordering::Relaxed);
+        self.size.fetch_add(added_bytes, Ordering::Relaxed);
         if forms.view.take().is_some() {
             self.size.fetch_sub(VIEW, Ordering::Relaxed);
         }
-        self.growth.add(more);
+        self.growth.add(added_bytes);
         form
     }
 }

@@ -82,23 +82,23 @@ struct Queue<T> {
 }
 
 impl<T: MemorySize> Queue<T> {
-    /// Whether `size` more bytes would exceed `most`. Items are measured again only if that is possible, which is rare.
-    fn has_no_room(&mut self, size: usize, most: usize, budget: &Budget) -> bool {
+    /// Whether `size` more bytes would exceed `limit`. Items are measured again only if their growth could cause that.
+    fn has_no_room(&mut self, size: usize, limit: usize, budget: &Budget) -> bool {
         let grown = budget.growth.total();
-        if self.size.saturating_add(size).saturating_add(grown.wrapping_sub(self.grown)) > most {
+        if self.size.saturating_add(size).saturating_add(grown.wrapping_sub(self.grown)) > limit {
             self.measure_again(&budget.queued);
             self.grown = grown;
         }
-        self.size + size > most && !self.items.is_empty()
+        self.size + size > limit && !self.items.is_empty()
     }
 
-    fn measure_again(&mut self, all: &AtomicUsize) {
+    fn measure_again(&mut self, total_queued: &AtomicUsize) {
         let before = self.size;
         for (_, size, item) in &mut self.items {
             *size = item.memory_size() + entry_size::<T>();
         }
         self.size = self.items.iter().map(|(_, size, _)| size).sum();
-        all.fetch_add(self.size.wrapping_sub(before), Ordering::Relaxed);
+        total_queued.fetch_add(self.size.wrapping_sub(before), Ordering::Relaxed);
     }
 }
 
@@ -169,7 +169,7 @@ impl<T: MemorySize> Outbox<T> {
     /// Adds an item. After an error the caller must disconnect the peer, which doesn't read.
     pub fn push(&self, item: T) -> Result<(), Full> {
         let limits = &self.0.budget.limits;
-        let all = &self.0.budget.queued;
+        let total_queued = &self.0.budget.queued;
         let size = item.memory_size() + entry_size::<T>();
         let now = Instant::now();
         let mut queue = lock(&self.0.queue);
@@ -177,15 +177,15 @@ impl<T: MemorySize> Outbox<T> {
             // The peer is gone, and the event loop will get a report of that.
             return Ok(());
         }
-        let tight = all.load(Ordering::Relaxed) > limits.all;
-        let most = if tight { limits.bytes_when_tight } else { limits.bytes };
-        let stale = queue.items.front().is_some_and(|(since, ..)| now.duration_since(*since) > limits.age);
+        let is_tight = total_queued.load(Ordering::Relaxed) > limits.all;
+        let limit = if is_tight { limits.bytes_when_tight } else { limits.bytes };
+        let is_stale = queue.items.front().is_some_and(|(since, ..)| now.duration_since(*since) > limits.age);
         // An empty outbox accepts a single message that is larger than the limit.
-        if stale || queue.has_no_room(size, most, &self.0.budget) {
+        if is_stale || queue.has_no_room(size, limit, &self.0.budget) {
             return Err(Full);
         }
         queue.size += size;
-        all.fetch_add(size, Ordering::Relaxed);
+        total_queued.fetch_add(size, Ordering::Relaxed);
         queue.items.push_back((now, size, item));
         if let Some(waker) = queue.waker.take() {
             waker.wake();

@@ -131,7 +131,11 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
         executors: message.executors.into_iter().map(executor).collect::<Result<_, _>>()?,
         frameworks: message.frameworks.into_iter().map(framework).collect::<Result<_, _>>()?,
         completed: ended(message.completed, message.completed_launch_ids, &id),
-        operations: message.operations.into_iter().map(|it| operation(it, &id)).collect::<Result<_, _>>()?,
+        operations: message
+            .operations
+            .into_iter()
+            .map(|finished| operation(finished, &id))
+            .collect::<Result<_, _>>()?,
     };
     Ok(RegistrationMessage { agent: Some(id), report: report.into(), epoch: message.epoch })
 }

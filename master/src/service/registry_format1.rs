@@ -10,7 +10,7 @@ const UNREACHABLE: TableDefinition<'_, &str, i64> = TableDefinition::new("unreac
 const GONE: TableDefinition<'_, &str, i64> = TableDefinition::new("gone");
 const OWNERS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("owners");
 
-/// An `Record` whose messages stay encoded as in the old tables. It has the same protobuf encoding.
+/// A `Record` whose messages stay encoded as in the old tables. It has the same protobuf encoding.
 #[derive(Clone, PartialEq, prost::Message)]
 struct EncodedRecord {
     #[prost(bytes = "vec", optional, tag = "1")]

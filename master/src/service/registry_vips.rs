@@ -46,21 +46,21 @@ pub(super) fn changes(operations: &[RegistryOperation], table: &VipTable) -> Vec
 }
 
 pub(super) fn all(table: &VipTable) -> impl Iterator<Item = RecordChange> {
-    table.iter().map(|(name, kept)| change_of(name, Some(kept)))
+    table.iter().map(|(name, vip)| change_of(name, Some(vip)))
 }
 
-fn change_of(name: &VirtualName, kept: Option<&StoredVip>) -> RecordChange {
+fn change_of(name: &VirtualName, vip: Option<&StoredVip>) -> RecordChange {
     let key = format!("{PREFIX}{name}");
-    let Some(kept) = kept else { return RecordChange::Remove { key } };
-    let address = match (name, kept.address) {
+    let Some(vip) = vip else { return RecordChange::Remove { key } };
+    let address = match (name, vip.address) {
         (VirtualName::Named(_), IpAddr::V4(address)) => Some(address.to_bits()),
         _ => None,
     };
     let record = VipRecord {
         address,
-        framework: kept.owner.as_ref().map(|owner| owner.framework.to_string()),
-        role: kept.owner.as_ref().map(|owner| owner.role.clone()),
-        unused_since: kept.unused_since.map(Timestamp::micros),
+        framework: vip.owner.as_ref().map(|owner| owner.framework.to_string()),
+        role: vip.owner.as_ref().map(|owner| owner.role.clone()),
+        unused_since: vip.unused_since.map(Timestamp::micros),
     };
     record_change(key, Some(Record { virtual_address: Some(record), ..Record::default() }))
 }

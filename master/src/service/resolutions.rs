@@ -24,13 +24,13 @@ impl Resolutions {
         request: ResolveRequest,
         answer: oneshot::Sender<Resolved>,
     ) -> Option<(LinkId, PullImage)> {
-        // The oldest time out first.
+        // Drops abandoned requests. The oldest time out first, so they are at the front.
         while self.0.first_key_value().is_some_and(|(_, (_, waiting))| waiting.is_closed()) {
             self.0.pop_first();
         }
-        match state
-            .resolve_image(request, &|link| links.get(&link).is_some_and(|it| it.features.resolves_images))
-        {
+        match state.resolve_image(request, &|link| {
+            links.get(&link).is_some_and(|agent| agent.features.resolves_images)
+        }) {
             Ok(Some((link, message))) => {
                 self.0.insert(message.id, (link, answer));
                 Some((link, message))

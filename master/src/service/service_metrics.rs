@@ -74,12 +74,13 @@ impl Default for ServiceTimings {
 }
 
 impl ServiceTimings {
+    /// Starts a new minute if the current one is over. Its longest iteration is kept only if it directly precedes the new one.
     fn roll(&mut self, now: Instant) {
         let minutes = now.saturating_duration_since(self.minute).as_secs() / MINUTE.as_secs();
         if minutes > 0 {
-            let last = minutes == 1;
-            self.longest_before = if last { self.longest } else { LoopIteration::default() };
-            self.since = if last { self.minute } else { now };
+            let is_next_minute = minutes == 1;
+            self.longest_before = if is_next_minute { self.longest } else { LoopIteration::default() };
+            self.since = if is_next_minute { self.minute } else { now };
             self.longest = LoopIteration::default();
             self.minute = now;
         }

@@ -35,14 +35,16 @@ thread_local! {
 
 /// Decodes the first message of a link. The tasks of a `Reregister` are returned beside it, still encoded.
 pub(crate) fn decode_first(mut bytes: &[u8]) -> Result<(Option<Body>, Vec<&[u8]>), DecodeError> {
-    let (mut envelope, mut tasks) = (FromAgent::default(), Vec::new());
+    let mut envelope = FromAgent::default();
+    let mut tasks = Vec::new();
     while !bytes.is_empty() {
         let outer = Field::next(&mut bytes)?;
         if outer.number != REREGISTER {
             envelope.merge(outer.whole)?;
             continue;
         }
-        let (mut message, mut fields) = (Reregister::default(), outer.content()?);
+        let mut message = Reregister::default();
+        let mut fields = outer.content()?;
         while !fields.is_empty() {
             match Field::next(&mut fields)? {
                 field if field.number == TASKS => tasks.push(field.content()?),
@@ -56,8 +58,9 @@ pub(crate) fn decode_first(mut bytes: &[u8]) -> Result<(Option<Body>, Vec<&[u8]>
 
 /// Decodes a task in two parts: its [`INSTANCE_FIELDS`], and its description without secrets.
 pub(crate) fn decode_task(mut bytes: &[u8]) -> Result<(v1::Task, Arc<v1::Task>), DecodeError> {
-    let (mut instance_fields, mut name) = (v1::Task::default(), &[][..]);
-    // Decoding would reserve room for four.
+    let mut instance_fields = v1::Task::default();
+    let mut name: &[u8] = &[];
+    // Without this, decoding the first status would reserve room for four.
     instance_fields.statuses.reserve_exact(1);
     let mut described = Vec::with_capacity(bytes.len());
     while !bytes.is_empty() {

@@ -31,15 +31,16 @@ impl StandbyGrants {
         if guard.authenticator().has_no_credentials() {
             return AccessPolicy { acls, ..AccessPolicy::default() };
         }
-        let (tried, known) = &mut *self.0.lock().await;
+        let (last_attempt, known) = &mut *self.0.lock().await;
         if config.registry == RegistryBackend::Ensemble
             && let Some(url) = &config.zk
-            && tried.is_none_or(|at| at.elapsed() > MAX_AGE)
+            && last_attempt.is_none_or(|at| at.elapsed() > MAX_AGE)
         {
             if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await {
+                // The cached grants stay if they override those just read, as after a loss of the registry.
                 *known = known.take().filter(|copy| copy.overrides(&grants)).or_else(|| Some(grants.into()));
             }
-            *tried = Some(Instant::now());
+            *last_attempt = Some(Instant::now());
         }
         if config.starts_closed && known.as_ref().is_none_or(|known| **known == AccessRecord::default()) {
             return AccessPolicy { acls, grants: AccessRecord::closed().into() };

@@ -141,7 +141,7 @@ impl Transfers {
         creates_root: bool,
     ) -> Result<()> {
         let mut transfer = self.new_transfer(agent, volume, "", Step::Prepare { creates_root });
-        // It must not join the test of another target.
+        // The job gets a unique name, so that it doesn't join the running test of another target.
         transfer.job = format!("prepare-{}", transfer.request);
         self.complete(transfer, Some(target.clone())).await
     }
@@ -166,6 +166,7 @@ impl Transfers {
             return Err(refused("no agent is connected that could test the target"));
         }
         let _turn = CREATING.lock().await;
+        // The first agent runs alone, because it creates the root of the target. The others follow in parallel.
         let (first, others) = agents.split_at(1);
         for (index, batch) in std::iter::once(first).chain(others.chunks(MAX_PARALLEL)).enumerate() {
             let mut tests = Vec::new();
@@ -232,7 +233,7 @@ impl Transfers {
         let Some(outcome) = &progress.outcome else { return Ok(progress) };
         let Transfer { volume, step, .. } = &order.transfer;
         let volume = if let Step::Fetch { from, .. } = step { from } else { volume };
-        if progress.has_found_damage || *step == Step::Verify && outcome.is_ok() {
+        if progress.has_found_damage || (*step == Step::Verify && outcome.is_ok()) {
             let cause = outcome.as_ref().err().map(|why| shorten(why));
             self.record(BackupChange::Verified(volume.clone(), cause)).await?;
         }
@@ -249,6 +250,7 @@ impl Transfers {
         transfer.max_pause = transfer.max_pause.or(scheduled).map(|limit| limit.min(LONGEST_PAUSE));
         let view = self.handle.view().await?;
         if members.iter().any(|member| view.volumes.history(member).is_none()) {
+            // Without a target, `open_target` fails with the message for users, before any status is recorded.
             if view.volumes.target().is_none() {
                 open_target(&view)?;
             }
@@ -264,6 +266,7 @@ impl Transfers {
         let error = match &result {
             Ok(Progress { outcome: Some(outcome), .. }) => outcome.as_ref().err().map(|why| shorten(why)),
             Err(error @ (TransferError::Refused(_) | TransferError::TooOld)) => Some(error.summary()),
+            // The job still runs, or the agent is unavailable: there is nothing to record yet.
             _ => return result,
         };
         let Order { transfer, mut members, .. } = order;

@@ -70,7 +70,7 @@ fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_
         executor(o, key, row);
     });
     o.labels(info.labels.as_ref());
-    // Not supported yet, but Mesos always has the field.
+    // Mesos: the field is always present, even for a framework without constraints.
     let constraints = framework.constraints.as_ref().map(|constraints| &constraints.message);
     o.message_if("offer_constraints", constraints.or(Some(&Default::default())));
 }

@@ -29,10 +29,10 @@ pub async fn page(
     caller: Caller,
 ) -> HttpResult {
     let query = query_of(uri);
-    let function = jsonp::callback(&query).map_err(bad_request)?;
+    let callback = jsonp::callback(&query).map_err(bad_request)?;
     api.need_leader(uri)?;
     let work = move |about: &ServerInfo, view: &ClientView<'_>, out| {
-        jsonp::body(function.as_deref(), object_in(out, |o| write(page, o, about, view, &query)))
+        jsonp::body(callback.as_deref(), object_in(out, |o| write(page, o, about, view, &query)))
     };
     api.respond_cached(CachedRequest::Page(page, uri.query().map(str::to_owned)), headers, caller, work).await
 }

@@ -32,8 +32,8 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, id: Option<&str>) {
 /// Writes the agents of the registry in the format of Mesos' registry.
 pub fn registry(o: &mut Object<'_>, view: &ClientView<'_>) {
     let present = view.agents.values().map(|agent| &agent.facts.info);
-    let all = present.chain(view.recovered.values().map(|info| &**info));
-    o.object("slaves", |o| o.objects("slaves", all, |o, info| o.message_if("info", Some(info))));
+    let agent_infos = present.chain(view.recovered.values().map(|info| &**info));
+    o.object("slaves", |o| o.objects("slaves", agent_infos, |o, info| o.message_if("info", Some(info))));
     let quotas = crate::api::quota::get_quota(view).status.configs;
     if !quotas.is_empty() {
         o.messages("quota_configs", &quotas);
@@ -49,7 +49,8 @@ fn full_resources(o: &mut Object<'_>, agent: &Agent) {
     o.full_resources("offered_resources_full", &messages::offered(agent));
 }
 
-/// Writes the fields of an agent. Mesos: its sums are those of `whole`, with the resources of hidden roles.
+/// Writes the fields of an agent. Mesos: the totals include roles that the client may not see, so they come from
+/// `whole`, the unfiltered agent.
 pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     let facts = &agent.facts;
     o.text("id", facts.id.as_str());

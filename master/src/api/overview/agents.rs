@@ -133,7 +133,7 @@ pub fn with_problems(view: &View, most: usize) -> Vec<AwayAgent> {
 }
 
 fn compare(sort: &str, a: &Row<'_>, b: &Row<'_>) -> Ordering {
-    let used = |row: &Row<'_>| match sort {
+    let used_share = |row: &Row<'_>| match sort {
         "cpus" => share(row.used.cpus, row.total.cpus),
         _ => share(row.used.mem, row.total.mem),
     };
@@ -141,7 +141,7 @@ fn compare(sort: &str, a: &Row<'_>, b: &Row<'_>) -> Ordering {
     match sort {
         "address" => a.address.cmp(&b.address),
         "state" => a.state.cmp(b.state),
-        "cpus" | "mem" => used(a).total_cmp(&used(b)),
+        "cpus" | "mem" => used_share(a).total_cmp(&used_share(b)),
         "tasks" => a.tasks.cmp(&b.tasks),
         "registered" => registered(a).cmp(&registered(b)),
         _ => Ordering::Equal,
@@ -168,14 +168,14 @@ fn text(row: &Row<'_>) -> String {
 
 fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
     let machine = row.agent.and_then(|agent| view.schedule.machine_of(&agent.facts));
-    let start = match machine {
+    let maintenance_start = match machine {
         Some(machine) if view.may(Action::GetMaintenanceSchedule) => {
             Some(Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000))
         }
         _ => None,
     };
     let problem = row.problem.as_ref();
-    let disconnected = match row.agent {
+    let disconnected_since = match row.agent {
         Some(agent) if agent.link.is_some() => None,
         Some(agent) => agent.disconnected.map(|since| since.wall),
         None => problem.map(|problem| problem.since),
@@ -186,10 +186,10 @@ fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
         hostname: row.hostname.to_owned(),
         address: row.address.to_string(),
         state: row.state.to_owned(),
-        disconnected: disconnected.map(Timestamp::as_secs_f64),
+        disconnected: disconnected_since.map(Timestamp::as_secs_f64),
         problem: problem.map(|problem| problem.text.clone()),
         maintenance: row.maintenance.map(str::to_owned),
-        maintenance_start: start.map(Timestamp::as_secs_f64),
+        maintenance_start: maintenance_start.map(Timestamp::as_secs_f64),
         total: row.total.as_f64(),
         used: row.used.as_f64(),
         tasks: row.tasks,

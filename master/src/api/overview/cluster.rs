@@ -99,9 +99,9 @@ fn fill(view: &ClientView<'_>) -> Fill {
         }
         return Fill { tenths, agents: None };
     }
-    let mut all: Vec<&Arc<Agent>> = view.agents.values().collect();
-    all.sort_by(|a, b| a.facts.info.hostname.cmp(&b.facts.info.hostname));
-    let rows = all.into_iter().map(|agent| {
+    let mut sorted_agents: Vec<&Arc<Agent>> = view.agents.values().collect();
+    sorted_agents.sort_by(|a, b| a.facts.info.hostname.cmp(&b.facts.info.hostname));
+    let rows = sorted_agents.into_iter().map(|agent| {
         let mut roles: BTreeMap<&str, Amounts> = BTreeMap::new();
         for resource in agent.used.values().flat_map(|used| used.iter()) {
             let role = resource.kind.allocated_to.as_ref().map_or("*", |role| role.as_str());

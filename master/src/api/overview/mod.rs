@@ -68,9 +68,10 @@ pub async fn page(api: &Api, page: OverviewPage, uri: &Uri, caller: Caller) -> H
 pub async fn problems(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
     api.need_leader(uri)?;
     let rights = api.policy().rights(caller.subject());
-    let all = api.handle.problems().await.map_err(stopped)?;
+    let all_problems = api.handle.problems().await.map_err(stopped)?;
     serving::responses::blocking(move || {
-        let shown: ProblemList = all.into_iter().filter(|problem| rights.shows_problem(problem)).collect();
+        let shown: ProblemList =
+            all_problems.into_iter().filter(|problem| rights.shows_problem(problem)).collect();
         json_response(&json!(shown))
     })
     .await
@@ -90,9 +91,9 @@ impl Amounts {
         Amounts::sum([resources])
     }
 
-    fn sum<'a>(all: impl IntoIterator<Item = &'a Resources>) -> Amounts {
+    fn sum<'a>(parts: impl IntoIterator<Item = &'a Resources>) -> Amounts {
         let mut sum = Amounts::default();
-        all.into_iter().flat_map(Resources::iter).for_each(|resource| sum.add_one(resource));
+        parts.into_iter().flat_map(Resources::iter).for_each(|resource| sum.add_one(resource));
         sum
     }
 

@@ -26,29 +26,31 @@ impl Group<'_> {
 
 /// Lists the reservations of all agents or of `agent_id`, or the one with an `id`.
 pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
-    let list = ListQuery::new(|name| query.get(name));
-    let is_wanted = |name: &str, value: &str| query.get(name).is_none_or(|it| it.is_empty() || it == value);
+    let list_query = ListQuery::new(|name| query.get(name));
+    let is_wanted =
+        |name: &str, value: &str| query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
     let agents = view.agents.values().filter(|agent| is_wanted("agent_id", agent.facts.id.as_str()));
-    let mut all: Vec<Group<'_>> = agents.flat_map(|agent| groups(agent)).collect();
-    all.retain(|group| {
+    let mut matches: Vec<Group<'_>> = agents.flat_map(|agent| groups(agent)).collect();
+    matches.retain(|group| {
         let first = group.resources[0];
         let host = &group.agent.facts.info.hostname;
-        is_wanted("id", &group.id) && list.matches(|| format!("{host} {}", first.mesos_text()))
+        is_wanted("id", &group.id) && list_query.matches(|| format!("{host} {}", first.mesos_text()))
     });
-    all.sort_by_cached_key(|group| {
+    matches.sort_by_cached_key(|group| {
         let first = group.resources[0];
         (&group.agent.facts.info.hostname, first.reserved_for(), first.volume_id(), group.id.clone())
     });
-    let (offset, page) = list.page(&all);
+    let (offset, page) = list_query.page(&matches);
     let users = users(view, page);
     let row = |group: &Group<'_>| {
         let users = users.get(&group.agent.facts.id).into_iter().flatten();
         let users = users.filter(|(_, resources)| resources.iter().any(|resource| group.has(resource)));
         Reservation { used_by: users.map(|(id, _)| (*id).to_owned()).collect(), ..row(view, group) }
     };
-    Reservations { found: all.len(), offset, reservations: page.iter().map(row).collect() }
+    Reservations { found: matches.len(), offset, reservations: page.iter().map(row).collect() }
 }
 
+/// Groups the reserved resources of an agent by reservation and volume.
 fn groups(agent: &Agent) -> Vec<Group<'_>> {
     let mut groups: BTreeMap<String, Vec<&Resource>> = BTreeMap::new();
     for resource in agent.total.iter().filter(|resource| !resource.kind.reservations.is_empty()) {

@@ -21,22 +21,22 @@ const MAX_ROWS: usize = 100_000;
 /// Lists the roles that match `q`, or the role `role` with its reservations.
 pub fn list(view: &ClientView<'_>, query: &Query) -> RoleList {
     let list = ListQuery::new(|name| query.get(name));
-    let only = query.get("role");
+    let wanted_role = query.get("role");
     let capacity = Quantities::of(view.whole.agents.values().flat_map(|agent| &agent.total));
-    let mut all = entries(view);
-    all.retain(|entry| {
-        only.is_none_or(|name| name == entry.role.as_str()) && list.matches(|| entry.role.to_string())
+    let mut matches = entries(view);
+    matches.retain(|entry| {
+        wanted_role.is_none_or(|name| name == entry.role.as_str()) && list.matches(|| entry.role.to_string())
     });
-    // Subroles follow their parent, which `a-b` would come between.
-    all.sort_by(|a, b| a.role.as_str().split('/').cmp(b.role.as_str().split('/')));
-    let (offset, page) = list.page(&all);
+    // Compares by path segment: as plain strings, `a-b` would sort between `a` and its subrole `a/b`.
+    matches.sort_by(|a, b| a.role.as_str().split('/').cmp(b.role.as_str().split('/')));
+    let (offset, page) = list.page(&matches);
     let total = view.sharing.allocator.counted_in_shares(capacity.clone());
     let mut roles: Vec<RoleRow> = page.iter().map(|entry| row(entry, &total)).collect();
-    if let (Some(_), [entry]) = (only, page) {
+    if let (Some(_), [entry]) = (wanted_role, page) {
         roles[0].reservations =
             view.agents.values().filter_map(|agent| reservation(agent, &entry.role)).collect();
     }
-    RoleList { capacity: capacity.named(), total: all.len(), offset, roles }
+    RoleList { capacity: capacity.named(), total: matches.len(), offset, roles }
 }
 
 fn row(entry: &RoleEntry<'_>, capacity: &Quantities) -> RoleRow {
@@ -55,23 +55,29 @@ fn row(entry: &RoleEntry<'_>, capacity: &Quantities) -> RoleRow {
         offered: usage.offered.named(),
         reserved: usage.reserved.named(),
         frameworks: frameworks
-            .map(|it| RoleFramework { id: it.id.to_string(), name: it.info.name.clone() })
+            .map(|framework| RoleFramework {
+                id: framework.id.to_string(),
+                name: framework.info.name.clone(),
+            })
             .collect(),
         reservations: Vec::new(),
     }
 }
 
+/// Summarizes the resources that an agent has reserved for a role; none if it has no such resources.
 fn reservation(agent: &Agent, role: &Role) -> Option<RoleReservation> {
-    let is_its =
+    let is_reserved_for_role =
         |resource: &&Resource| resource.kind.reservations.last().is_some_and(|last| last.role == *role);
-    let reserved = || agent.total.iter().filter(is_its);
+    let reserved = || agent.total.iter().filter(is_reserved_for_role);
     let volumes =
         reserved().filter_map(|resource| Some(resource.kind.disk.as_ref()?.persistence.as_ref()?.id.clone()));
     reserved().next().map(|_| RoleReservation {
         agent_id: agent.facts.id.to_string(),
         hostname: agent.facts.info.hostname.clone(),
         reserved: counted(reserved()).named(),
-        used: counted(agent.used.values().flatten().filter(is_its)).at_most(&counted(reserved())).named(),
+        used: counted(agent.used.values().flatten().filter(is_reserved_for_role))
+            .at_most(&counted(reserved()))
+            .named(),
         volumes: volumes.collect(),
     })
 }
@@ -93,17 +99,20 @@ pub async fn explain(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
     let mut request =
         request.ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "No such role or framework"))?;
     let mut part = api.handle.explain(request.clone()).await.map_err(stopped)?;
-    let mut all: OfferExplanation = std::mem::take(&mut part.explanation);
+    let mut combined: OfferExplanation = std::mem::take(&mut part.explanation);
+    // The event loop returns the explanation in parts; `last` is the cursor for the next part.
     while part.last.is_some() {
-        if all.agents.len() >= MAX_ROWS {
-            all.notes.push(format!("Only the first {} rows are listed; ask for one role.", all.agents.len()));
+        if combined.agents.len() >= MAX_ROWS {
+            combined
+                .notes
+                .push(format!("Only the first {} rows are listed; ask for one role.", combined.agents.len()));
             break;
         }
         request.after = part.last;
         part = api.handle.explain(request.clone()).await.map_err(stopped)?;
-        all.agents.append(&mut part.explanation.agents);
+        combined.agents.append(&mut part.explanation.agents);
     }
-    let body = serving::responses::blocking(move || json!(all).to_string()).await?;
+    let body = serving::responses::blocking(move || json!(combined).to_string()).await?;
     Ok(permit.held_by(with_type(StatusCode::OK, wire::media::JSON, body.into())))
 }
 

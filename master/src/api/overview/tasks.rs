@@ -31,21 +31,21 @@ pub fn time_of(status: Option<&Arc<v1::TaskStatus>>) -> Timestamp {
 /// Returns the tasks that match the query, newest first.
 pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
     let list_query = ListQuery::new(|name| query.get(name));
-    let given = |name| query.get(name).filter(|text| !text.is_empty());
-    let framework = given("framework_id");
-    let agent = given("agent_id");
-    let state = given("state");
-    let mut live = 0;
+    let parameter = |name| query.get(name).filter(|text| !text.is_empty());
+    let framework = parameter("framework_id");
+    let agent = parameter("agent_id");
+    let state = parameter("state");
+    let mut live_count = 0;
     let mut rows: Vec<&Arc<Task>> = Vec::new();
     for task in view.all_tasks() {
-        let is_of = framework.is_none_or(|id| task.framework.as_str() == id)
+        let is_in_scope = framework.is_none_or(|id| task.framework.as_str() == id)
             && agent.is_none_or(|id| task.agent.as_str() == id);
         let text = || [task.id.as_str(), &task.info.name, task.latest_state.name()].join("\n");
-        if !is_of || !list_query.matches(text) {
+        if !is_in_scope || !list_query.matches(text) {
             continue;
         }
         let has_ended = task.latest_state.is_terminal();
-        live += usize::from(!has_ended);
+        live_count += usize::from(!has_ended);
         let is_wanted = match state {
             None | Some("live") => !has_ended,
             Some("ended") => has_ended,
@@ -58,7 +58,12 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
     }
     rows.sort_by_key(|task| Reverse(time_of(task.statuses.first())));
     let (offset, shown) = list_query.page(&rows);
-    Tasks { live, found: rows.len(), offset, tasks: shown.iter().map(|task| row(view, task)).collect() }
+    Tasks {
+        live: live_count,
+        found: rows.len(),
+        offset,
+        tasks: shown.iter().map(|task| row(view, task)).collect(),
+    }
 }
 
 /// Builds the row of a task for lists.

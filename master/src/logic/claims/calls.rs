@@ -46,7 +46,7 @@ pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, actio
         ClaimAction::Share { name, path } => share(state, &rights, name, &path),
         ClaimAction::Release { name, path } => release(state, &rights, &name, path.as_ref()),
     };
-    // A release may change only the records of stacks, and its answer follows their writes.
+    // A release might have changed only stack records. It always persists, so that its answer follows those writes.
     let store = if is_release && outcome.is_ok() { persist } else { write };
     store(state, Some(Effect::Answer { call: call.id, outcome }));
 }
@@ -79,6 +79,7 @@ fn rows_in(
     Ok(apps)
 }
 
+/// Tries a declaration on a copy of the table.
 fn check(state: &State, rights: &Rights, declaration: Declaration) -> Result<(), CallError> {
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     // The apps may conflict with each other, too.
@@ -90,6 +91,7 @@ fn check(state: &State, rights: &Rights, declaration: Declaration) -> Result<(),
     Ok(())
 }
 
+/// Acquires the declared claims of each app, then removes its outdated ones. Returns the first conflict, if any.
 fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Result<(), CallError> {
     let apps = rows_in(state, rights, declaration)?;
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
@@ -102,14 +104,14 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
                 outcome = outcome.and(Err(CallError::Conflict(format!("{}: {refused}", holder.path))));
             }
         }
-        // The declaration also replaces what launches have recorded for the app. They go last, so that a name that it
-        // has despite a conflict stays its own.
+        // The declaration also replaces what launches have recorded for the app. Those rows are removed last, so that
+        // the app keeps a name that it holds despite a conflict.
         let task_holder = Holder { source: Source::Task, ..holder.clone() };
         let is_outdated =
             |row: &&ClaimRow| !rows.contains(&ClaimRow { holder: holder.clone(), name: row.name.clone() });
         let outdated = table.rows_held_by(holder).chain(table.rows_held_by(&task_holder)).filter(is_outdated);
         let outdated: Vec<&ClaimRow> = outdated.collect();
-        // An app that isn't deleted has at least its DNS name.
+        // No rows means that the app was deleted, since any other app has at least its DNS name.
         if !rows.is_empty() {
             dropped.extend(outdated.iter().filter(|row| row.name.is_ownable()).copied().cloned());
         }
@@ -155,10 +157,11 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
 
 fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>) -> Result<(), CallError> {
     path.into_iter().try_for_each(|path| require_edit(rights, path))?;
-    let is_meant = |at: &Path| path.is_none_or(|path| path.covers(at)) && require_edit(rights, at).is_ok();
-    let rows = state.claims.table.rows().filter(|row| row.name == *name && is_meant(&row.holder.path));
+    let may_release_at =
+        |at: &Path| path.is_none_or(|path| path.covers(at)) && require_edit(rights, at).is_ok();
+    let rows = state.claims.table.rows().filter(|row| row.name == *name && may_release_at(&row.holder.path));
     let rows: Vec<ClaimRow> = rows.cloned().collect();
-    if !stacks::release(state, name, &is_meant) && rows.is_empty() {
+    if !stacks::release(state, name, &may_release_at) && rows.is_empty() {
         let name = name.to_string();
         let why =
             format!("there is no claim {} that you may release; see `tepui claim list`", name.escape_debug());

@@ -58,7 +58,7 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
     let Some(framework) = state.frameworks.get(id) else { return };
     let held = |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
     let before = held(&state.claims.table);
-    // An agent may report an older description, and knows nothing about the framework's client.
+    // A recovered framework keeps its claims: agents may report an outdated FrameworkInfo, and don't know its client.
     let mut wanted = if framework.recovered { before.clone() } else { BTreeSet::new() };
     if let Some(path) =
         wanted.first().map(|row| row.holder.path.clone()).or_else(|| owner_of(state, framework))
@@ -77,7 +77,7 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
     if held(&state.claims.table) == before {
         return;
     }
-    // The names of its tasks and VIPs contain its own.
+    // The names of tasks and VIPs contain the framework's name, so their claims change too.
     for task in tasks(state, id) {
         super::record_task(state, &task, false);
         state.touch_endpoint(&task.key());
@@ -86,9 +86,9 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
 
 /// Re-evaluates the claims of all frameworks, oldest first.
 pub(super) fn reconsider_all(state: &mut State) {
-    let mut all: Vec<Arc<Framework>> = state.frameworks.values().cloned().collect();
-    all.sort_by_key(|framework| framework.registered);
-    all.iter().for_each(|framework| on_framework(state, &framework.id));
+    let mut frameworks: Vec<Arc<Framework>> = state.frameworks.values().cloned().collect();
+    frameworks.sort_by_key(|framework| framework.registered);
+    frameworks.iter().for_each(|framework| on_framework(state, &framework.id));
 }
 
 /// Tells subscribers about the frameworks that have gained or lost a name since an earlier state of the table.

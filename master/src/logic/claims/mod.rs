@@ -57,7 +57,7 @@ impl ClaimTable {
         let name = &framework.info.name;
         let discovery = task.discovery.as_deref();
         let mut wanted = TaskClaims::of(name, task.labels.as_ref(), discovery).into_all();
-        let labels = || task.labels.iter().flat_map(|all| &all.labels);
+        let labels = || task.labels.iter().flat_map(|list| &list.labels);
         if let Some(path) = labels().find(|label| label.key == PATH_LABEL)
             && self.is_named_by_cluster(&framework.id)
         {
@@ -90,7 +90,7 @@ impl ClaimTable {
         !self.has_teams() || self.owns(&task.object(&framework.info).path.top_level(), name)
     }
 
-    /// Whether the app of a row from tasks holds the name already.
+    /// Whether the app's declaration already holds the name that a task's row claims.
     fn is_declared(&self, row: &ClaimRow) -> bool {
         self.contains(&ClaimRow {
             holder: Holder { source: Source::App, ..row.holder.clone() },
@@ -122,10 +122,10 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     }
     let owner = context.path_of(task).top_level();
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
-    let new: Vec<&Claim> = wanted.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
-    let has_room = table.check_room(&owner, new.len());
-    has_room
-        .and_then(|()| new.iter().try_for_each(|name| table.check(&owner, name, vips)))
+    let new_names: Vec<&Claim> = wanted.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
+    let room_check = table.check_room(&owner, new_names.len());
+    room_check
+        .and_then(|()| new_names.iter().try_for_each(|name| table.check(&owner, name, vips)))
         .map_err(|refused| refused.to_string())?;
     if !wanted.explicit.iter().any(Claim::is_ownable) {
         return Ok(());
@@ -146,8 +146,8 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
 impl State {
     /// Records the claims of a task that is added to the table.
     pub(super) fn claim_names(&mut self, task: &Task) {
-        let is_older = task.is_reported && self.claims.adopts_until.is_some_and(|end| self.now < end);
-        record_task(self, task, is_older);
+        let predates_table = task.is_reported && self.claims.adopts_until.is_some_and(|end| self.now < end);
+        record_task(self, task, predates_table);
     }
 }
 
@@ -199,22 +199,23 @@ pub(super) fn finish_step(state: &mut State) {
     write(state, None);
 }
 
+/// Copies the teams from the grants into the table, and re-evaluates the claims and endpoints that depend on them.
 fn follow_teams(state: &mut State) {
     let teams = Arc::new(state.policy.grants.team_paths());
-    let table = state.claims.table.clone();
-    let before = std::mem::replace(&mut state.claims.table.teams, teams.clone());
-    let is_switched = before.is_empty() != teams.is_empty();
+    let old_table = state.claims.table.clone();
+    let old_teams = std::mem::replace(&mut state.claims.table.teams, teams.clone());
+    let is_enforcement_toggled = old_teams.is_empty() != teams.is_empty();
     frameworks::reconsider_all(state);
-    frameworks::publish_changes(state, &table);
-    // The first team: whatever runs keeps its names.
-    if is_switched && before.is_empty() {
+    frameworks::publish_changes(state, &old_table);
+    // When the first team is created, existing tasks keep their names despite conflicts.
+    if is_enforcement_toggled && old_teams.is_empty() {
         state.claims.adopts_until = Some(state.now + state.settings.agent_reregister_timeout);
         let tasks: Vec<Arc<Task>> = state.tasks.all().cloned().collect();
         tasks.iter().for_each(|task| record_task(state, task, true));
     }
-    if before != teams {
-        let has_changed = |owner: Path| before.contains(&owner) != teams.contains(&owner);
-        touch_tasks(state, |path| is_switched || has_changed(path.top_level()));
+    if old_teams != teams {
+        let has_changed = |owner: Path| old_teams.contains(&owner) != teams.contains(&owner);
+        touch_tasks(state, |path| is_enforcement_toggled || has_changed(path.top_level()));
     }
 }
 
@@ -241,7 +242,7 @@ fn persist(state: &mut State, answer: Option<Effect>) {
 
 /// Releases the claims of tasks and frameworks that have been gone for a whole interval between two prunings.
 pub(super) fn prune(state: &mut State) {
-    // Tasks on agents that are still disconnected may use them.
+    // Tasks on agents that have not re-registered yet may still use the claims.
     if !state.agents.recovered().is_empty() {
         return;
     }
@@ -259,11 +260,12 @@ pub(super) fn prune(state: &mut State) {
             }
         }
     }
-    let (old, idle): (BTreeSet<_>, _) = unused.into_iter().partition(|row| state.claims.idle.contains(row));
+    let (expired, idle): (BTreeSet<_>, _) =
+        unused.into_iter().partition(|row| state.claims.idle.contains(row));
     state.claims.idle = idle;
-    if !old.is_empty() {
+    if !expired.is_empty() {
         let before = state.claims.table.clone();
-        old.iter().for_each(|row| state.claims.table.remove(row));
+        expired.iter().for_each(|row| state.claims.table.remove(row));
         frameworks::reconsider_all(state);
         frameworks::publish_changes(state, &before);
     }

@@ -20,8 +20,8 @@ const MAX_KEPT: usize = 200;
 /// The stacks that have defined an app.
 fn stacks_of<'a>(stacks: &'a StackTable, app: &'a Path) -> impl Iterator<Item = &'a StackRecord> {
     let id = app.as_str();
-    let above = id.match_indices('/').skip(1).filter_map(|(end, _)| stacks.get(&id[1..end]));
-    above.map(|stack| &**stack).filter(|stack| stack.has_app(id))
+    let ancestors = id.match_indices('/').skip(1).filter_map(|(end, _)| stacks.get(&id[1..end]));
+    ancestors.map(|stack| &**stack).filter(|stack| stack.has_app(id))
 }
 
 impl ClaimTable {
@@ -79,7 +79,7 @@ pub(super) fn on_dropped(state: &mut State, row: &ClaimRow) {
 /// Removes a name, and the paths of a host name, from the records of some stacks. Returns whether any had it.
 pub(super) fn release(state: &mut State, name: &Claim, is_meant: &dyn Fn(&Path) -> bool) -> bool {
     let text = name.to_string();
-    let paths = text.strip_prefix("host:").map(|host| format!("path:{host}/"));
+    let path_prefix = text.strip_prefix("host:").map(|host| format!("path:{host}/"));
     let owners = state.stacks.values().filter(|stack| stack.claims.contains(&text));
     let owners: Vec<StackRecord> = owners
         .filter(|stack| is_meant(&Path::of(&stack.name)))
@@ -87,19 +87,20 @@ pub(super) fn release(state: &mut State, name: &Claim, is_meant: &dyn Fn(&Path) 
         .collect();
     let is_found = !owners.is_empty();
     for mut stack in owners {
-        stack
-            .claims
-            .retain(|other| *other != text && paths.as_ref().is_none_or(|start| !other.starts_with(start)));
+        stack.claims.retain(|other| {
+            *other != text && path_prefix.as_ref().is_none_or(|start| !other.starts_with(start))
+        });
         stacks::replace(state, stack);
     }
     is_found
 }
 
-/// The host names of stacks that a grant without the stack's path reaches.
+/// Reports host names of stacks that are also used by a workload which a grant can edit without covering the stack.
 pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
     let grants: &Grants = (*state.policy.grants).as_ref();
-    let narrow: Vec<&Grant> = grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
-    let teams: BTreeSet<Path> = narrow.iter().map(|grant| grant.path.top_level()).collect();
+    let narrow_grants: Vec<&Grant> =
+        grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
+    let teams: BTreeSet<Path> = narrow_grants.iter().map(|grant| grant.path.top_level()).collect();
     if teams.is_empty() {
         return Vec::new();
     }
@@ -109,7 +110,7 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
             .map(|other| Path::of(&other.path))
             .filter(|other| !is_own(state, &stack, other))
             .find_map(|other| {
-                let grant = narrow.iter().find(|row| row.edits_without(&other, &stack))?;
+                let grant = narrow_grants.iter().find(|row| row.edits_without(&other, &stack))?;
                 Some((other, grant))
             })?;
         let cause = format!(

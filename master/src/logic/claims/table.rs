@@ -144,16 +144,17 @@ impl ClaimTable {
         self.owners.contains(&(name.clone(), owner.clone()))
     }
 
-    /// The other top-level paths that stand between `owner` and a name: those with the same name or one that overlaps it,
-    /// unless `owner` shares that one.
+    /// The other top-level paths that hold the same or an overlapping name. Names that `owner` holds as well don't conflict,
+    /// nor do two paths that are both outside of teams.
     pub(super) fn rivals(&self, owner: &Path, name: &Claim) -> BTreeSet<&Path> {
-        let from = |first: &Claim| self.owners.range((first.clone(), Path::root())..).map(|(key, _)| key);
+        let owners_from =
+            |first: &Claim| self.owners.range((first.clone(), Path::root())..).map(|(key, _)| key);
         let mut overlapping = Vec::new();
         for upper in name.covering().iter().chain([name]) {
-            overlapping.extend(from(upper).take_while(|(other, _)| other == upper));
+            overlapping.extend(owners_from(upper).take_while(|(other, _)| other == upper));
         }
         if let Some(stem) = name.stem() {
-            overlapping.extend(from(&stem).take_while(|(other, _)| other.has_stem(&stem)));
+            overlapping.extend(owners_from(&stem).take_while(|(other, _)| other.has_stem(&stem)));
         }
         let is_team = self.teams.contains(owner);
         overlapping
@@ -173,7 +174,7 @@ impl ClaimTable {
         if !matches!(address, IpAddr::V4(address) if range.contains(address)) {
             return Err(Refused::OutOfRange { name: name.clone(), owner: owner.clone(), range });
         }
-        let user = vips.addresses.iter().find(|(_, kept)| kept.address == address);
+        let user = vips.addresses.iter().find(|(_, assignment)| assignment.address == address);
         if user.map(|(user, _)| Claim::vip(user)).is_some_and(|user| user != *name) {
             return Err(Refused::Taken { name: name.clone(), owner: owner.clone() });
         }

@@ -197,8 +197,8 @@ impl State {
         Ok(outcome)
     }
 
-    /// The message that has an agent resolve a name; none if no agent can. It is the same agent each time if possible,
-    /// which then has the manifests.
+    /// The message that has an agent resolve a name; none if no agent can. The same agent is chosen each time if
+    /// possible, because it already has the manifests.
     pub fn resolve_image(
         &mut self,
         request: ResolveRequest,
@@ -229,6 +229,7 @@ impl State {
         Ok(link.map(|link| (link, message)))
     }
 
+    /// Whether the agent can pull from the image's registry. Older agents can't pull from the cluster's own registry.
     fn knows_registry(&self, agent: &AgentId, image: &str) -> bool {
         model::cluster_images::split(image).is_none()
             || self.agents.get(agent).is_some_and(|row| row.facts.pulls_from_servers)

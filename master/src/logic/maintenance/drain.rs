@@ -27,18 +27,19 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(3);
 impl Drain {
     /// The grace period for a task, if it isn't left to the task and its agent.
     fn grace_of(&self, state: &State, task: &Task) -> Option<Duration> {
-        let length =
+        let to_duration =
             |period: v1::DurationInfo| Duration::from_nanos(period.nanoseconds.try_into().unwrap_or(0));
         let requested = task.kill.as_ref().and_then(|kill| kill.grace);
-        let Some(most) = self.config.max_grace_period.map(length) else { return requested };
-        let policy_grace = task.info.kill_policy.as_ref().and_then(|policy| policy.grace_period).map(length);
+        let Some(max_grace) = self.config.max_grace_period.map(to_duration) else { return requested };
+        let policy_grace =
+            task.info.kill_policy.as_ref().and_then(|policy| policy.grace_period).map(to_duration);
         let executor =
             task.info.executor_id.as_ref().map(|id| ExecutorKey::new(&task.framework, &task.agent, id));
         let executor = executor.and_then(|key| state.executors.get(&key));
         // The default of a custom executor is unknown. Mesos: it gets the maximum then.
         let is_custom = executor.is_some_and(|executor| executor.info.r#type() != ExecutorType::Default);
         let default = (!is_custom).then_some(DEFAULT_GRACE);
-        Some(requested.or(policy_grace).or(default).map_or(most, |grace| grace.min(most)))
+        Some(requested.or(policy_grace).or(default).map_or(max_grace, |grace| grace.min(max_grace)))
     }
 }
 
@@ -168,7 +169,7 @@ pub(super) fn report_to_agent(state: &mut State, agent: &AgentId) {
     }
 }
 
-/// Kills the live tasks of an agent that `is_wanted` selects, if its drain is that far.
+/// Kills the live tasks of an agent that `is_wanted` selects, if its drain is past the Moving phase.
 fn kill_tasks(state: &mut State, agent: &AgentId, is_wanted: impl Fn(&Task) -> bool) {
     let Some(drain) = killing_drain_of(state, agent) else { return };
     for key in state.tasks.keys_on(agent) {

@@ -93,13 +93,13 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
         }
     }
     for (framework, offers) in by_framework {
-        for some in offers.chunks(MAX_PER_EVENT) {
-            state.send_to_framework(&framework, SchedulerEvent::InverseOffers(some.to_vec()));
+        for batch in offers.chunks(MAX_PER_EVENT) {
+            state.send_to_framework(&framework, SchedulerEvent::InverseOffers(batch.to_vec()));
         }
     }
 }
 
-/// The subscription of a framework that is to get an inverse offer now.
+/// The generation of the framework's subscription, if an inverse offer for this agent is due.
 fn generation_if_due(state: &State, key: &Key) -> Option<u64> {
     let framework = state.frameworks.get(&key.0).filter(|framework| framework.stream.is_some())?;
     let last = state.maintenance.inverse_offers.get(key).filter(|last| last.is_current(framework));
@@ -117,7 +117,8 @@ fn remove_outdated(state: &mut State) {
         } else if let Some(offer) = &row.outstanding
             && !is_moving(state, &key.1)
         {
-            let has_expired = state.settings.offer_timeout.is_some_and(|most| offer.sent + most <= state.now);
+            let has_expired =
+                state.settings.offer_timeout.is_some_and(|timeout| offer.sent + timeout <= state.now);
             if has_expired || state.agents.get(&key.1).is_none_or(|agent| !agent.is_active()) {
                 rescind(state, key);
             }
@@ -128,11 +129,12 @@ fn remove_outdated(state: &mut State) {
 /// Rescinds the inverse offers of an agent, and forgets their answers.
 pub(super) fn withdraw(state: &mut State, agent: &AgentId) {
     // The table is ordered by framework, so this visits one row of each.
-    let mut next = state.maintenance.inverse_offers.keys().next().map(|key| key.0.clone());
-    while let Some(framework) = next {
+    let mut next_framework = state.maintenance.inverse_offers.keys().next().map(|key| key.0.clone());
+    while let Some(framework) = next_framework {
         remove(state, &(framework.clone(), agent.clone()));
+        // Appending NUL gives the smallest id that sorts after this framework's.
         let after = (FrameworkId::new(format!("{framework}\0")), AgentId::from(""));
-        next = state.maintenance.inverse_offers.range(after..).next().map(|(key, _)| key.0.clone());
+        next_framework = state.maintenance.inverse_offers.range(after..).next().map(|(key, _)| key.0.clone());
     }
 }
 
@@ -150,8 +152,8 @@ fn rescind(state: &mut State, key: &Key) {
 }
 
 fn is_held(state: &State, key: &Key) -> bool {
-    let both = state.maintenance.inverse_offers.get(key).zip(state.frameworks.get(&key.0));
-    both.is_some_and(|(row, framework)| row.held_by(framework).is_some())
+    let row_and_framework = state.maintenance.inverse_offers.get(key).zip(state.frameworks.get(&key.0));
+    row_and_framework.is_some_and(|(row, framework)| row.held_by(framework).is_some())
 }
 
 fn remove_outstanding(state: &mut State, key: &Key) -> Option<OfferId> {

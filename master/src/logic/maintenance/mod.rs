@@ -179,7 +179,7 @@ fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<Mainte
         state.maintenance.queue.unscheduled.contains(key)
             || state.agents.values().any(|agent| MachineKey::of_agent(&agent.facts) == *key)
     };
-    let (changed, what) = match action {
+    let (changed, summary) = match action {
         MaintenanceAction::UpdateSchedule(new) => (schedule.replaced(new), "maintenance schedule replaced"),
         MaintenanceAction::MachinesDown(ids) => (schedule.with_down(&ids, is_known), "machines brought down"),
         MaintenanceAction::MachinesUp(ids) => (schedule.with_up(&ids, is_known), "machines brought up"),
@@ -191,7 +191,7 @@ fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<Mainte
     };
     let changed = changed.map_err(CallError::Invalid)?;
     let down = changed.machines().filter(|machine| machine.is_down).count();
-    tracing::info!(scheduled = changed.machines().count(), down, "{what} by {caller}");
+    tracing::info!(scheduled = changed.machines().count(), down, "{summary} by {caller}");
     Ok(MaintenanceChange::Schedule(Arc::new(changed)))
 }
 
@@ -207,7 +207,7 @@ fn write(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
 pub(super) fn on_written(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
     state.maintenance.queue.is_writing = false;
     let outcome = match &change {
-        // Mesos: this answer for an agent that is disconnected, although it is reactivated.
+        // Mesos: reactivating an agent that is not registered returns this error, although the change takes effect.
         MaintenanceChange::Agent(agent, None) if !state.agents.contains(agent) => {
             Err(CallError::Conflict("Agent removed while processing the call".to_owned()))
         }
@@ -227,8 +227,8 @@ fn set_schedule(state: &mut State, schedule: Arc<Schedule>) {
         unscheduled.clear();
     }
     unscheduled.extend(before.keys().filter(|key| schedule.get(key).is_none()).cloned());
-    // Mesos: each new schedule takes back the offers of all agents, also one that is the same as before. Machines that
-    // go down or up don't affect others.
+    // Mesos: posting a schedule rescinds the offers of all agents, even if it is unchanged; bringing machines down or up
+    // doesn't. Only the latter changes the set of down machines.
     let is_replaced = before.down().eq(schedule.down());
     for agent in state.agents.keys().cloned().collect::<Vec<_>>() {
         if is_replaced {
@@ -283,7 +283,8 @@ fn review(state: &mut State, agent: &AgentId) {
     if is_down == Some(true) {
         agent_removal::remove_from_down_machine(state, agent);
     }
-    if drain::review(state, agent) || is_down.is_some() {
+    let is_scheduled = is_down.is_some();
+    if drain::review(state, agent) || is_scheduled {
         state.maintenance.queue.watched.insert(agent.clone());
     } else if state.maintenance.queue.watched.remove(agent) {
         inverse_offers::withdraw(state, agent);
@@ -335,9 +336,10 @@ impl State {
                 }
             }
         }
-        let open = tables.inverse_offers.values().filter_map(|row| row.outstanding.as_ref());
-        let open: BTreeMap<_, _> = open.map(|offer| (offer.id.clone(), offer.agent.id.clone())).collect();
-        if open != self.maintenance.queue.inverse_offers {
+        let outstanding = tables.inverse_offers.values().filter_map(|row| row.outstanding.as_ref());
+        let outstanding: BTreeMap<_, _> =
+            outstanding.map(|offer| (offer.id.clone(), offer.agent.id.clone())).collect();
+        if outstanding != self.maintenance.queue.inverse_offers {
             return Err("the index of inverse offers disagrees".to_owned());
         }
         match tables.inverse_offers.keys().find(|key| !self.agents.contains(&key.1)) {

@@ -149,7 +149,7 @@ impl Schedule {
         Ok(new)
     }
 
-    /// Validates a list of machines, all of which must be scheduled, and down or not.
+    /// Validates a list of machines, all of which must be scheduled and in the mode that `is_down` gives.
     fn require(
         &self,
         ids: &[v1::MachineId],

@@ -35,9 +35,9 @@ pub(super) fn assign(
             Err(reason) => refusals.push(NetworkRefusal { address: text.clone(), reason }),
         }
     }
-    let chosen = member.chosen.iter().filter(|address| member.has_in_block(**address)).count();
-    let owned: u32 = member.blocks.iter().map(|block| block.size()).sum();
-    let free = owned.saturating_sub(u32::try_from(chosen).unwrap_or(u32::MAX));
+    let chosen_in_blocks = member.chosen.iter().filter(|address| member.has_in_block(**address)).count();
+    let block_addresses: u32 = member.blocks.iter().map(|block| block.size()).sum();
+    let free = block_addresses.saturating_sub(u32::try_from(chosen_in_blocks).unwrap_or(u32::MAX));
     let missing = need.addresses.min(MAX_ADDRESSES).saturating_sub(free);
     if missing > 0 {
         let blocks = new_blocks(state, network.range, taken(network, agent, &member), missing);
@@ -71,12 +71,12 @@ fn choose(
     let owner = others.find(|(_, member)| member.chosen.contains(&address) || member.has_in_block(address));
     let Some((owner, member)) = owner else { return Ok(address) };
     let hostname = state.agents.display_name(owner);
-    let what = if member.chosen.contains(&address) {
+    let conflict = if member.chosen.contains(&address) {
         format!("{address} of network '{name}' belongs to a task on agent {hostname}")
     } else {
         format!("{address} of network '{name}' is in an address block of agent {hostname}")
     };
-    Err(format!("{what}; choose another one{}", advice(state, owner)))
+    Err(format!("{conflict}; choose another one{}", advice(state, owner)))
 }
 
 /// Explains that a network has no free addresses.
@@ -128,9 +128,9 @@ fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, count: u32) ->
     taken.sort_unstable_by_key(|taken| Reverse(taken.last));
     let mut blocks = Vec::new();
     let mut found = 0;
-    let mut rest = Vec::new();
+    let mut partial_blocks = Vec::new();
     let start = range.first.to_bits();
-    // The gaps between taken addresses, each from `begin` to before `end`.
+    // Walks the gaps between taken ranges from the top down. Each gap is `begin..end`.
     let mut end = range.last.to_bits().saturating_add(1);
     let borders = taken.iter().map(|taken| (taken.last.to_bits().saturating_add(1), taken.first.to_bits()));
     for (begin, next_end) in borders.chain([(start, start)]) {
@@ -144,12 +144,12 @@ fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, count: u32) ->
             found += BLOCK_SIZE;
         }
         if begin < end {
-            rest.push(block(begin, end));
+            partial_blocks.push(block(begin, end));
         }
         end = end.min(next_end);
     }
-    rest.sort_by_key(|block| Reverse(block.size()));
-    for block in rest {
+    partial_blocks.sort_by_key(|block| Reverse(block.size()));
+    for block in partial_blocks {
         if found >= count {
             break;
         }

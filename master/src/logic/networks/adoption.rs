@@ -49,9 +49,10 @@ pub(super) fn adopt(
     }
     let Some(network) = networks.get(name).cloned() else { return Ok(()) };
     let mut adopted = read_member(held, &network, &needs.message.endpoint);
+    // On an overlap, a record that its agent has confirmed wins over this report, which wins over a stale record.
     let others = network.agents.iter().filter(|(other, _)| *other != agent);
-    let (vouched, stale): (Vec<_>, Vec<_>) = others.partition(|(other, _)| is_decided(state, round, other));
-    for (_, member) in vouched {
+    let (confirmed, stale): (Vec<_>, Vec<_>) = others.partition(|(other, _)| is_decided(state, round, other));
+    for (_, member) in confirmed {
         adopted = without(&adopted, member);
     }
     for (other, member) in stale {
@@ -64,7 +65,8 @@ pub(super) fn adopt(
     Ok(())
 }
 
-/// Records a network. One that was deleted after the backup gives up its name or VNI.
+/// Records a reported network. A stored network with the same name or VNI was deleted after the backup, and gives it up,
+/// unless an agent has confirmed that network.
 fn adopt_network(
     state: &State,
     networks: &mut Arc<NetworkTable>,

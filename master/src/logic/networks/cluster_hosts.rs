@@ -52,10 +52,11 @@ impl ClusterHosts {
     }
 }
 
-/// Sends agents what is due.
+/// Sends changed addresses to subscribers and a snapshot to new ones, at most once per [`ROUND_INTERVAL`].
 pub(super) fn finish_step(state: &mut State) {
     let hosts = &mut state.networks.hosts;
-    if !hosts.is_outdated || hosts.subscribers.is_empty() && hosts.waiting.is_empty() {
+    let has_recipients = !hosts.subscribers.is_empty() || !hosts.waiting.is_empty();
+    if !hosts.is_outdated || !has_recipients {
         return;
     }
     if state.now < hosts.next_round {
@@ -93,13 +94,13 @@ fn send(state: &mut State, agents: &BTreeSet<AgentId>, hosts: &link::ClusterHost
 
 /// A host may connect from any of its addresses. Unreachable agents count, since their tasks may still run.
 fn agent_addresses(state: &State) -> BTreeSet<u32> {
-    let mut all = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for agent in state.agents.keys().chain(state.agents.unreachable().keys()) {
         let registered = state.agents.get(agent).map(|row| &row.facts.address);
         let address = registered.or_else(|| state.agents.unreachable().get(agent).map(|row| &row.address));
-        all.extend(address.and_then(|text| Some(text.parse::<SocketAddrV4>().ok()?.ip().to_bits())));
+        addresses.extend(address.and_then(|text| Some(text.parse::<SocketAddrV4>().ok()?.ip().to_bits())));
         let stated = state.networks.needs.get(agent).and_then(|needs| needs.message.isolation.as_deref());
-        all.extend(stated.into_iter().flat_map(|needs| needs.addresses.iter().copied()));
+        addresses.extend(stated.into_iter().flat_map(|needs| needs.addresses.iter().copied()));
     }
-    all
+    addresses
 }

@@ -229,12 +229,13 @@ fn networks_with(state: &State, is_member: impl Fn(&AgentId) -> bool) -> BTreeSe
     networks.map(|(name, _)| name.clone()).collect()
 }
 
+/// Queues the removals whose addresses have all been returned, runs the next round, and sends pending changes.
 fn proceed(state: &mut State) {
     let NetworkState { table, queue, .. } = &mut state.networks;
-    let free = queue
+    let recalled = queue
         .recalls
         .extract_if(.., |_, name| table.get(&*name).is_none_or(|network| network.agents.is_empty()));
-    queue.calls.extend(free.map(|(call, name)| (call, NetworkAction::Remove(name))));
+    queue.calls.extend(recalled.map(|(call, name)| (call, NetworkAction::Remove(name))));
     run_round(state);
     send_changes(state);
 }
@@ -242,7 +243,8 @@ fn proceed(state: &mut State) {
 /// Decides about everything that waits, unless a round is being written.
 fn run_round(state: &mut State) {
     let queue = &state.networks.queue;
-    if queue.is_writing || queue.calls.is_empty() && queue.agents.is_empty() {
+    let is_idle = queue.calls.is_empty() && queue.agents.is_empty();
+    if queue.is_writing || is_idle {
         return;
     }
     let round = decide(state);
@@ -279,6 +281,8 @@ fn decide(state: &mut State) -> NetworkRound {
     round
 }
 
+/// Adds the changes for one agent to a round: leaves the networks that it no longer needs, and assigns or refuses
+/// addresses in the others.
 fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut NetworkRound, agent: AgentId) {
     let link = state.agents.link_of(&agent);
     // An agent without a link states its needs again when it comes back.
@@ -286,7 +290,7 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
         return;
     };
     let message = &needs.message;
-    let count = round.changes.len();
+    let changes_before = round.changes.len();
     for network in networks_left(networks, &agent, message) {
         round.add(networks, NetworkChange::Assign { network, agent: agent.clone(), member: None });
     }
@@ -323,7 +327,7 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
             round.add(networks, NetworkChange::Assign { network, agent, member });
         }
     }
-    let is_change = round.changes.len() > count;
+    let is_change = round.changes.len() > changes_before;
     round.decisions.push(Decision {
         agent,
         of: (needs.link, message.sequence),
@@ -342,6 +346,7 @@ fn networks_left(networks: &NetworkTable, agent: &AgentId, needs: &link::Network
 
 /// Refuses everything that an agent needs in a network.
 fn refuse_all(need: &link::NetworkNeed, reason: &str) -> Vec<link::NetworkRefusal> {
+    // A refusal with an empty address stands for the addresses from blocks.
     let from_blocks = (need.addresses > 0).then(String::new);
     let addresses = need.chosen.iter().cloned().chain(from_blocks);
     addresses.map(|address| link::NetworkRefusal { address, reason: reason.to_owned() }).collect()
@@ -363,7 +368,7 @@ fn finish_round(state: &mut State, round: NetworkRound) {
     retry_refused(state, &changed);
 }
 
-/// Applies a stored change. Returns the network if more needs in it can be met now, or none any more.
+/// Applies a stored change. Returns the network's name if it was created or removed, or addresses in it were freed.
 fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
     let changed = match change {
         NetworkChange::Create(name, network) => {
@@ -378,8 +383,8 @@ fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
             if old != new {
                 queue_members(state, name);
             }
-            let lacks = |before| member.as_ref().is_none_or(|member| !member.has_all_of(before));
-            before.as_ref().is_some_and(lacks).then_some(name)
+            let gives_up_addresses = |before| member.as_ref().is_none_or(|member| !member.has_all_of(before));
+            before.as_ref().is_some_and(gives_up_addresses).then_some(name)
         }
     };
     change.apply(Arc::make_mut(&mut state.networks.table), |agent| state.agents.is_member(agent));
@@ -418,8 +423,9 @@ fn retry_refused(state: &mut State, networks: &BTreeSet<String>) {
     let removed: Vec<&String> =
         networks.iter().filter(|name| !state.networks.table.contains_key(name.as_str())).collect();
     let is_refused = |needs: &AgentNeeds| {
-        let mut named = needs.message.networks.iter().map(|need| &need.network);
-        needs.refusals.keys().any(|name| networks.contains(name)) || named.any(|name| removed.contains(&name))
+        let mut needed_networks = needs.message.networks.iter().map(|need| &need.network);
+        needs.refusals.keys().any(|name| networks.contains(name))
+            || needed_networks.any(|name| removed.contains(&name))
     };
     let refused = state.networks.needs.iter().filter(|(_, needs)| is_refused(needs));
     state.networks.queue.agents.extend(refused.map(|(agent, _)| agent.clone()));
@@ -440,13 +446,14 @@ fn send_changes(state: &mut State) {
     }
     for _ in 0..MAX_AGENTS {
         let Some(agent) = state.networks.queue.outdated.pop_first() else { break };
-        // Otherwise the answer to its needs is on its way.
+        // An agent whose needs are still unanswered gets the changes with that answer.
         if state.networks.needs.get(&agent).is_some_and(|needs| needs.is_answered) {
             send_assignments(state, &agent);
         }
     }
     let queue = &mut state.networks.queue;
-    if !queue.outdated.is_empty() || !queue.is_writing && !queue.agents.is_empty() {
+    let can_run_round = !queue.is_writing && !queue.agents.is_empty();
+    if !queue.outdated.is_empty() || can_run_round {
         queue.has_timer = true;
         state.timers.set(state.now + MESSAGE_PAUSE, Timer::Networks);
     }

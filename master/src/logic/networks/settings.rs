@@ -64,7 +64,7 @@ pub(super) fn free_vni(state: &State, networks: &NetworkTable) -> u32 {
     let series = state.policy.grants.restored_at.map_or(0, |seconds| 1 + seconds % SERIES);
     let first = FIRST_VNI + u32::try_from(series * MAX_NETWORKS as u64).unwrap_or(0);
     let used: BTreeSet<u32> = networks.values().map(|network| network.vni).collect();
-    // More numbers than networks are possible.
+    // There are more VNIs than networks, so the search always succeeds.
     (first..=MAX_VNI).find(|vni| !used.contains(vni)).unwrap_or(first)
 }
 

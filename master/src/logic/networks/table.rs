@@ -100,18 +100,18 @@ impl Network {
             members.flat_map(|(agent, member)| member.ranges().map(move |range| (range, agent))).collect();
         owned.sort_unstable();
         // The range so far that ends last, with its owner.
-        let mut reach: Option<(AddressRange, &AgentId)> = None;
+        let mut furthest: Option<(AddressRange, &AgentId)> = None;
         for (range, agent) in owned {
             let is_usable = self.subnet.first() <= range.first && range.last <= self.subnet.last();
             if !is_usable || range.contains(self.gateway) {
                 return Err(format!("{range} belongs to agent {agent}, but not to containers"));
             }
-            match reach {
+            match furthest {
                 Some((before, owner)) if before.overlaps(range) && owner != agent => {
                     return Err(format!("{range} belongs to agents {owner} and {agent}"));
                 }
                 Some((before, _)) if before.last >= range.last => {}
-                _ => reach = Some((range, agent)),
+                _ => furthest = Some((range, agent)),
             }
         }
         Ok(())

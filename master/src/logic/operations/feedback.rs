@@ -73,7 +73,8 @@ fn finish(state: &mut State, key: &OperationKey, status: v1::OperationStatus) {
     let Some(row) = state.operations.get_mut(key) else { return };
     let kind = row.message.info.r#type();
     let result = status.state();
-    let failure = (result != OperationState::OperationFinished)
+    let has_failed = result != OperationState::OperationFinished;
+    let failure = has_failed
         .then(|| format!("{} failed on agent {}: {}", kind.as_str_name(), key.agent, status.message()));
     row.message.statuses = vec![status.clone()];
     row.message.latest_status = status;
@@ -155,13 +156,13 @@ pub(in crate::logic) fn acknowledge(
     id: &v1::OperationId,
     uuid: &[u8],
 ) {
-    let is_named = |row: &Operation| {
+    let is_acknowledged = |row: &Operation| {
         let status = &row.message.latest_status;
         row.is_of(framework)
             && row.message.info.id.as_ref() == Some(id)
             && status.uuid.as_ref().is_some_and(|status_uuid| status_uuid.value == uuid)
     };
-    let found = operations_on(&state.operations, agent).find(|(_, row)| is_named(row));
+    let found = operations_on(&state.operations, agent).find(|(_, row)| is_acknowledged(row));
     let is_connected = state.agents.is_connected(agent);
     match found.map(|(key, _)| key.clone()) {
         Some(key) if is_connected => {

@@ -68,7 +68,7 @@ pub(super) fn check(
             Type::Create => (Action::CreateVolume, Some(role.as_str())),
             Type::Destroy => {
                 let persistence = resource.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
-                (Action::DestroyVolume, persistence.and_then(|it| it.principal.as_deref()))
+                (Action::DestroyVolume, persistence.and_then(|persistence| persistence.principal.as_deref()))
             }
             _ => (Action::ResizeVolume, Some(role.as_str())),
         };

@@ -105,7 +105,7 @@ pub(in crate::logic) fn of_operator(
     mut operation: Operation,
 ) {
     let (steps, total) = match check_call(state, call.caller, agent, &mut operation) {
-        Ok(valid) => valid,
+        Ok(checked) => checked,
         Err(error) => return state.answer(call.id, Err(error)),
     };
     if team_limits::is_member(&state.policy, &call.caller.subject()) {
@@ -157,7 +157,7 @@ fn check_call(
         (Refusal::Invalid(why), _) => {
             CallError::Invalid(format!("Invalid {name} operation on agent {}: {why}", describe(agent)))
         }
-        // The message lists all resources of the agent.
+        // The detailed message lists all resources of the agent, which this caller may not see.
         (Refusal::Missing(_), _)
             if !state.policy.may(&caller.subject(), Action::ViewServers, &Object::cluster()) =>
         {

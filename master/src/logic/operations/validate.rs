@@ -73,8 +73,8 @@ pub(super) enum Refusal {
     Denied(Box<OperationDenied>),
 }
 
-/// Validates each operation of frameworks and operators, and returns its steps for the agent's total. It gives the
-/// operation the format of RESERVATION_REFINEMENT, and the role of the offers.
+/// Validates an operation of a framework or operator, and returns the conversions to apply to the agent's total. Also
+/// rewrites the operation's resources into the RESERVATION_REFINEMENT format, allocated to the role of the offers.
 pub(super) fn validate(
     state: &State,
     agent: &Agent,
@@ -86,8 +86,9 @@ pub(super) fn validate(
         Requester::Framework { framework, .. } => state.subject_of(framework),
         Requester::Operator(caller) => caller.subject(),
     };
-    // Mesos: the ACL file decides about valid operations only. Grants come first, since errors reveal what an agent has.
-    let by_acls = match permissions::check(&state.policy, &subject, operation, &resources) {
+    // A denial by the grants is returned before validation, whose errors reveal what an agent has. Mesos: a denial by the
+    // ACL file is returned after it.
+    let acl_check = match permissions::check(&state.policy, &subject, operation, &resources) {
         Err(error) if !error.denied.is_by_acls() => return Err(Refusal::Denied(error)),
         checked => checked,
     };
@@ -96,7 +97,7 @@ pub(super) fn validate(
         .and_then(|()| Conversion::of(operation, None))
         .and_then(|steps| volumes_stay_apart(agent, &steps).map(|()| steps))
         .map_err(Refusal::Invalid)?;
-    by_acls.map_err(Refusal::Denied)?;
+    acl_check.map_err(Refusal::Denied)?;
     if !agent.facts.has_capability(AGENT_CAPABILITY) {
         let why =
             "The agent is older than its master and doesn't support reservations or volumes: upgrade it";
@@ -197,7 +198,7 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             .and_then(|()| one_reservation(source))
             .map_err(|why| format!("Invalid source: {why}"))?;
         one_reservation(resources).map_err(invalid_resources)?;
-        let unreserved = |all: &[Resource]| -> Resources {
+        let unreserved = |reserved: &[Resource]| -> Resources {
             let strip = |resource: &Resource| {
                 resource
                     .kind
@@ -205,7 +206,7 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
                     .iter()
                     .fold(resource.clone(), |rest, _| rest.without_last_reservation())
             };
-            all.iter().map(strip).collect()
+            reserved.iter().map(strip).collect()
         };
         let before = unreserved(source);
         let after = unreserved(resources);
@@ -221,27 +222,28 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
 }
 
 fn one_reservation(resources: &[Resource]) -> Result<(), String> {
-    if resources.windows(2).all(|two| two[0].kind.reservations == two[1].kind.reservations) {
+    if resources.windows(2).all(|pair| pair[0].kind.reservations == pair[1].kind.reservations) {
         return Ok(());
     }
-    let all: Vec<String> = resources.iter().map(Resource::mesos_text).collect();
-    Err(format!("Mixed reservations are not supported: {}", all.join("; ")))
+    let texts: Vec<String> = resources.iter().map(Resource::mesos_text).collect();
+    Err(format!("Mixed reservations are not supported: {}", texts.join("; ")))
 }
 
+/// Checks that a resource is dynamically reserved, by the requester's principal and for the role that it is allocated to.
 fn reservation(requester: Requester<'_>, resource: &Resource) -> Result<(), String> {
     dynamically_reserved(resource)?;
-    let named = resource.kind.reservations.last().and_then(|last| last.principal.as_deref());
+    let reserver = resource.kind.reservations.last().and_then(|last| last.principal.as_deref());
     let role = resource.reserved_for();
-    let why = match (requester.principal(), named, &resource.kind.allocated_to) {
+    let why = match (requester.principal(), reserver, &resource.kind.allocated_to) {
         (Some(principal), None, _) => {
             format!(
                 "by principal '{principal}', but there is a reserved resource in the request with no principal set"
             )
         }
-        (Some(principal), Some(named), _) if principal != named => format!(
+        (Some(principal), Some(reserver), _) if principal != reserver => format!(
             "by authenticated principal '{principal}', which does not match a reserved resource in the request with \
              principal '{}'",
-            named.escape_default()
+            reserver.escape_default()
         ),
         (_, _, Some(_)) if requester.framework().is_none() => {
             "with an allocated resource, but the operator API \
@@ -292,21 +294,21 @@ fn create(agent: &Agent, requester: Requester<'_>, volumes: &[Resource]) -> Resu
         }
         if volume
             .disk_source()
-            .is_some_and(|it| !matches!(it.r#type(), source::Type::Path | source::Type::Mount))
+            .is_some_and(|info| !matches!(info.r#type(), source::Type::Path | source::Type::Mount))
         {
             return Err(format!("{} is on a disk without a filesystem", volume.mesos_text()));
         }
         let persistence = volume.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
-        let why = match (requester.principal(), persistence.and_then(|it| it.principal.as_deref())) {
+        let why = match (requester.principal(), persistence.and_then(|info| info.principal.as_deref())) {
             (Some(principal), None) => {
                 format!(
                     "principal '{principal}', but there is a volume in the operation with no principal set"
                 )
             }
-            (Some(principal), Some(named)) if principal != named => format!(
+            (Some(principal), Some(creator)) if principal != creator => format!(
                 "authenticated principal '{principal}', which does not match a volume in the operation with principal \
                  '{}' set",
-                named.escape_default()
+                creator.escape_default()
             ),
             _ => continue,
         };
@@ -431,9 +433,10 @@ pub(in crate::logic) fn disk_info(resource: &Resource) -> Result<(), String> {
     Err(format!("Invalid DiskInfo: {why}"))
 }
 
-/// Mesos: an empty list breaks this rule as well.
+/// Requires that all resources have the same provider, or none. Mesos: an empty list fails as well.
 fn one_provider(resources: &[Resource]) -> Result<(), String> {
-    let providers: BTreeSet<Option<&str>> = resources.iter().map(|it| it.kind.provider.as_deref()).collect();
+    let providers: BTreeSet<Option<&str>> =
+        resources.iter().map(|resource| resource.kind.provider.as_deref()).collect();
     match providers.len() {
         1 => Ok(()),
         _ if providers.contains(&None) => {
@@ -450,7 +453,7 @@ fn unique_ids<'a>(volumes: impl Iterator<Item = &'a Resource>) -> Result<(), Str
     let mut seen = BTreeSet::new();
     match volumes
         .map(|volume| (volume.reserved_for(), volume.volume_id()))
-        .find(|it| !seen.insert(it.clone()))
+        .find(|key| !seen.insert(key.clone()))
     {
         Some((_, id)) => Err(format!("Persistence ID '{}' is not unique", id.unwrap_or_default())),
         None => Ok(()),
@@ -483,7 +486,7 @@ fn volumes_stay_apart(agent: &Agent, steps: &[Conversion]) -> Result<(), String>
     }
     // The caller reports missing resources.
     let Ok(total) = agent.total.converted(steps) else { return Ok(()) };
-    // Not by `total`, which takes two equal shared volumes for one.
+    // `total` can't be used for this check, because it merges two equal shared volumes into one.
     let stays = |volume: &&Resource| !steps.iter().any(|step| step.taken.has_volume(volume));
     unique_ids(
         agent.total.volumes().filter(stays).chain(steps.iter().flat_map(|step| step.given.volumes())),
@@ -501,11 +504,14 @@ fn volumes_stay_apart(agent: &Agent, steps: &[Conversion]) -> Result<(), String>
 /// Limits the reservations and volumes of an agent. Operations that don't add to them are always allowed.
 fn checkpoint_fits(agent: &Agent, total: &Resources) -> Result<(), String> {
     let size = |total: &Resources| {
-        let sizes = total.iter().filter(|it| it.is_checkpointed()).map(|it| it.to_wire().encoded_len());
+        let sizes = total
+            .iter()
+            .filter(|resource| resource.is_checkpointed())
+            .map(|resource| resource.to_wire().encoded_len());
         sizes.fold((0, 0), |(count, bytes), more| (count + 1, bytes + more))
     };
     let (count, bytes) = size(total);
-    if count > MAX_CHECKPOINTED || bytes > MAX_CHECKPOINTED_BYTES && bytes > size(&agent.total).1 {
+    if count > MAX_CHECKPOINTED || (bytes > MAX_CHECKPOINTED_BYTES && bytes > size(&agent.total).1) {
         return Err(format!(
             "An agent can have at most {MAX_CHECKPOINTED} different reserved resources and volumes, whose descriptions \
              have {} MB; release some",

@@ -35,12 +35,12 @@ fn check_default_role(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
     if offer.role.as_str() != "*" || state.roles.stored.is_empty() {
         return Ok(());
     }
-    let top = context.path_of(task).top_level();
-    let Ok(role) = Role::new(top.as_str().trim_start_matches('/')) else { return Ok(()) };
+    let team = context.path_of(task).top_level();
+    let Ok(role) = Role::new(team.as_str().trim_start_matches('/')) else { return Ok(()) };
     let quota = state.roles.stored.get(&role).and_then(|config| config.quota.as_ref());
     if quota.is_some_and(|quota| !quota.limits.is_empty()) && state.is_team_framework(framework) {
         return Err(format!(
-            "the quota of {top} doesn't cover the role *. Use the role {role} or one below it"
+            "the quota of {team} doesn't cover the role *. Use the role {role} or one below it"
         ));
     }
     Ok(())
@@ -55,9 +55,9 @@ fn check_deleted_team(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
     let team = Path::of(context.offer.role.as_str()).top_level();
     let path = context.path_of(task);
     // The deletion has removed the team's policies and exemptions, but not those of the whole cluster.
-    let is_decided = grants.restrictions_at(&path).is_some_and(|found| !found.path.is_root())
+    let has_policy_or_exemption = grants.restrictions_at(&path).is_some_and(|found| !found.path.is_root())
         || grants.unrestricted.iter().any(|at| !at.is_root() && at.covers(&path));
-    if grants.was_team_deleted(&team) && team.covers(&path) && !is_decided {
+    if grants.was_team_deleted(&team) && team.covers(&path) && !has_policy_or_exemption {
         return Err(format!(
             "the team of {team} was deleted. Use another role, or ask an admin to run: tepui team create {}",
             &team.as_str()[1..]
@@ -66,6 +66,7 @@ fn check_deleted_team(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
     Ok(())
 }
 
+/// Checks one task against the workload policies: its path labels, role, networks, container, memory and ports.
 fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
     let LaunchContext { state, agent, offer, .. } = workload.context;
     let grants = &state.policy.grants;
@@ -76,7 +77,8 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
     check_path_labels(task.labels.as_ref(), &path)?;
     check_path_labels(workload.executor.and_then(|executor| executor.labels.as_ref()), &path)?;
     let role = offer.role.as_str();
-    // Otherwise a label would take a team's quota and volumes out of its policy.
+    // The task must be below its role's policy. Otherwise a path label would let it use a team's quota and volumes
+    // without that team's policy.
     if role != "*"
         && let Some(role_restrictions) = grants.restrictions_at(&Path::of(role))
         && !role_restrictions.path.covers(&path)
@@ -87,7 +89,8 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
             role_restrictions.path
         ));
     }
-    let containers = task.container.iter().chain(workload.executor.and_then(|it| it.container.as_ref()));
+    let containers =
+        task.container.iter().chain(workload.executor.and_then(|executor| executor.container.as_ref()));
     for interface in containers.flat_map(|container| wanted(Some(container))) {
         grants.check_network(&path, &interface.network).map_err(|why| why.to_string())?;
     }
@@ -134,18 +137,21 @@ fn check_discovery(
     workload: &Workload<'_>,
     task: &v1::TaskInfo,
 ) -> Result<(), Violation> {
-    let outer = workload.executor.map_or(task.container.as_ref(), |executor| executor.container.as_ref());
+    let container = workload.executor.map_or(task.container.as_ref(), |executor| executor.container.as_ref());
     // Ports of a task without an address count as those of its host.
-    let has_no_address =
-        outer.and_then(|it| it.docker.as_ref()).is_some_and(|it| it.network() == DockerNetwork::None);
+    let has_no_address = container
+        .and_then(|info| info.docker.as_ref())
+        .is_some_and(|docker| docker.network() == DockerNetwork::None);
     let executor_resources = workload.executor.iter().flat_map(|executor| &executor.resources);
     let resources = workload.tasks.iter().flat_map(|task| &task.resources).chain(executor_resources);
-    let ports = resources.filter(|it| it.name == "ports" && it.r#type() == v1::value::Type::Ranges);
+    let ports =
+        resources.filter(|resource| resource.name == "ports" && resource.r#type() == v1::value::Type::Ranges);
     let allocated: Vec<&v1::value::Range> =
-        ports.flat_map(|it| &it.ranges).flat_map(|it| &it.range).collect();
-    for port in task.discovery.iter().flat_map(|it| &it.ports).flat_map(|it| &it.ports) {
-        let mut labels = port.labels.iter().flat_map(|all| &all.labels);
-        let is_on_host = has_no_address || labels.any(|it| it.key == "network-scope" && it.value() == "host");
+        ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range).collect();
+    for port in task.discovery.iter().flat_map(|info| &info.ports).flat_map(|list| &list.ports) {
+        let mut labels = port.labels.iter().flat_map(|list| &list.labels);
+        let is_on_host =
+            has_no_address || labels.any(|label| label.key == "network-scope" && label.value() == "host");
         if is_on_host
             && !allocated.iter().any(|range| (range.begin..=range.end).contains(&port.number.into()))
         {
@@ -159,12 +165,12 @@ fn check_discovery(
 
 /// Requires that each path label names the task's path. An invalid path would count as `/` and so escape its policy.
 fn check_path_labels(labels: Option<&v1::Labels>, path: &Path) -> Result<(), String> {
-    for label in labels.iter().flat_map(|all| &all.labels).filter(|label| label.key == PATH_LABEL) {
-        let named =
+    for label in labels.iter().flat_map(|labels| &labels.labels).filter(|label| label.key == PATH_LABEL) {
+        let label_path =
             Path::parse(label.value()).map_err(|why| format!("the label {PATH_LABEL} is invalid: {why}"))?;
-        if named != *path {
+        if label_path != *path {
             return Err(format!(
-                "the task is at {path}, but a label {PATH_LABEL} names {named}. Remove that label"
+                "the task is at {path}, but a label {PATH_LABEL} names {label_path}. Remove that label"
             ));
         }
     }

@@ -75,9 +75,12 @@ impl State {
         if request.after.is_none() {
             part.explanation = self.introduction(request, &roles, &frameworks);
         }
-        let Some(count) = MAX_QUESTIONS.checked_div(roles.len() * frameworks.len()) else { return part };
+        // Without a role or a framework, the divisor is zero and there are no rows.
+        let Some(agent_limit) = MAX_QUESTIONS.checked_div(roles.len() * frameworks.len()) else {
+            return part;
+        };
         let from = request.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
-        for (id, agent) in self.agents.range((from, Bound::Unbounded)).take(count.max(1)) {
+        for (id, agent) in self.agents.range((from, Bound::Unbounded)).take(agent_limit.max(1)) {
             let rows = roles.iter().map(|role| self.explain_agent(request, agent, role, &frameworks, now));
             part.explanation.agents.extend(rows);
             part.last = Some(id.clone());
@@ -85,6 +88,7 @@ impl State {
         part
     }
 
+    /// Builds the subject and the notes of an explanation: the quota of the roles, and the agents that are not listed.
     fn introduction(
         &self,
         request: &ExplainRequest,
@@ -115,13 +119,13 @@ impl State {
             };
             let consumed = self.allocator.consumed(&role);
             for (kind, amounts) in [("guarantee", &quota.guarantees), ("limit", &quota.limits)] {
-                let has: NamedAmounts =
+                let usage: NamedAmounts =
                     amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect();
-                if !has.is_empty() {
+                if !usage.is_empty() {
                     let amounts = amounts_text(amounts);
-                    let has = amounts_text(&has);
+                    let usage = amounts_text(&usage);
                     notes.push(format!(
-                        "Role {role} has a {kind} of {amounts}; used, reserved or offered: {has}."
+                        "Role {role} has a {kind} of {amounts}; used, reserved or offered: {usage}."
                     ));
                 }
             }
@@ -161,20 +165,23 @@ impl State {
         if let Err(why) = self.available_on(id) {
             return row(None, ("agent", why.into_owned()));
         }
-        let obstacles = frameworks.iter().map(|it| (*it, self.allocator.obstacle(id, &it.id, role, now)));
+        let obstacles = frameworks
+            .iter()
+            .map(|candidate| (*candidate, self.allocator.obstacle(id, &candidate.id, role, now)));
         let Some((framework, obstacle)) =
             obstacles.min_by_key(|(_, obstacle)| std::cmp::Reverse(closeness(obstacle)))
         else {
             return row(None, ("disconnected", "no framework has the role".to_owned()));
         };
         let offers = self.offers.on(agent);
-        let (role_offers, others): (Vec<_>, Vec<_>) = offers
-            .partition(|offer| offer.role == *role && frameworks.iter().any(|it| it.id == offer.framework));
+        let (role_offers, others): (Vec<_>, Vec<_>) = offers.partition(|offer| {
+            offer.role == *role && frameworks.iter().any(|candidate| candidate.id == offer.framework)
+        });
         let (word, message) = describe(request, &obstacle, &framework.info.name, now);
-        let is_taken =
+        let lacks_free_resources =
             matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
         let mut competitor = String::new();
-        if is_taken && let Some(other) = others.first() {
+        if lacks_free_resources && let Some(other) = others.first() {
             let name = self.frameworks.get(&other.framework).map_or("", |row| &row.info.name);
             if request.shows_framework(&other.framework) && request.shows_role(&other.role) {
                 competitor = format!("; {name} holds an offer for role {}", other.role);
@@ -188,13 +195,14 @@ impl State {
                 (word, message + &competitor),
             );
         };
-        let holder = frameworks.iter().copied().find(|it| it.id == first.framework).unwrap_or(framework);
+        let holder =
+            frameworks.iter().copied().find(|candidate| candidate.id == first.framework).unwrap_or(framework);
         let held = role_offers
             .iter()
             .filter(|offer| offer.framework == holder.id)
             .flat_map(|offer| &offer.resources);
         let held = format!("{} holds an offer of {}", holder.info.name, text_of(&counted(held)));
-        if is_taken {
+        if lacks_free_resources {
             row(Some(holder), ("offered", held + &competitor))
         } else {
             row(Some(holder), (word, format!("{held}; for the rest, {message}")))
@@ -249,10 +257,10 @@ fn describe(
             ("capability", format!("{}, which the free resources need", lacks(name)))
         }
         Obstacle::Minimum(free, minimum) => {
-            let least: Vec<String> = minimum.alternatives().iter().map(text_of).collect();
+            let required: Vec<String> = minimum.alternatives().iter().map(text_of).collect();
             let free = text_of(&counted(free));
-            let least = least.join(" or ");
-            ("minimum", format!("too little is free: {free}, and an offer needs {least}"))
+            let required = required.join(" or ");
+            ("minimum", format!("too little is free: {free}, and an offer needs {required}"))
         }
         Obstacle::Limit { role, name, .. } if !request.shows_role(role) => {
             ("limit", format!("role {role} has reached its limit of {}", name.escape_debug()))

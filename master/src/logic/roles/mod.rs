@@ -113,20 +113,20 @@ pub struct RoleWrite {
 
 /// Loads quota and weights after the election. Mesos: `--weights` counts only while the registry has no weights.
 pub(super) fn on_elected(state: &mut State, stored: RoleTable) {
-    let mut flagged = state.settings.sharing.weights.clone();
-    if !flagged.is_empty() && stored.values().any(|config| config.weight.is_some()) {
+    let mut flag_weights = state.settings.sharing.weights.clone();
+    if !flag_weights.is_empty() && stored.values().any(|config| config.weight.is_some()) {
         tracing::warn!(
             "--weights is ignored, because the registry has weights; change them with `tepui quota set`"
         );
-        flagged.clear();
+        flag_weights.clear();
     }
     let stored: Vec<RoleChange> =
         stored.into_iter().map(|(role, config)| (role, (*config).clone())).collect();
     apply(state, &stored);
     state.roles.planned = state.roles.stored.clone();
-    if !flagged.is_empty() {
+    if !flag_weights.is_empty() {
         let with_weight = |(role, weight)| validate::with_weight(state, role, weight);
-        let changes: Vec<RoleChange> = flagged.into_iter().map(with_weight).collect();
+        let changes: Vec<RoleChange> = flag_weights.into_iter().map(with_weight).collect();
         apply(state, &changes);
         write(state, RoleWrite { changes, call: None, sets_weights: false });
     }
@@ -158,10 +158,13 @@ pub(super) fn team_quota(
     let settings = match change {
         TeamChange::Create(settings) | TeamChange::Update(settings) => settings,
         TeamChange::Delete { .. } => {
-            let quotas =
-                state.roles.planned.iter().filter(|(name, it)| name.is_within(&role) && it.quota.is_some());
+            let quotas = state
+                .roles
+                .planned
+                .iter()
+                .filter(|(name, stored)| name.is_within(&role) && stored.quota.is_some());
             return Ok(quotas
-                .map(|(name, it)| (name.clone(), RoleConfig { quota: None, weight: it.weight }))
+                .map(|(name, stored)| (name.clone(), RoleConfig { quota: None, weight: stored.weight }))
                 .collect());
         }
     };
@@ -196,11 +199,11 @@ pub(super) fn on_written(state: &mut State, write: RoleWrite) {
     }
     let changed: BTreeSet<&Role> = write.changes.iter().map(|(role, _)| role).collect();
     let has_frameworks =
-        state.frameworks.values().flat_map(|it| &it.roles).any(|role| changed.contains(role));
+        state.frameworks.values().flat_map(|framework| &framework.roles).any(|role| changed.contains(role));
     // Mesos: a weight for a role that has frameworks rescinds all offers, so that it takes effect at once.
     if write.sets_weights && has_frameworks {
-        let all: Vec<OfferId> = state.offers.keys().cloned().collect();
-        all.iter().for_each(|offer| offers::rescind(state, offer));
+        let offer_ids: Vec<OfferId> = state.offers.keys().cloned().collect();
+        offer_ids.iter().for_each(|offer| offers::rescind(state, offer));
     }
 }
 

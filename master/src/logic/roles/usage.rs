@@ -66,11 +66,11 @@ pub(crate) fn role_usage<'a>(
             direct_usage.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
         }
     }
-    let mut all: BTreeMap<Role, RoleUsage> = BTreeMap::new();
+    let mut totals: BTreeMap<Role, RoleUsage> = BTreeMap::new();
     for (role, usage) in direct_usage {
         for role in std::iter::successors(Some(role), Role::parent) {
-            all.entry(role).or_default().add(&usage);
+            totals.entry(role).or_default().add(&usage);
         }
     }
-    all
+    totals
 }

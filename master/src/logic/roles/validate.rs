@@ -134,13 +134,13 @@ fn check_quota(quota: &RoleQuota) -> Result<(), String> {
     for (kind, amounts) in [("guarantee", &quota.guarantees), ("limit", &quota.limits)] {
         for (name, value) in amounts {
             let amount = format!("{{'{}': {value}}}", name.escape_default());
-            let (most, word) = match name.as_str() {
+            let (max, unit) = match name.as_str() {
                 "mem" | "disk" => (MAX_MEGABYTES, "exabyte"),
                 _ => (MAX_AMOUNT, "trillion"),
             };
-            if *value > most {
+            if *value > max {
                 return Err(format!(
-                    "Invalid 'QuotaConfig.{kind}s': {amount} is invalid: values greater than 1 {word} ({most}) are \
+                    "Invalid 'QuotaConfig.{kind}s': {amount} is invalid: values greater than 1 {unit} ({max}) are \
                      not supported"
                 ));
             } else if value.is_nan() {

@@ -37,7 +37,7 @@ pub(in crate::logic) fn limit_problems(state: &State) -> Vec<Problem> {
     let mut by_team = BTreeMap::<Path, Stored>::new();
     let mut files = BTreeSet::new();
     for (path, secret) in state.secrets.table.iter() {
-        // Only one copy of a mounted file counts, since those of old versions make room by themselves.
+        // Only one copy of a mounted file counts, since copies of old versions are evicted automatically.
         if without_digest(path.as_str()).is_some_and(|file| !files.insert(file)) {
             continue;
         }

@@ -141,7 +141,7 @@ impl Secrets {
         };
         // Otherwise masters with different keys would each write secrets that the others can't read.
         if let Some(why) = self.table.values().find_map(|secret| self.problem(secret)) {
-            // Without its path, which the caller may not be allowed to see.
+            // The message omits the secret's path, which the caller may not be allowed to see.
             return Err(CallError::Conflict(format!(
                 "a stored secret can't be read: {why}. If the key is lost, delete its secrets first"
             )));
@@ -172,7 +172,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
     let team_secrets =
         state.secrets.table.iter().chain(pending).filter(|(path, _)| team.covers(&Path::of(path.folder())));
     let mut sizes: BTreeMap<&SecretPath, usize> =
-        team_secrets.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
+        team_secrets.map(|(path, secret)| (path, secret.sealed.bytes.len())).collect();
     let size = new.sealed.bytes.len();
     let grows = sizes.insert(&change.path, size).is_none_or(|before| before < size);
     if grows && (sizes.len() > MAX_TEAM_SECRETS || sizes.values().sum::<usize>() > MAX_TEAM_BYTES) {
@@ -212,6 +212,7 @@ pub(super) fn adopt(state: &mut State, team: &Path) {
         if secret.orphan_problem(path, &state.policy.grants).is_some()
             && !state.writes.iter().any(is_changing)
         {
+            // A secret that changed after the team's deletion is no longer locked.
             let secret =
                 Some(Arc::new(StoredSecret { changed: state.now.wall, ..StoredSecret::clone(secret) }));
             let change = SecretChange { path: path.clone(), secret };

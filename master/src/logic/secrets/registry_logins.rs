@@ -15,9 +15,9 @@ const MAX_REGISTRIES: usize = 8;
 
 impl Resolver<'_> {
     /// Adds the credentials to the images of a container that have none.
-    pub(super) fn add_registry_logins(&mut self, container: &mut v1::ContainerInfo, user: &Path) {
+    pub(super) fn add_registry_logins(&mut self, container: &mut v1::ContainerInfo, workload: &Path) {
         if let Some(docker_info) =
-            container.docker.as_ref().filter(|it| !self.logins(&it.image, user).is_empty())
+            container.docker.as_ref().filter(|info| !self.logins(&info.image, workload).is_empty())
             && container.r#type() == v1::container_info::Type::Docker
         {
             // `DockerInfo` has no field for credentials, so they go where other containers have them.
@@ -31,7 +31,7 @@ impl Resolver<'_> {
             .chain(container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut()));
         for image in images.filter_map(|image| image.docker.as_mut()) {
             if image.config.is_none() && image.credential.is_none() {
-                image.config = self.registry_login(&image.name, user).map(|value| v1::Secret {
+                image.config = self.registry_login(&image.name, workload).map(|value| v1::Secret {
                     r#type: Some(v1::secret::Type::Value.into()),
                     reference: None,
                     value: Some(value),
@@ -41,11 +41,11 @@ impl Resolver<'_> {
     }
 
     /// The Docker configuration for an image of a workload. Unreadable secrets are left out: the image may be public.
-    pub fn registry_login(&mut self, image: &str, user: &Path) -> Option<v1::secret::Value> {
+    pub fn registry_login(&mut self, image: &str, workload: &Path) -> Option<v1::secret::Value> {
         let mut auths = Map::new();
-        for path in self.logins(image, user) {
+        for path in self.logins(image, workload) {
             let reference = v1::secret::Reference { name: path.to_string(), key: None };
-            let value = self.value(&reference, user).ok().filter(|value| value.len() <= MAX_BYTES);
+            let value = self.value(&reference, workload).ok().filter(|value| value.len() <= MAX_BYTES);
             let config: Value = serde_json::from_slice(&value.unwrap_or_default()).unwrap_or_default();
             auths.extend(config["auths"].as_object().cloned().unwrap_or_default());
         }
@@ -55,20 +55,23 @@ impl Resolver<'_> {
 
     /// The nearest secret for an image's registry. Only the agent knows its default registry, so an image that names
     /// none gets the secrets of all.
-    fn logins(&self, image: &str, user: &Path) -> Vec<SecretPath> {
+    fn logins(&self, image: &str, workload: &Path) -> Vec<SecretPath> {
         if self.secrets.table.is_empty() {
             return Vec::new();
         }
         let wanted = registry_of(image).map(secret_name);
         let mut nearest: BTreeMap<&str, &SecretPath> = BTreeMap::new();
-        let directory = format!("{}/", user.as_str().trim_end_matches('/'));
+        let directory = format!("{}/", workload.as_str().trim_end_matches('/'));
+        // Walks from the workload's directory up to the root. The first secret of each name wins.
         for (end, _) in directory.rmatch_indices('/') {
-            let Ok(first) = format!("{}{PREFIX}", &directory[..=end]).parse::<SecretPath>() else { continue };
-            let following = self.secrets.table.range(first.clone()..);
-            for (path, secret) in following.take_while(|(path, _)| path.as_str().starts_with(first.as_str()))
+            let Ok(prefix) = format!("{}{PREFIX}", &directory[..=end]).parse::<SecretPath>() else {
+                continue;
+            };
+            let following = self.secrets.table.range(prefix.clone()..);
+            for (path, secret) in following.take_while(|(path, _)| path.as_str().starts_with(prefix.as_str()))
             {
                 let name = path.as_str().rsplit('/').next().unwrap_or_default();
-                if path.folder() == first.folder()
+                if path.folder() == prefix.folder()
                     && wanted.as_ref().is_none_or(|wanted| wanted == name)
                     && secret.orphan_problem(path, self.grants).is_none()
                 {

@@ -36,17 +36,17 @@ impl<'a> Resolver<'a> {
     }
 
     /// Resolves the secrets of a task at a path, and those of its executor. The error is the task's status.
-    pub fn resolve(&mut self, task: &mut v1::TaskInfo, user: Path) -> Result<(), StatusUpdate> {
-        self.resolve_all(secrets_of_task(task), &user)?;
-        self.resolve_all(task.executor.as_mut().map(secrets_of_executor).unwrap_or_default(), &user)?;
-        task.container.iter_mut().for_each(|container| self.add_registry_logins(container, &user));
+    pub fn resolve(&mut self, task: &mut v1::TaskInfo, workload: Path) -> Result<(), StatusUpdate> {
+        self.resolve_all(secrets_of_task(task), &workload)?;
+        self.resolve_all(task.executor.as_mut().map(secrets_of_executor).unwrap_or_default(), &workload)?;
+        task.container.iter_mut().for_each(|container| self.add_registry_logins(container, &workload));
         Ok(())
     }
 
-    fn resolve_all(&mut self, all: Vec<&mut v1::Secret>, user: &Path) -> Result<(), StatusUpdate> {
-        for secret in all.into_iter().filter(|secret| secret.r#type() == Type::Reference) {
+    fn resolve_all(&mut self, secrets: Vec<&mut v1::Secret>, workload: &Path) -> Result<(), StatusUpdate> {
+        for secret in secrets.into_iter().filter(|secret| secret.r#type() == Type::Reference) {
             let Some(reference) = &secret.reference else { continue };
-            let data = self.value(reference, user)?.into();
+            let data = self.value(reference, workload)?.into();
             secret.value = Some(v1::secret::Value { data });
             secret.set_type(Type::Value);
         }
@@ -54,20 +54,26 @@ impl<'a> Resolver<'a> {
     }
 
     /// The value of a secret for a workload at a path.
-    pub fn value(&mut self, reference: &v1::secret::Reference, user: &Path) -> Result<Vec<u8>, StatusUpdate> {
+    pub fn value(
+        &mut self,
+        reference: &v1::secret::Reference,
+        workload: &Path,
+    ) -> Result<Vec<u8>, StatusUpdate> {
         let path: SecretPath = reference
             .name
             .parse()
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why))?;
         let exists = |path: &SecretPath| self.secrets.table.contains_key(path);
-        let team_path = path
-            .in_top_level_of(user.as_str())
-            .filter(|team_path| !exists(&path) && (exists(team_path) || self.grants.team_id(user).is_some()));
+        // A secret that doesn't exist at the given path is looked up below the workload's top-level path.
+        let team_path = path.in_top_level_of(workload.as_str()).filter(|team_path| {
+            !exists(&path) && (exists(team_path) || self.grants.team_id(workload).is_some())
+        });
         let path = team_path.unwrap_or(path);
-        // First, so that the task learns nothing about the secrets of others.
-        path.check_use(user.as_str())
+        // The permission is checked first, so that errors reveal nothing about the secrets of others.
+        path.check_use(workload.as_str())
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why))?;
-        if let Some(why) = self.secrets.table.get(&path).and_then(|it| it.orphan_problem(&path, self.grants))
+        if let Some(why) =
+            self.secrets.table.get(&path).and_then(|secret| secret.orphan_problem(&path, self.grants))
         {
             return Err(failed(super::unreadable(&path, &why)));
         }

@@ -30,12 +30,12 @@ pub(super) fn id_of(key: &TaskKey) -> String {
     format!("{}/{}", key.framework, key.id)
 }
 
-/// Anybody can set a label, so it counts only below the stack's path.
+/// The stack that a task's label names. Anybody can set the label, so it counts only for tasks below the stack's path.
 fn verified_stack<'a>(labels: Option<&'a v1::Labels>, path: &str) -> Option<&'a str> {
     label(labels, STACK_LABEL).filter(|stack| path.starts_with(&format!("/{stack}/")))
 }
 
-/// None if the task has stopped.
+/// Describes a task as a service instance; none if the task has stopped.
 pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInstance> {
     let task = state.tasks.find(key)?;
     let framework = state.frameworks.get(&key.framework)?;
@@ -96,7 +96,7 @@ fn is_udp(port: &v1::Port) -> bool {
 
 fn ports(state: &State, framework: &Framework, task: &Task) -> Vec<link::ServicePort> {
     let ports = Publication::of_task(task.info.discovery.as_deref()).filter_map(|(published, port)| {
-        // Any other port of the host is another server's.
+        // Only the task's own port mappings count: any other host port belongs to another server.
         let mapping = mappings_of(state, task)
             .find(|mapping| mapping.host_port == port.number && mapping.is_udp == is_udp(port))?;
         state.claims.table.admits(framework, task, &Claim::port(published.port)).then(|| link::ServicePort {
@@ -130,14 +130,16 @@ pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::Task
     let others = rows.filter(|row| row.path != path && Some(row.stack.as_str()) != stack);
     for other in others.flat_map(|row| &row.ports) {
         let port = u16::try_from(other.port).unwrap_or_default();
-        let theirs = Publication { port, address: other.address.map(Ipv4Addr::from_bits) };
-        if wanted.iter().any(|(publication, info)| publication.overlaps(theirs) && is_udp(info) == other.udp)
-            || theirs.address.is_none() && has_port(&resources, port)
-        {
+        let existing = Publication { port, address: other.address.map(Ipv4Addr::from_bits) };
+        let publishes_same_port = wanted
+            .iter()
+            .any(|(publication, info)| publication.overlaps(existing) && is_udp(info) == other.udp);
+        let uses_as_host_port = existing.address.is_none() && has_port(&resources, port);
+        if publishes_same_port || uses_as_host_port {
             return Err(format!("Port {port} is published by another service; choose another port"));
         }
     }
-    // A task on the host's network doesn't hold its ports until it listens.
+    // A task on the host's network doesn't bind its ports until it listens, so the allocated ports are checked.
     let owner = context.path_of(task).top_level();
     let is_foreign = |other: &Task| {
         let framework = state.frameworks.get(&other.framework);

@@ -111,7 +111,8 @@ fn update_rows(state: &mut State) {
     }
 }
 
-/// Sends agents what is due.
+/// Sends subscribers the changed instances when a round is due, and urgent agents at once. After the recovery, those
+/// with an incomplete snapshot get a complete one.
 pub(super) fn finish_step(state: &mut State) {
     if state.has_stepped_down() {
         return;

@@ -112,8 +112,8 @@ impl LostAgent {
     /// leader.
     pub fn new(since: Timestamp, info: Option<&v1::AgentInfo>, address: Option<&str>) -> LostAgent {
         let hostname = info.map(|info| info.hostname.clone()).unwrap_or_default();
-        let named = || info.map(|info| format!("{hostname}:{}", info.port()));
-        let address = address.map(str::to_owned).or_else(named).unwrap_or_default();
+        let address_from_info = || info.map(|info| format!("{hostname}:{}", info.port()));
+        let address = address.map(str::to_owned).or_else(address_from_info).unwrap_or_default();
         LostAgent { since, hostname, address }
     }
 }
@@ -185,7 +185,7 @@ impl DrainPhase {
     }
 
     pub fn from_name(name: &str) -> Option<DrainPhase> {
-        let all = [DrainPhase::Moving, DrainPhase::Draining, DrainPhase::Drained];
-        all.into_iter().find(|phase| phase.name() == name)
+        let phases = [DrainPhase::Moving, DrainPhase::Draining, DrainPhase::Drained];
+        phases.into_iter().find(|phase| phase.name() == name)
     }
 }

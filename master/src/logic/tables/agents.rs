@@ -94,6 +94,7 @@ impl Agents {
 
     /// A registered agent at an IP address, with any port.
     pub fn at_ip(&self, ip: IpAddr) -> Option<&AgentId> {
+        // Formatting with port 0 and trimming it gives `ip:`, with brackets for IPv6.
         let with_port = SocketAddr::new(ip, 0).to_string();
         let prefix = with_port.trim_end_matches('0');
         let (address, agent) = self.by_address.range(prefix.to_owned()..).next()?;

@@ -45,7 +45,7 @@ impl Executor {
     /// Creates the row of a running executor.
     pub fn new(mut info: v1::ExecutorInfo, resources: Resources) -> Executor {
         info.resources = Vec::new();
-        // After decoding it is a slice of the received message, and would keep all of that in memory.
+        // Decoded `data` is a slice of the received message. Copying it lets that message be freed.
         info.data = info.data.map(|data| Bytes::copy_from_slice(&data));
         info.command.iter_mut().for_each(model::secrets::redact_command);
         info.container.iter_mut().for_each(model::secrets::redact_container);

@@ -69,7 +69,7 @@ impl Framework {
     pub fn excludes(&self, role: &Role, agent: &v1::AgentInfo) -> bool {
         self.constraints
             .as_ref()
-            .and_then(|all| all.by_role.get(role))
+            .and_then(|constraints| constraints.by_role.get(role))
             .is_some_and(|wanted| !wanted.accepts(agent))
     }
 

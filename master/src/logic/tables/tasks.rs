@@ -274,9 +274,9 @@ impl Tasks {
 
     /// The stale tasks of a framework, with their agents.
     pub fn stale_of(&self, framework: &FrameworkId) -> Vec<(AgentId, LaunchKey)> {
-        let all =
+        let stale_tasks =
             self.stale.iter().flat_map(|(agent, stale)| stale.keys().map(move |launch| (agent, launch)));
-        let launches = all.filter(|(_, launch)| launch.task.framework == *framework);
+        let launches = stale_tasks.filter(|(_, launch)| launch.task.framework == *framework);
         launches.map(|(agent, launch)| (agent.clone(), launch.clone())).collect()
     }
 

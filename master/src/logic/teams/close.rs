@@ -27,7 +27,8 @@ pub(super) fn close(
                 .to_owned(),
         ));
     }
-    // Only Marathon and Chronos both follow the grants and subscribe. Other schedulers don't keep their users apart.
+    // `edit` goes only to followers of the grants that also have a framework: Marathon and Chronos. Other schedulers
+    // don't isolate their users from each other.
     let role = |name: &str| {
         let is_scheduler = state.frameworks.values().any(|framework| framework.info.principal() == name);
         if is_scheduler { Role::Edit } else { Role::View }

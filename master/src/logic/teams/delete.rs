@@ -11,19 +11,23 @@ use crate::logic::state::State;
 /// Requires that a team has no tasks, reservations or volumes, and unless `force` that all agents have confirmed it.
 pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(), CallError> {
     let path = Path::of(name);
-    let volumes =
-        state.volumes.map.below(path.as_str()).map(|it| format!("volume {} on {}", it.path, it.host));
+    let volumes = state
+        .volumes
+        .map
+        .below(path.as_str())
+        .map(|entry| format!("volume {} on {}", entry.path, entry.host));
     let remaining: Vec<String> =
         tasks_at(state, &path).chain(volumes).chain(reserved(state, &path).into_iter().rev()).collect();
     if !remaining.is_empty() {
         let why = format!("the team {name} still has {}; remove them first", named(&remaining));
         return Err(CallError::Conflict(why));
     }
-    let statuses = state.volumes.statuses().filter(|it| path.covers(&Path::of_role(&it.volume.role, None)));
-    let mut saved: Vec<String> = statuses.map(|it| it.volume.to_string()).collect();
-    saved.dedup();
+    let statuses =
+        state.volumes.statuses().filter(|entry| path.covers(&Path::of_role(&entry.volume.role, None)));
+    let mut backed_up: Vec<String> = statuses.map(|entry| entry.volume.to_string()).collect();
+    backed_up.dedup();
     let has_target = state.volumes.target().is_some();
-    if !saved.is_empty() && (has_target || !force) {
+    if !backed_up.is_empty() && (has_target || !force) {
         let remedy = if has_target {
             "delete them with `tepui volume purge VOLUME --backups`"
         } else {
@@ -31,7 +35,7 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
         };
         return Err(CallError::Conflict(format!(
             "the team {name} still has backups of {}; {remedy}",
-            named(&saved)
+            named(&backed_up)
         )));
     }
     let agents = &state.agents;
@@ -56,7 +60,9 @@ fn reserved(state: &State, path: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for agent in state.agents.values() {
         let host = &agent.facts.info.hostname;
-        for resource in agent.total.iter().filter(|it| path.covers(&Path::of(it.reserved_for().as_str()))) {
+        for resource in
+            agent.total.iter().filter(|resource| path.covers(&Path::of(resource.reserved_for().as_str())))
+        {
             if let Some(volume) = resource.volume_id() {
                 found.insert(format!("volume {} on {host}", volume.escape_debug()));
             } else if resource.is_dynamically_reserved() {

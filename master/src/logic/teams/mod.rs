@@ -127,7 +127,8 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
     Ok(Plan { grants, quota, networks })
 }
 
-/// The master doesn't know apps and jobs without tasks. Those of a deleted team would get the secrets of its namesake.
+/// Requires the client's check for leftover apps and jobs when a team is deleted, or its name is reused. The master
+/// doesn't know those without tasks, and they would get the secrets of the new team.
 fn require_check(before: &AccessRecord, request: &TeamRequest) -> Result<(), CallError> {
     let path = Path::of(request.change.name());
     let is_namesake = before.team_id(&path).is_none() && before.was_team_deleted(&path);

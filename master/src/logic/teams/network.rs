@@ -50,9 +50,11 @@ pub(super) fn remove(
     grants: &AccessRecord,
 ) -> Result<Vec<NetworkChange>, CallError> {
     let path = Path::of(name);
-    let listing = grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == name));
-    let is_own = listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
-    if !is_own || !state.networks.table.contains_key(name) {
+    let listing =
+        grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|network| network == name));
+    let is_only_listed_by_team =
+        listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
+    if !is_only_listed_by_team || !state.networks.table.contains_key(name) {
         return Ok(Vec::new());
     }
     let removal = settings::remove(&state.networks.table, name, |agent| state.agents.display_name(agent));

@@ -19,7 +19,7 @@ pub(in crate::logic) fn restrict(
 ) -> Result<Vec<NetworkChange>, CallError> {
     let path = &grant.path;
     let is_affected = |row: &&Grant| {
-        let overlaps = path.covers(&row.path) || !row.path.is_root() && row.path.covers(path);
+        let overlaps = path.covers(&row.path) || (!row.path.is_root() && row.path.covers(path));
         overlaps && row.role >= Role::Edit && draft.restrictions_at(&row.path).is_none()
     };
     let grants = draft.rows.iter().filter(is_affected).map(|row| format!("the grant '{row}'"));
@@ -35,7 +35,7 @@ pub(in crate::logic) fn restrict(
     }
     let name = network_name(state, draft, path);
     let changes = network::create(state, &name, None)?;
-    // Its holders may subscribe in this role, and a later quota covers it.
+    // The policy's role is named after the path. The grant's holders may subscribe in it, and a later quota covers it.
     let role = Some(path.as_str()[1..].to_owned());
     let role = role.filter(|role| model::Role::new(role).is_ok() && state.settings.sharing.allows(role));
     draft
@@ -94,6 +94,7 @@ fn remedy(path: &Path) -> String {
 /// The name of the top-level path, with a number if others have a network of that name.
 fn network_name(state: &State, grants: &AccessRecord, path: &Path) -> String {
     let top = path.top_level();
+    // The name must stay valid with the longest number appended.
     let team_name =
         Some(&top.as_str()[1..]).filter(|name| TeamChange::check_name(&format!("{name}-1000")).is_ok());
     let base = team_name.unwrap_or("restricted");

@@ -25,12 +25,12 @@ pub(super) fn check(container: &v1::ContainerInfo) -> Result<(), String> {
 }
 
 fn volume(volume: &v1::Volume) -> Result<(), String> {
-    let given = [volume.host_path.is_some(), volume.image.is_some(), volume.source.is_some()];
-    if given.into_iter().filter(|given| *given).count() != 1 {
+    let is_set = [volume.host_path.is_some(), volume.image.is_some(), volume.source.is_some()];
+    if is_set.into_iter().filter(|is_set| *is_set).count() != 1 {
         return Err("Exactly one of 'host_path', 'image' and 'source' should be set for volume".to_owned());
     }
     let Some(from) = &volume.source else { return Ok(()) };
-    let (name, there) = match from.r#type() {
+    let (name, is_present) = match from.r#type() {
         source::Type::Unknown => return Err("'source.type' is unknown".to_owned()),
         source::Type::DockerVolume => ("docker_volume", from.docker_volume.is_some()),
         source::Type::HostPath => ("host_path", from.host_path.is_some()),
@@ -38,7 +38,7 @@ fn volume(volume: &v1::Volume) -> Result<(), String> {
         source::Type::Secret => ("secret", from.secret.is_some()),
         source::Type::CsiVolume => ("csi_volume", from.csi_volume.is_some()),
     };
-    if !there {
+    if !is_present {
         let kind = from.r#type().as_str_name();
         return Err(format!("'source.{name}' is not set for {kind} volume"));
     }

@@ -52,7 +52,7 @@ pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Res
     let running = state.executors.get(&ExecutorKey::new(&framework.id, &agent.id, id));
     let Some(running) = running else { return Ok(LaunchExecutor { resources, is_new: true }) };
     let field = if running.resources == resources {
-        // The row has no secrets.
+        // The stored executor is redacted, so the new one is redacted too before they are compared.
         different_field(&running.info, &Executor::new(info.clone(), Resources::none()).info)
     } else {
         Some("resources")
@@ -86,12 +86,12 @@ fn kind(info: &v1::ExecutorInfo) -> Result<(), String> {
 }
 
 fn owner(framework: &Framework, info: &v1::ExecutorInfo) -> Result<(), String> {
-    let named = info.framework_id.as_ref().map(FrameworkId::from);
-    match named {
+    let framework_id = info.framework_id.as_ref().map(FrameworkId::from);
+    match framework_id {
         None => Err("'ExecutorInfo.framework_id' must be set".to_owned()),
-        Some(named) if named != framework.id => Err(format!(
+        Some(framework_id) if framework_id != framework.id => Err(format!(
             "ExecutorInfo has an invalid FrameworkID (Actual: {} vs Expected: {})",
-            named.as_str().escape_default(),
+            framework_id.as_str().escape_default(),
             framework.id
         )),
         Some(_) => Ok(()),

@@ -18,7 +18,7 @@ pub(in crate::logic) fn group(
     context: LaunchContext<'_>,
     launch: &LaunchGroup,
 ) -> Result<(Vec<Resources>, LaunchExecutor), String> {
-    let mut uses = Vec::new();
+    let mut task_resources = Vec::new();
     let mut ids = BTreeSet::new();
     for task in &launch.task_group.tasks {
         let resources = member(context, task).and_then(|resources| {
@@ -26,10 +26,10 @@ pub(in crate::logic) fn group(
             if is_new { Ok(resources) } else { Err("Task has duplicate ID in its group".to_owned()) }
         });
         let id = task.task_id.value.escape_default();
-        uses.push(resources.map_err(|why| format!("Task '{id}' is invalid: {why}"))?);
+        task_resources.push(resources.map_err(|why| format!("Task '{id}' is invalid: {why}"))?);
     }
     let info = &launch.executor;
-    let valid = executor::common(context, info)?;
+    let validated_executor = executor::common(context, info)?;
     match info.r#type() {
         _ if info.r#type.is_none() => return Err("'ExecutorInfo.type' must be set".to_owned()),
         Type::Unknown => return Err("Unknown executor type".to_owned()),
@@ -39,14 +39,15 @@ pub(in crate::logic) fn group(
         return Err("Docker ContainerInfo is not supported on the executor".to_owned());
     }
     same_executor(launch)?;
-    minimum(info, &valid.resources)?;
-    let parts = uses.iter().chain(valid.is_new.then_some(&valid.resources));
+    minimum(info, &validated_executor.resources)?;
+    let parts =
+        task_resources.iter().chain(validated_executor.is_new.then_some(&validated_executor.resources));
     let required_by = "required by task group and its executor are";
     enough(&parts.collect::<Vec<_>>(), &context.offer.resources, required_by)?;
     executor::own_cgroups(info)?;
-    let running = if valid.is_new { Vec::new() } else { tasks_in(context, info) };
+    let running = if validated_executor.is_new { Vec::new() } else { tasks_in(context, info) };
     same_cgroups(launch, &running)?;
-    Ok((uses, valid))
+    Ok((task_resources, validated_executor))
 }
 
 /// Validates a task of a group. Returns its resources.

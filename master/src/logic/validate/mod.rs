@@ -68,8 +68,13 @@ pub(super) fn task(
         return Err("Only tasks in a task group may have 'share_cgroups' set to 'false'".to_owned());
     }
     let required_by = "required by task and its executor is";
-    let new = executor.iter().filter(|executor| executor.is_new).map(|executor| &executor.resources);
-    enough(&[&resources].into_iter().chain(new).collect::<Vec<_>>(), &context.offer.resources, required_by)?;
+    let new_executor_resources =
+        executor.iter().filter(|executor| executor.is_new).map(|executor| &executor.resources);
+    enough(
+        &[&resources].into_iter().chain(new_executor_resources).collect::<Vec<_>>(),
+        &context.offer.resources,
+        required_by,
+    )?;
     Ok((resources, executor))
 }
 
@@ -78,8 +83,11 @@ fn fields(context: LaunchContext<'_>, info: &v1::TaskInfo) -> Result<Resources, 
     let LaunchContext { state, framework, agent, offer } = context;
     id(state, framework, &TaskId::from(&info.task_id))?;
     if info.agent_id.value != agent.id.as_str() {
-        let named = info.agent_id.value.escape_default();
-        return Err(format!("Task uses invalid agent {named} while agent {} is expected", agent.id));
+        let requested_agent = info.agent_id.value.escape_default();
+        return Err(format!(
+            "Task uses invalid agent {requested_agent} while agent {} is expected",
+            agent.id
+        ));
     }
     let grace_period = info.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref());
     not_negative("kill_policy.grace_period", grace_period)?;
@@ -118,7 +126,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
         total.add(part);
         let mut rest = total.clone();
         rest.subtract_up_to(part);
-        // The same port can't be added twice.
+        // If adding and subtracting a part loses something, the part overlaps an earlier one, as with a repeated port.
         if !rest.contains(&before) {
             let text = part.mesos_text();
             return Err(format!(
@@ -204,23 +212,24 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
         super::operations::valid_resource(negative)?;
     }
     let invalid = |bad: model::resources::BadResource| format!("{owner} uses invalid resources: {bad}");
-    let all = messages.iter().map(Resource::from_wire).collect::<Result<Vec<_>, _>>().map_err(invalid)?;
-    if let Some(other) = all.iter().filter_map(|r| r.kind.allocated_to.as_ref()).find(|other| *other != role)
+    let parsed = messages.iter().map(Resource::from_wire).collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+    if let Some(other) =
+        parsed.iter().filter_map(|r| r.kind.allocated_to.as_ref()).find(|other| *other != role)
     {
         return Err(format!(
             "{owner} uses resources allocated to role '{other}', the offers are for '{role}'"
         ));
     }
-    distinct_volumes(owner, &all)?;
-    let disks = all.iter().try_for_each(super::operations::disk_info);
+    distinct_volumes(owner, &parsed)?;
+    let disks = parsed.iter().try_for_each(super::operations::disk_info);
     disks.map_err(|why| format!("{owner} uses invalid resources: {why}"))?;
-    let used: Resources = all.into_iter().map(|resource| resource.allocated_to(Some(role))).collect();
+    let used: Resources = parsed.into_iter().map(|resource| resource.allocated_to(Some(role))).collect();
     if used.scalar("gpus").millis() % 1000 != 0 {
         return Err("The 'gpus' resource must be an unsigned integer".to_owned());
     }
     let revocable: BTreeSet<_> = used.iter().filter(|r| r.kind.revocable).map(|r| &r.name).collect();
-    if let Some(both) = used.iter().find(|r| !r.kind.revocable && revocable.contains(&r.name)) {
-        return Err(format!("{owner} uses both revocable and non-revocable '{}'", both.name));
+    if let Some(mixed) = used.iter().find(|r| !r.kind.revocable && revocable.contains(&r.name)) {
+        return Err(format!("{owner} uses both revocable and non-revocable '{}'", mixed.name));
     }
     let providers: BTreeSet<_> = used.iter().map(|r| &r.kind.provider).collect();
     if providers.len() > 1 {
@@ -229,9 +238,9 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
     Ok(used)
 }
 
-fn distinct_volumes(owner: &str, all: &[Resource]) -> Result<(), String> {
+fn distinct_volumes(owner: &str, resources: &[Resource]) -> Result<(), String> {
     let mut seen = BTreeSet::new();
-    for resource in all {
+    for resource in resources {
         let volume = resource.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
         if let Some(volume) = volume
             && !seen.insert((resource.reserved_for(), volume.id.clone()))

@@ -31,12 +31,12 @@ pub(super) fn check(
     }
     let cni = match needs {
         Some(needs) => needs.cni_networks().to_vec(),
-        // The agent itself refuses what it doesn't know.
+        // The agent hasn't reported its CNI networks yet, so all names pass here. It refuses unknown ones itself.
         None => {
             wanted.iter().map(|interface| interface.network.clone()).filter(|name| !name.is_empty()).collect()
         }
     };
-    // A message about an unknown network lists all of them.
+    // The error for an unknown network lists all networks. Otherwise only the requested ones are needed.
     let is_known = |name: &String| state.networks.table.contains_key(name) || cni.contains(name);
     let are_known = wanted.iter().all(|interface| is_known(&interface.network));
     let is_relevant = |name: &String| !are_known || wanted.iter().any(|interface| interface.network == *name);

@@ -150,7 +150,7 @@ fn decide_owner(
             return Err(format!("{address} is the address of agent {hostname}; choose another address"));
         }
         let mut others = state.vips.addresses.iter().filter(|(other, _)| *other != name);
-        if let Some((other, _)) = others.find(|(_, kept)| kept.address == address) {
+        if let Some((other, _)) = others.find(|(_, vip)| vip.address == address) {
             return Err(format!("{address} belongs to {other}; choose another address"));
         }
     }
@@ -159,8 +159,8 @@ fn decide_owner(
         tasks.any(|(task, instance)| owner.admits(&task.framework, instance))
     };
     let owner = known.and_then(|known| known.owner.as_ref()).filter(is_in_use).cloned();
-    let first = || VipOwner { framework: framework.clone(), role: instance.role().to_owned() };
-    Ok(StoredVip { address, owner: Some(owner.unwrap_or_else(first)), unused_since: None })
+    let first_owner = || VipOwner { framework: framework.clone(), role: instance.role().to_owned() };
+    Ok(StoredVip { address, owner: Some(owner.unwrap_or_else(first_owner)), unused_since: None })
 }
 
 /// Addresses for names, in order.
@@ -194,7 +194,7 @@ fn is_used(state: &State, name: &VirtualName) -> bool {
 /// Forgets ports that no task has used for a while, and addresses that nothing has used for as long as agents are kept.
 /// Until then connections to these ports are refused, and names keep their address.
 pub(in crate::logic) fn prune(state: &mut State) {
-    // Tasks on agents that are still disconnected may use them.
+    // Tasks on agents that have not re-registered yet may still use these ports and addresses.
     if !state.agents.recovered().is_empty() {
         return;
     }
@@ -218,12 +218,12 @@ pub(in crate::logic) fn prune(state: &mut State) {
             }
         }
     }
-    let old = outdated(
+    let expired = outdated(
         since.into_iter(),
         |since| state.age_of(since),
         Retention { age: settings.registry_max_agent_age, count: MAX_UNUSED },
     );
-    changes.extend(old.into_iter().map(|name| VipChange { name, kept: None }));
+    changes.extend(expired.into_iter().map(|name| VipChange { name, kept: None }));
     let decisions = &mut state.vips.decisions;
     decisions.unused = changes;
     decisions.logged.retain(|(name, _)| ports_of(&state.vips.ports, name).next().is_some());

@@ -41,9 +41,9 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
         if let Some(number) = ports.get(index).and_then(|task_port| network.host_port(task_port, port.is_udp))
         {
             let is_shared = ports.get(index).is_some_and(virtual_addresses::is_shared);
-            let new =
+            let new_instance =
                 || Instance { is_shared, host, ports: BTreeSet::new(), role: task.role().cloned(), status };
-            found.entry(port).or_insert_with(new).ports.insert(number);
+            found.entry(port).or_insert_with(new_instance).ports.insert(number);
         }
     }
     Some(found)

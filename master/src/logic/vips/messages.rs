@@ -56,7 +56,7 @@ impl Messages {
     }
 }
 
-/// Queues the full table for an agent that has registered. If no address has ever been in use, it can't have any.
+/// Queues the full table for an agent that has registered. If no VIP has ever been in use, the agent has none to replace.
 pub(in crate::logic) fn on_registered(state: &mut State, agent: &AgentId) {
     let messages = &mut state.vips.messages;
     messages.recipients.remove(agent);
@@ -85,12 +85,12 @@ pub(super) fn send(state: &mut State) {
 
 /// Sends the messages of the round to the next agents.
 fn send_some(state: &mut State) {
-    let mut rest = MAX_STEP_TEXTS;
-    while rest > 0 {
+    let mut budget = MAX_STEP_TEXTS;
+    while budget > 0 {
         let messages = &mut state.vips.messages;
         let Some((agent, is_new)) = messages.recipients.pop_first() else { break };
         let message = if is_new { &messages.everything } else { &messages.changes };
-        rest = rest.saturating_sub(MESSAGE_TEXTS + texts_in(message));
+        budget = budget.saturating_sub(MESSAGE_TEXTS + texts_in(message));
         let message = message.clone();
         state.send_to_agent(&agent, Body::VirtualAddresses(message));
     }
@@ -135,11 +135,11 @@ fn message<'a>(
 
 /// Describes a port; none until the registry has its address.
 fn entry(state: &State, port: &VirtualPort) -> Option<link::VirtualAddress> {
-    let kept = address_in(&state.vips.addresses, state.settings.virtual_addresses, &port.name)?;
+    let vip = address_in(&state.vips.addresses, state.settings.virtual_addresses, &port.name)?;
     let row = state.vips.ports.get(port);
-    let (backends, draining) = row.map(|row| row.backends(port, kept)).unwrap_or_default();
+    let (backends, draining) = row.map(|row| row.backends(port, vip)).unwrap_or_default();
     Some(link::VirtualAddress {
-        address: kept.address.to_string(),
+        address: vip.address.to_string(),
         port: port.port.into(),
         protocol: port.protocol().to_owned(),
         backends,
@@ -154,10 +154,10 @@ fn texts_in(message: &link::VirtualAddresses) -> usize {
 
 /// Logs which tasks can't be behind a port.
 fn log_problems(state: &mut State, port: &VirtualPort) {
-    let kept = address_in(&state.vips.addresses, state.settings.virtual_addresses, &port.name);
-    let (Some(kept), Some(row)) = (kept, state.vips.ports.get(port)) else { return };
+    let vip = address_in(&state.vips.addresses, state.settings.virtual_addresses, &port.name);
+    let (Some(vip), Some(row)) = (vip, state.vips.ports.get(port)) else { return };
     for (task, instance) in row.instances.iter() {
-        if let Some(why) = kept.refusal(&task.framework, instance) {
+        if let Some(why) = vip.refusal(&task.framework, instance) {
             state.vips.decisions.log_problem(&port.name, &task.framework, &why);
         }
     }

@@ -73,7 +73,7 @@ impl State {
         }
     }
 
-    /// Does so for all tasks of an agent.
+    /// Schedules the watched tasks of an agent for re-evaluation.
     pub(super) fn update_virtual_ports_on(&mut self, agent: &AgentId) {
         let queue = &mut self.vips;
         if !queue.watched.is_empty() {
@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// Does so for all tasks of a framework.
+    /// Schedules the watched tasks of a framework for re-evaluation.
     pub(super) fn update_virtual_ports_of(&mut self, framework: &FrameworkId) {
         let queue = &mut self.vips;
         // The empty id sorts before all others.

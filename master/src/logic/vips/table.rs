@@ -81,7 +81,7 @@ pub(crate) fn address_in<'a>(
     name: &VirtualName,
 ) -> Option<&'a StoredVip> {
     let range = range?;
-    table.get(name).filter(|kept| match (name, kept.address) {
+    table.get(name).filter(|vip| match (name, vip.address) {
         (VirtualName::Fixed(_), _) => true,
         (VirtualName::Named(_), IpAddr::V4(address)) => range.contains(address),
         (VirtualName::Named(_), IpAddr::V6(_)) => false,
@@ -103,26 +103,26 @@ impl PortInstances {
     }
 
     /// The tasks that may be behind an address.
-    pub(in crate::logic) fn admitted(&self, kept: &StoredVip) -> impl Iterator<Item = &TaskKey> {
-        self.admitted_instances(kept).map(|(task, _)| task)
+    pub(in crate::logic) fn admitted(&self, vip: &StoredVip) -> impl Iterator<Item = &TaskKey> {
+        self.admitted_instances(vip).map(|(task, _)| task)
     }
 
-    fn admitted_instances(&self, kept: &StoredVip) -> impl Iterator<Item = (&TaskKey, &Instance)> {
-        let all = self.instances.iter().map(|(task, instance)| (task, &**instance));
-        all.filter(move |(task, instance)| kept.refusal(&task.framework, instance).is_none())
+    fn admitted_instances(&self, vip: &StoredVip) -> impl Iterator<Item = (&TaskKey, &Instance)> {
+        let instances = self.instances.iter().map(|(task, instance)| (task, &**instance));
+        instances.filter(move |(task, instance)| vip.refusal(&task.framework, instance).is_none())
     }
 
-    /// Whether there are such tasks, and all of them share the port with other teams.
-    pub(in crate::logic) fn is_shared(&self, kept: &StoredVip) -> bool {
-        let mut instances = self.admitted_instances(kept).map(|(_, instance)| instance).peekable();
+    /// Whether any task is admitted, and all admitted tasks share the port with other teams.
+    pub(in crate::logic) fn is_shared(&self, vip: &StoredVip) -> bool {
+        let mut instances = self.admitted_instances(vip).map(|(_, instance)| instance).peekable();
         instances.peek().is_some() && instances.all(|instance| instance.is_shared)
     }
 
     /// `ip:port` of the instances behind an address: those that get new connections, and those that only keep theirs.
-    pub fn backends(&self, port: &VirtualPort, kept: &StoredVip) -> (Vec<String>, Vec<String>) {
+    pub fn backends(&self, port: &VirtualPort, vip: &StoredVip) -> (Vec<String>, Vec<String>) {
         let mut open = BTreeSet::new();
         let mut draining = BTreeSet::new();
-        let admitted: Vec<&Instance> = self.admitted_instances(kept).map(|(_, instance)| instance).collect();
+        let admitted: Vec<&Instance> = self.admitted_instances(vip).map(|(_, instance)| instance).collect();
         let serving = serving_status(admitted.iter().map(|instance| instance.status));
         for instance in admitted {
             let list = match instance.status {
@@ -136,7 +136,7 @@ impl PortInstances {
         }
         // Two tasks may name the same port of their host.
         draining.retain(|address| !open.contains(address));
-        let texts = |all: BTreeSet<SocketAddr>| all.iter().map(ToString::to_string).collect();
+        let texts = |addresses: BTreeSet<SocketAddr>| addresses.iter().map(ToString::to_string).collect();
         (texts(open), texts(draining))
     }
 }

@@ -112,9 +112,10 @@ fn lack_of_schedule(state: &State, source: &BackupSource) -> Option<Problem> {
     }
     let path = volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app);
     let path = if path.starts_with('/') { path } else { format!("/{}", volume.role) };
-    let first = if state.volumes.target().is_none() { "`tepui volume target set` and " } else { "" };
-    let remedy =
-        format!("run {first}`tepui volume schedule {path} --every=1days`, or give --never if it needs none");
+    let target_step = if state.volumes.target().is_none() { "`tepui volume target set` and " } else { "" };
+    let remedy = format!(
+        "run {target_step}`tepui volume schedule {path} --every=1days`, or give --never if it needs none"
+    );
     let subject = Subject::new("volume", volume);
     let advice =
         Problem::advice(ProblemKind::VolumeUnprotected, subject, "it has no backup schedule", remedy);
@@ -141,10 +142,11 @@ fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Op
     })
 }
 
+/// Reports an overdue or failed backup of a volume.
 fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
     let Member { volume, schedule, .. } = &source.member;
     let never = History::default();
-    // A new volume's first backup begins as soon as its agent is free.
+    // A volume without a history is no problem while its agent is up: its first backup begins when the agent is free.
     let history =
         state.volumes.history(&source.member).or_else(|| (!is_up(state, &source.agent)).then_some(&never))?;
     if history.is_replaced && source.member.is_idle {
@@ -152,9 +154,10 @@ fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
     }
     let subject = Subject::new("volume", volume);
     let remedy = format!("remove the cause, and run `tepui volume backup {volume}`");
-    let problem = if schedule
-        .is_some_and(|it| history.is_overdue(unix_secs(state.now.wall), it.every_secs, source.scheduled))
-    {
+    let is_overdue = schedule.is_some_and(|schedule| {
+        history.is_overdue(unix_secs(state.now.wall), schedule.every_secs, source.scheduled)
+    });
+    let problem = if is_overdue {
         let why = history.error.as_deref().unwrap_or("its agent is down or busy with other backups");
         Problem::critical(
             ProblemKind::VolumeBackupOverdue,

@@ -101,7 +101,7 @@ pub struct BackupSource {
 
 impl BackupSource {
     /// This volume, and the scheduled ones of the same workloads.
-    pub fn group(&self, all: &[BackupSource]) -> Vec<Member> {
+    pub fn group(&self, sources: &[BackupSource]) -> Vec<Member> {
         let volume = &self.member.volume;
         let joins = |other: &&BackupSource| {
             other.agent == self.agent
@@ -110,7 +110,10 @@ impl BackupSource {
                 && other.member.volume != *volume
                 && other.member.volume.repository() == volume.repository()
         };
-        std::iter::once(self).chain(all.iter().filter(joins)).map(|source| source.member.clone()).collect()
+        std::iter::once(self)
+            .chain(sources.iter().filter(joins))
+            .map(|source| source.member.clone())
+            .collect()
     }
 }
 
@@ -160,7 +163,7 @@ impl VolumeTable {
         self.entry(&damage_key(volume)).is_some()
     }
 
-    /// The record with the longest path at or above any of these.
+    /// The nearest schedule record at or above these paths, tried in order. A former schedule wins over the current one.
     fn coverage_at(&self, paths: &[&str]) -> Option<&BackupEntry> {
         let above = paths
             .iter()
@@ -200,6 +203,7 @@ impl VolumeTable {
         awaited.map(|status| (status.volume.name.clone(), status.history.is_foreign)).collect()
     }
 
+    /// All copies that can be backed up: the present named volumes, and the persistent volumes of these agents.
     pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
         let source = |agent: &str, volume: VolumeRef, copy: &str, users: BTreeSet<String>| {
             let (schedule, since) = self.schedule_of(&volume).unzip();
@@ -207,7 +211,7 @@ impl VolumeTable {
             let scheduled = since.unwrap_or_default();
             BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
         };
-        let named = |record: &VolumeRecord| {
+        let named_source = |record: &VolumeRecord| {
             let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
             // Unrelated tasks of `tepui run` share this path.
             let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect();
@@ -216,8 +220,12 @@ impl VolumeTable {
                 ..source(&record.agent_id, volume, &record.id, users)
             }
         };
-        let mut all: Vec<BackupSource> =
-            self.map.all().filter(|it| it.state == Presence::Present).map(named).collect();
+        let mut sources: Vec<BackupSource> = self
+            .map
+            .all()
+            .filter(|candidate| candidate.state == Presence::Present)
+            .map(named_source)
+            .collect();
         for agent in agents {
             for resource in agent.total.volumes() {
                 let name = resource.volume_id().unwrap_or_default().to_owned();
@@ -225,13 +233,14 @@ impl VolumeTable {
                 let users = volume.instance().map(|(app, _)| app).into_iter().collect();
                 let mut persistent = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
                 let mut used = agent.used.values().flat_map(model::Resources::volumes);
-                persistent.member.is_idle = !used.any(|it| it.volume_id() == resource.volume_id());
+                persistent.member.is_idle =
+                    !used.any(|candidate| candidate.volume_id() == resource.volume_id());
                 persistent.is_in_use = !persistent.member.is_idle;
-                all.push(persistent);
+                sources.push(persistent);
             }
         }
-        all.retain(|source| source.member.volume.is_valid());
-        all
+        sources.retain(|source| source.member.volume.is_valid());
+        sources
     }
 }
 
@@ -254,8 +263,8 @@ pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
 
 fn update_statuses(state: &mut State, members: Vec<Member>, update: impl Fn(&Member, &mut History)) {
     for member in members {
-        let new = || History { since: unix_secs(state.now.wall), ..History::default() };
-        let mut history = state.volumes.history(&member).cloned().unwrap_or_else(new);
+        let new_history = || History { since: unix_secs(state.now.wall), ..History::default() };
+        let mut history = state.volumes.history(&member).cloned().unwrap_or_else(new_history);
         update(&member, &mut history);
         put(state, BackupEntry::Status(BackupStatus { volume: member.volume, copy: member.copy, history }));
     }
@@ -274,7 +283,7 @@ fn add_found(state: &mut State, found: BackupStatus) {
     let is_valid = found.volume.is_valid() && found.copy.len() <= MAX_COPY;
     if is_valid && known.succeeded < succeeded && !state.policy.grants.is_of_deleted_team(&team, time) {
         let is_new = state.volumes.statuses_of(&found.volume).next().is_none();
-        let is_foreign = known.is_foreign || is_new && !was_idle && found.volume.path().is_none();
+        let is_foreign = known.is_foreign || (is_new && !was_idle && found.volume.path().is_none());
         if is_new && found.volume.path().is_some() {
             await_restore(state, &found);
         }
@@ -287,7 +296,7 @@ fn add_found(state: &mut State, found: BackupStatus) {
 fn await_restore(state: &mut State, found: &BackupStatus) {
     let path = &found.volume.name;
     if state.settings.server_ports.is_some() && state.volumes.map.copies(path).is_empty() {
-        // With this id it is the record of that copy, should its agent join.
+        // The record gets the id of the backed-up copy, so that it matches if that copy's agent joins.
         let id = if is_volume_id(&found.copy) { found.copy.clone() } else { String::new() };
         let record =
             VolumeRecord { id, path: path.clone(), state: Presence::Stranded, ..VolumeRecord::default() };
@@ -339,7 +348,8 @@ fn on_purged(state: &mut State, volume: &VolumeRef, before_ms: u64) {
 }
 
 fn set_target(state: &mut State, target: Option<StoredTarget>) {
-    // The results were about another place. The names stay: its backups still exist, and it may be set again.
+    // The results concern the old target, so they are reset. The statuses keep their volume names: the old target's
+    // backups still exist, and it may be set again.
     if state.volumes.target().map(|old| &old.url) != target.as_ref().map(|new| &new.url) {
         for status in Vec::from_iter(state.volumes.statuses().cloned()) {
             stop_awaiting(state, &status.volume.name);
@@ -389,13 +399,13 @@ pub(in crate::logic) fn on_team_deleted(state: &mut State, team: &Path) {
     remove(state, |entry| entry.owner().is_some_and(|owner| team.covers(&owner)));
 }
 
-/// Removes the schedules from the files of a deleted stack. A volume that is kept keeps its own.
+/// Removes the backup schedules that a deleted stack's Compose files have set, except for volumes that still exist.
 pub(in crate::logic) fn on_stack_deleted(state: &mut State, stack: &Path) {
     let map = state.volumes.map.clone();
     remove(state, |entry| {
         let BackupEntry::Schedule { path, schedule, .. } = entry else { return false };
-        let is_own = path.rsplit_once('/').is_some_and(|(directory, _)| directory == stack.as_str());
-        schedule.is_from_stack && is_own && map.copies(path).is_empty()
+        let is_in_stack = path.rsplit_once('/').is_some_and(|(directory, _)| directory == stack.as_str());
+        schedule.is_from_stack && is_in_stack && map.copies(path).is_empty()
     });
 }
 
@@ -433,8 +443,10 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
                     history.is_foreign = false;
                     history.is_given_up = false;
                 }
-                // Both a client and the master report the end of a manual backup.
-                if error.is_none() || history.error != error || now.abs_diff(history.ended) > 1 {
+                // Both a client and the master report the end of a manual backup, but a failure must count only once.
+                let is_repeated_failure =
+                    error.is_some() && history.error == error && now.abs_diff(history.ended) <= 1;
+                if !is_repeated_failure {
                     history.record(now, error.clone());
                 }
             });
@@ -451,9 +463,9 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
         }),
         BackupChange::Replaced(volume) => mark_replaced(state, &volume),
         BackupChange::GiveUp(volume) => update_volume(state, &volume, |history| history.is_given_up = true),
-        BackupChange::Found(all) => {
+        BackupChange::Found(statuses) => {
             state.volumes.needs_scan = false;
-            for found in all {
+            for found in statuses {
                 add_found(state, found);
             }
         }

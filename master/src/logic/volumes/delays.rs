@@ -56,7 +56,7 @@ fn updated(entry: &BackupEntry, now: u64, left: u64) -> Option<BackupEntry> {
     let date = now.saturating_add(left);
     let (due, left_secs) = match &mut entry {
         BackupEntry::Purge(DuePurge { before_ms, due, left_secs, .. }) => {
-            // If the clock was ahead at the request, the backups since then are dated before it.
+            // If the clock was ahead at the request, later backups are dated before the cutoff. Moving it back spares them.
             if *due > date.saturating_add(DATE_TOLERANCE) {
                 *before_ms = before_ms.saturating_sub((*due - date).saturating_mul(1000));
             }
@@ -78,7 +78,7 @@ fn updated(entry: &BackupEntry, now: u64, left: u64) -> Option<BackupEntry> {
 pub(in crate::logic) fn review(state: &mut State) {
     let now = state.now;
     let date = unix_secs(now.wall);
-    let known = std::mem::take(&mut state.volume_work.delays.ends);
+    let known_ends = std::mem::take(&mut state.volume_work.delays.ends);
     let entries =
         ["former", "purge", "operation"].into_iter().flat_map(|kind| state.volumes.entries_of(kind));
     let waiting: Vec<(u64, BackupEntry)> =
@@ -86,7 +86,7 @@ pub(in crate::logic) fn review(state: &mut State) {
     let mut ends = BTreeMap::new();
     for (stored, entry) in waiting {
         let key = entry.key();
-        let end = known.get(&key).copied().unwrap_or(now + Duration::from_secs(stored));
+        let end = known_ends.get(&key).copied().unwrap_or(now + Duration::from_secs(stored));
         let left = end.since(now);
         let left = left.as_secs() + u64::from(left.subsec_micros() > 0);
         if left == 0 && !matches!(entry, BackupEntry::Purge(_)) {
@@ -98,14 +98,14 @@ pub(in crate::logic) fn review(state: &mut State) {
             ends.insert(key, end);
         }
     }
-    let next = ends.values().min().map(|end| (*end).min(now + Duration::from_secs(SAVE_INTERVAL)));
+    let next_review = ends.values().min().map(|end| (*end).min(now + Duration::from_secs(SAVE_INTERVAL)));
     let delays = &mut state.volume_work.delays;
     delays.ends = ends;
     delays.timer.take_if(|timer| *timer <= now);
-    if let Some(next) = next
-        && delays.timer.is_none_or(|timer| next < timer)
+    if let Some(next_review) = next_review
+        && delays.timer.is_none_or(|timer| next_review < timer)
     {
-        delays.timer = Some(next);
-        state.timers.set(next, Timer::BackupDelays);
+        delays.timer = Some(next_review);
+        state.timers.set(next_review, Timer::BackupDelays);
     }
 }

@@ -28,7 +28,7 @@ impl VolumeTable {
         self.entries_of("repository").filter_map(move |entry| {
             let BackupEntry::Repository { volume, history } = entry else { return None };
             if self.is_damaged(volume) {
-                // It is read whole, which is too costly for retries. It isn't pruned meanwhile.
+                // A damaged repository is verified instead of pruned. That reads all data, so failures aren't retried early.
                 let is_recent = (history.ended..history.ended + MAINTENANCE_INTERVAL).contains(&now);
                 return (!is_recent).then_some((volume, Step::Verify, history.failures));
             }

@@ -156,7 +156,7 @@ impl VolumeTable {
 
     /// The records whose keys begin with this word.
     pub(super) fn entries_of(&self, kind: &str) -> impl Iterator<Item = &BackupEntry> + use<'_> {
-        // `!` follows the space.
+        // `!` follows the space in ASCII, so the range has exactly the keys that start with `kind` and a space.
         self.backups.range(format!("{kind} ")..format!("{kind}!")).map(|(_, entry)| &**entry)
     }
 

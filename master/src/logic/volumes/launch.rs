@@ -54,33 +54,37 @@ fn persistence_ids(task: &v1::TaskInfo) -> impl Iterator<Item = &String> {
 
 /// The named volumes of a task's executor, and those of the task.
 fn all_named_volumes(task: &v1::TaskInfo) -> Vec<NamedVolume> {
-    let mut all = named_in(task.executor.as_ref().and_then(|executor| executor.container.as_ref()));
-    all.extend(named_in(task.container.as_ref()));
-    all
+    let mut volumes = named_in(task.executor.as_ref().and_then(|executor| executor.container.as_ref()));
+    volumes.extend(named_in(task.container.as_ref()));
+    volumes
 }
 
+/// Checks that a task may use its named volumes on this agent. Returns the demand of its own container, without that of
+/// its executor.
 fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand, StatusUpdate> {
     if let Some(hold) = persistence_ids(task).find_map(|id| context.state.volumes.map.context.held.get(id)) {
         let message = format!("The task's persistent volume waits for {}", hold.operation);
         return Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message));
     }
     let container_volumes = named_in(task.container.as_ref());
-    let all = all_named_volumes(task);
-    if all.is_empty() {
+    let volumes = all_named_volumes(task);
+    if volumes.is_empty() {
         return Ok(Demand::default());
     }
-    if all.len() > MAX_MOUNTS {
+    if volumes.len() > MAX_MOUNTS {
         let why = format!("A task can have at most {MAX_MOUNTS} named volumes");
         return Err(StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why));
     }
     let map = &context.state.volumes.map;
     let workload = context.path_of(task);
     let role = context.offer.role.as_str();
-    let (state, subject) = (context.state, context.state.subject_of(context.framework));
+    let state = context.state;
+    let subject = state.subject_of(context.framework);
     let may_edit = |path: &str| state.policy.may(&subject, Action::EditApp, &Object::at(Path::of(path)));
     let is_owned =
         |path: &VolumePath| state.stacks.get(path.stack_name()).is_some_and(|stack| stack.owns(path));
-    if let Some(path) = map.beyond_reach(workload.as_str(), role, &all, &may_edit).into_iter().find(is_owned)
+    if let Some(path) =
+        map.beyond_reach(workload.as_str(), role, &volumes, &may_edit).into_iter().find(is_owned)
     {
         return Err(StatusUpdate::new(
             TaskState::Error,
@@ -88,7 +92,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
             OwnedVolume(path).to_string(),
         ));
     }
-    let demand = map.demand(workload.as_str(), role, &all, read_label(task.labels.as_ref(), TERMS_LABEL));
+    let demand = map.demand(workload.as_str(), role, &volumes, read_label(task.labels.as_ref(), TERMS_LABEL));
     let agent = context.agent.id.as_str();
     let why = match map.place(&demand) {
         // The disk is checked for all tasks together, since one volume brings back a whole group.
@@ -117,7 +121,7 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
     }
     let mut expected = ExpectedVolumes::new();
     for (path, creates) in &demand.mounts {
-        let new = VolumeRecord {
+        let new_record = VolumeRecord {
             path: path.clone(),
             agent_id: agent.to_string(),
             host: state.agents.display_name(agent),
@@ -131,7 +135,7 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
         let Some(index) = known.or(creates.then_some(copies.len())) else { continue };
         state.change_volume(path, |copies| {
             if known.is_none() {
-                copies.push(new);
+                copies.push(new_record);
             }
             demand.bind(copies, index);
             copies[index].may_be_replaced = false;
@@ -150,6 +154,7 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
     }
     let value = serde_json::to_string(&expected).ok();
     task.labels.get_or_insert_default().labels.push(v1::Label { key: IDS_LABEL.to_owned(), value });
+    // The launch waits until the registry has all changed records, including those that this step will write.
     let work = &mut state.volume_work;
     let write = work.requested + u64::from(!work.unwritten.records.is_empty());
     if write > work.finished

@@ -70,9 +70,9 @@ pub(super) struct VolumeWork {
     unwritten: VolumeChanges,
     /// Whether the registry says which agents are unlisted.
     has_census: bool,
-    /// Whether it didn't at the election.
+    /// Whether the registry lacked that list at the election.
     is_adopting: bool,
-    /// Whether it had no agents then.
+    /// Whether the registry had no agents at the election.
     was_empty: bool,
     /// The highest number of a record that comes from a backup.
     last_restored: u64,
@@ -185,7 +185,7 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
             record.may_be_replaced = true;
             work.unwritten.records.insert(number, Some(record.clone()));
         }
-        // Since the backup it has probably been created and filled.
+        // A volume that was being created when the backup was taken has probably been created and filled since.
         if work.is_adopting && record.state == Presence::Creating {
             record.state = Presence::Present;
             work.unwritten.records.insert(number, Some(record.clone()));
@@ -196,7 +196,8 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     state.volumes.backups = stored.backups.into_iter().map(|(key, entry)| (key, Arc::new(entry))).collect();
     work.was_empty = state.agents.recovered().len() + state.agents.unreachable().len() == 0;
     let members = state.agents.recovered().keys().chain(state.agents.unreachable().keys());
-    let unlisted = members.filter(|id| stored.unlisted.as_ref().is_none_or(|all| all.contains(id.as_str())));
+    let unlisted = members
+        .filter(|id| stored.unlisted.as_ref().is_none_or(|unlisted_ids| unlisted_ids.contains(id.as_str())));
     state.volumes.unlisted =
         unlisted.map(|id| (id.clone(), Arc::new(state.agents.display_name(id)))).collect();
     // An older leader removes agents without their volumes.
@@ -219,7 +220,7 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
     removed_writers::on_registered(state, agent);
 }
 
-/// Whether a record ends with its agent. An only copy may belong to an older scheduler, which states no terms.
+/// Whether a record is dropped when its agent is removed. An only copy may belong to an older scheduler, which states no terms.
 fn is_disposable(copy: &VolumeRecord, copies: usize) -> bool {
     copy.origin == Origin::PerHost && copies > 1
 }

@@ -48,8 +48,9 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
 fn shared_volumes(state: &State) -> Vec<Problem> {
     let grants: &Grants = (*state.policy.grants).as_ref();
     // A stack's path is at least a top-level one.
-    let narrow: Vec<&Grant> = grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
-    if narrow.is_empty() {
+    let narrow_grants: Vec<&Grant> =
+        grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
+    if narrow_grants.is_empty() {
         return Vec::new();
     }
     let describe = |copies: &[VolumeRecord]| {
@@ -58,7 +59,7 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
         let stack = Path::of(volume.directory());
         let (user, grant) = copies.iter().flat_map(|copy| &copy.workloads).find_map(|user| {
             let workload = Path::of(user);
-            Some((user, narrow.iter().find(|row| row.edits_without(&workload, &stack))?))
+            Some((user, narrow_grants.iter().find(|row| row.edits_without(&workload, &stack))?))
         })?;
         let cause = format!(
             "{user} has mounted it, so the role edit at {} reaches this volume of the stack {stack}",
@@ -92,14 +93,19 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
         _ => format!("it is missing on {}", copy.host),
     };
     let mut remedy = copy.loss_remedy();
-    if state.volumes.statuses().any(|it| it.volume.name == copy.path && it.history.succeeded.is_some()) {
+    if state
+        .volumes
+        .statuses()
+        .any(|status| status.volume.name == copy.path && status.history.succeeded.is_some())
+    {
         remedy =
             format!("run `tepui volume restore {} --to=AGENT` for its last backup, or {remedy}", copy.path);
     }
     Problem::critical(ProblemKind::VolumeMissing, Subject::new("volume", &copy.path), cause, remedy)
 }
 
-/// A copy whose predecessor is in use, or an unused copy that is a clone of another one, or beside which workloads use a newly created one.
+/// Reports a copy whose replaced predecessor was used again, or an unused copy with a rival on another agent: a clone
+/// with the same id, or a newly created copy that workloads use.
 fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
     if let Some(old) = copies.iter().find(|old| copy.contests.contains(&old.id)) {
         let cause = format!(

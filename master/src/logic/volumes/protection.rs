@@ -141,6 +141,7 @@ pub(in crate::logic) fn limit_problems(state: &State) -> Vec<Problem> {
     problems
 }
 
+/// Sets or removes the schedule of a path. If a non-admin weakens it, the former schedule stays in force for the delay.
 pub(super) fn set_coverage(
     state: &mut State,
     path: &Path,

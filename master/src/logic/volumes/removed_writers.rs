@@ -53,25 +53,25 @@ fn volumes_in_use(state: &State, agent: &AgentId) -> BTreeSet<VolumeRef> {
     let is_registered = state.agents.contains(agent);
     let demands = demands_on(state, agent);
     let paths = state.volume_work.paths_on(agent).into_iter().flatten();
-    let named = paths.flat_map(|path| table.map.copies(path)).filter(|copy| {
+    let used_copies = paths.flat_map(|path| table.map.copies(path)).filter(|copy| {
         let is_mounted =
             copy.containers > 0 || demands.iter().any(|demand| demand.mounts.contains_key(&copy.path));
-        copy.agent_id == agent.as_str() && (is_mounted || !is_registered && !copy.workloads.is_empty())
+        copy.agent_id == agent.as_str() && (is_mounted || (!is_registered && !copy.workloads.is_empty()))
     });
-    let mut all: BTreeSet<VolumeRef> =
-        named.map(|copy| VolumeRef { role: copy.role().to_owned(), name: copy.path.clone() }).collect();
+    let mut volumes: BTreeSet<VolumeRef> =
+        used_copies.map(|copy| VolumeRef { role: copy.role().to_owned(), name: copy.path.clone() }).collect();
     let unreachable = state.tasks.unreachable_keys_on(agent);
     let unreachable = unreachable.iter().filter_map(|key| state.tasks.unreachable().get(key));
     for task in state.tasks.on(agent).filter(|task| !task.latest_state.is_terminal()).chain(unreachable) {
-        all.extend(persistent_volumes(state, task));
+        volumes.extend(persistent_volumes(state, task));
     }
-    let saved = table.statuses().filter(|status| !is_registered && status.copy == agent.as_str());
-    all.extend(
-        saved
+    let backed_up = table.statuses().filter(|status| !is_registered && status.copy == agent.as_str());
+    volumes.extend(
+        backed_up
             .filter(|status| !status.history.was_idle && !status.history.is_replaced)
             .map(|status| status.volume.clone()),
     );
-    all
+    volumes
 }
 
 /// Records an agent that is about to be marked gone. The write precedes that of the removal.
@@ -93,14 +93,15 @@ pub(in crate::logic) fn before_removal(state: &mut State, agent: &AgentId) {
     }
 }
 
-/// An agent kills the containers that it doesn't know before it registers.
+/// Lifts the fence of a host whose agent has registered, and sends that agent the current fence. That is safe because
+/// an agent kills unknown containers before it registers.
 pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
     let Some(open_ports) = state.settings.server_ports.clone() else { return };
     if state.volumes.removed_writers().next().is_some() {
         let address = address_of(state, agent);
         remove(state, |entry| {
             let BackupEntry::RemovedWriter(writer) = entry else { return false };
-            writer.agent_id == agent.as_str() || address.is_some() && writer.address == address
+            writer.agent_id == agent.as_str() || (address.is_some() && writer.address == address)
         });
     }
     send(state, agent, &state.volumes.fence(&open_ports));

@@ -35,16 +35,18 @@ pub(super) fn note_outdated(state: &mut State, agent: &AgentId, held: &[&HeldVol
 
 /// Serves clients of earlier versions. Makes all replacements or none, so that no workload has its volumes on two
 /// agents. It can be repeated.
-pub(in crate::logic) fn replace(state: &mut State, call: CallId, all: &[Replacement]) {
+pub(in crate::logic) fn replace(state: &mut State, call: CallId, replacements: &[Replacement]) {
     let running = state.volumes.operations().filter(|operation| operation.is_running());
-    let mut rivals =
-        running.filter(|operation| all.iter().any(|replacement| operation.concerns(&replacement.path)));
+    let mut rivals = running
+        .filter(|operation| replacements.iter().any(|replacement| operation.concerns(&replacement.path)));
     let rival = rivals.next().map_or(Ok(()), |operation| Err(format!("the volume waits for {operation}")));
     drop(rivals);
-    if let Err(why) = rival.and_then(|()| all.iter().try_for_each(|replacement| check(state, replacement))) {
+    if let Err(why) =
+        rival.and_then(|()| replacements.iter().try_for_each(|replacement| check(state, replacement)))
+    {
         return state.answer(call, Err(CallError::Conflict(why)));
     }
-    for replacement in all {
+    for replacement in replacements {
         apply(state, replacement);
     }
     write(state, Some(call));
@@ -75,9 +77,10 @@ pub(super) fn adopt_claims(state: &mut State, agent: &AgentId, held: &HeldVolume
     for old in claimed {
         let copies = state.volumes.map.copies(&held.path);
         let index = copies.iter().position(|copy| copy.id == held.id && copy.agent_id == agent.as_str());
-        let is_news =
+        let is_unrecorded =
             |index: &usize| !copies[*index].replaces.contains(old) && !copies[*index].contests.contains(old);
-        let Some(index) = index.filter(is_news) else { continue };
+        let Some(index) = index.filter(is_unrecorded) else { continue };
+        // None if the old copy has no record, and false if any record of it was used since the restore.
         let is_unused = copies.iter().filter(|copy| copy.id == *old).map(|copy| copy.may_be_replaced).min();
         match is_unused {
             Some(true) => {
@@ -100,13 +103,14 @@ fn remember(ids: &mut Vec<String>, id: &str) {
     ids.drain(..ids.len().saturating_sub(MAX_REPLACED));
 }
 
+/// Requires that the new copy is present, and the old one is lost, already replaced, or safe to replace.
 pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement) -> Result<(), String> {
     let copies = state.volumes.map.copies(path);
     if old == new || !copies.iter().any(|copy| copy.id == *new && copy.state == Presence::Present) {
         return Err(format!("no agent has reported the new copy of {path}"));
     }
-    let named: Vec<&VolumeRecord> = copies.iter().filter(|copy| copy.id == *old).collect();
-    match named[..] {
+    let old_copies: Vec<&VolumeRecord> = copies.iter().filter(|copy| copy.id == *old).collect();
+    match old_copies[..] {
         [] if copies.iter().any(|copy| copy.id == *new && copy.replaces.contains(old)) => Ok(()),
         [] => Err(format!("another command has replaced or deleted {path}")),
         [copy] if copy.is_lost() => Ok(()),
@@ -114,9 +118,10 @@ pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement)
             Err(super::operations::silence(state, &copy.agent_id, path))
         }
         [copy] if copy.containers > 0 => Err(format!("{path} is in use on {}", copy.host)),
-        // It may have changed since its data was copied.
+        // An unsealed old copy may have changed since its data was copied to another agent.
         [copy]
-            if !copy.is_sealed && copies.iter().any(|it| it.id == *new && it.agent_id != copy.agent_id) =>
+            if !copy.is_sealed
+                && copies.iter().any(|other| other.id == *new && other.agent_id != copy.agent_id) =>
         {
             Err(format!("another command has cancelled the move of {path}"))
         }
@@ -125,7 +130,7 @@ pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement)
     }
 }
 
-/// Returns the agent that still has the old copy.
+/// Moves the old copy's workloads and history to the new one, and drops its record. Returns the agent that still has it.
 fn hand_over(copies: &mut Vec<VolumeRecord>, wanted: &Replacement) -> Option<AgentId> {
     let old = copies.iter().find(|copy| copy.id == wanted.old)?.clone();
     let holder = (!old.is_lost()).then(|| AgentId::from(old.agent_id.as_str()));

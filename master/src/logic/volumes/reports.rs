@@ -33,11 +33,13 @@ struct Reporter<'a> {
     deleted: BTreeSet<&'a String>,
 }
 
+/// Applies an agent's list of volumes to the records.
 /// `is_polled` is set if the master has asked an older agent, which knows no ids.
 pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &HeldVolumes, is_polled: bool) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let is_first = state.volumes.awaited.remove(&agent).is_some();
     let known = state.volumes.inventories.get(&agent).map(|known| **known);
+    // A late poll result must not replace a report that the agent has sent itself.
     if is_polled && !is_first && known.is_some_and(|known| !known.is_polled) {
         return;
     }
@@ -90,7 +92,7 @@ impl Reporter<'_> {
     /// The index of the record that a reported volume has, if any.
     fn find_record(&self, state: &State, held: &HeldVolume) -> Option<usize> {
         let copies = state.volumes.map.copies(&held.path);
-        let is_own = |copy: &VolumeRecord| copy.agent_id == self.agent.as_str();
+        let is_on_this_agent = |copy: &VolumeRecord| copy.agent_id == self.agent.as_str();
         let lacks_id = |copy: &VolumeRecord| copy.is_unmarked || self.is_polled;
         let has_moved = |copy: &VolumeRecord| {
             let is_same_host = !is_up(state, &copy.agent_id) && self.is_on_host_of(state, copy);
@@ -100,12 +102,14 @@ impl Reporter<'_> {
                 lacks_id(copy) && copy.is_lost() && is_same_host
             }
         };
-        (copies.iter().position(|copy| is_own(copy) && copy.id == held.id))
-            .or_else(|| {
-                copies
-                    .iter()
-                    .position(|copy| is_own(copy) && (lacks_id(copy) || copy.state == Presence::Creating))
-            })
+        let has_same_id = |copy: &VolumeRecord| is_on_this_agent(copy) && copy.id == held.id;
+        let is_unconfirmed = |copy: &VolumeRecord| {
+            is_on_this_agent(copy) && (lacks_id(copy) || copy.state == Presence::Creating)
+        };
+        copies
+            .iter()
+            .position(has_same_id)
+            .or_else(|| copies.iter().position(is_unconfirmed))
             .or_else(|| copies.iter().position(has_moved))
     }
 
@@ -141,13 +145,14 @@ impl Reporter<'_> {
             if current == Some(copy.number) {
                 return true;
             }
+            // The agent did not report this copy, so it is deleted or missing.
             let is_deleted =
-                self.deleted.contains(&copy.id) || copy.is_unmarked && self.deleted.contains(&copy.path);
-            if copy.state == Presence::Deleted || is_deleted && self.follows_restore {
+                self.deleted.contains(&copy.id) || (copy.is_unmarked && self.deleted.contains(&copy.path));
+            if copy.state == Presence::Deleted || (is_deleted && self.follows_restore) {
                 copy.state = Presence::Deleted;
                 return held.is_none() && !copy.workloads.is_empty();
             }
-            // Such as the empty mount point of a disk that is back.
+            // An unused copy that only stood in for the reported one, such as the empty mount point of a detached disk.
             let was_stand_in = found.is_some() && copy.workloads.is_empty() && !copy.is_lost();
             if copy.state != Presence::Creating {
                 copy.state = Presence::Missing;
@@ -179,7 +184,8 @@ fn drop_recreated(copies: &mut Vec<VolumeRecord>, last_restored: u64, is_being_r
     let present =
         copies.iter().filter(|copy| copy.state == Presence::Present && copy.origin != Origin::PerHost);
     let newest = present.map(|copy| copy.number).max().unwrap_or(0);
-    // A volume that only the target had has turned up, unless an operation is about to replace its record.
+    // `newest` is 0 if no copy is present. Once one is, a record that stands only for a backup is dropped, unless an
+    // operation is about to replace it.
     copies.retain(|copy| !copy.is_only_backed_up() || newest == 0 || is_being_replaced);
     copies.retain(|copy| copy.state != Presence::Deleted || newest <= copy.number.max(last_restored));
 }
@@ -210,6 +216,8 @@ fn adopt_workloads(state: &mut State, agent: &AgentId, is_first: bool) {
     }
 }
 
+/// Records that an agent has reported its volumes. After a restore or a registry loss, a returning agent also starts a
+/// short wait for others that the registry may not know.
 fn mark_listed(state: &mut State, agent: &AgentId) {
     let has_changed = state.volumes.unlisted.remove(agent).is_some() || !state.volume_work.has_census;
     if has_changed && state.volumes.unlisted.len() <= MAX_STORED_UNLISTED {

@@ -112,6 +112,7 @@ impl State {
             if copy.id.is_empty() {
                 copy.id = format!("{:012x}", self.generators.uuids.next_u64() >> 16);
             }
+            // A change of only `bytes` or `containers` needs no registry write.
             let is_stored = |old: &&VolumeRecord| {
                 **old == *copy
                     || **old == VolumeRecord { bytes: old.bytes, containers: old.containers, ..copy.clone() }

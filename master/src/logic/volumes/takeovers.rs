@@ -13,8 +13,8 @@ use crate::logic::state::State;
 /// Whether an agent has not reported its volumes since a restore.
 pub(super) fn is_returning(state: &State, agent: &AgentId) -> bool {
     let is_newer = state.volume_work.is_adopting && !state.volumes.inventories.contains(agent);
-    state.restored_at() > 0 && state.volumes.unlisted.contains(agent)
-        || is_newer && state.is_recently_restored()
+    let is_from_backup = state.restored_at() > 0 && state.volumes.unlisted.contains(agent);
+    is_from_backup || (is_newer && state.is_recently_restored())
 }
 
 /// Marks takeovers before the agent is offered, which may be before its report of volumes.
@@ -28,12 +28,12 @@ pub(in crate::logic) fn on_tasks_reported(state: &mut State, agent: &AgentId) {
 pub(super) fn mark(state: &mut State, agent: &AgentId) {
     let map = &state.volumes.map;
     let mut writers: BTreeMap<(String, usize), BTreeSet<String>> = BTreeMap::new();
-    let mut kept = BTreeSet::new();
+    let mut still_mounted = BTreeSet::new();
     for task in state.tasks.on(agent).filter(|task| task.is_reported) {
         let Some(framework) = state.frameworks.get(&task.framework) else { continue };
         let Some(demand) = demand_of(map, task, framework) else { continue };
         // All of a user's `tepui run` tasks have one path, so a record of it says nothing about this one.
-        let mut labels = framework.info.labels.iter().flat_map(|all| &all.labels);
+        let mut labels = framework.info.labels.iter().flat_map(|list| &list.labels);
         let is_one_off = labels.any(|label| label.key == WATCH_LABEL && label.value() != "*");
         let mounts = task.info.container.iter().flat_map(|container| &container.volumes);
         let read_only = named_among(mounts.filter(|volume| volume.mode() == Mode::Ro));
@@ -45,13 +45,14 @@ pub(super) fn mark(state: &mut State, agent: &AgentId) {
                 continue;
             };
             if demand.has_used(&copies[index]) && !is_one_off {
-                kept.insert(path.clone());
+                still_mounted.insert(path.clone());
             } else if !read_only.contains_key(path) {
                 writers.entry((path.clone(), index)).or_default().insert(demand.workload.clone());
             }
         }
     }
-    for ((path, index), writers) in writers.into_iter().filter(|((path, _), _)| !kept.contains(path)) {
+    for ((path, index), writers) in writers.into_iter().filter(|((path, _), _)| !still_mounted.contains(path))
+    {
         state.change_volume(&path, |copies| copies[index].taken_over_by.extend(writers));
     }
 }

@@ -42,10 +42,11 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     let unlisted = unlisted_host(state);
     let has_backups = unlisted.is_some() && state.volumes.target().is_some();
     let has_new_orders = has_new_entries && update_orders(state);
-    let has_new_context = has_new_grants || has_backups != state.volumes.map.context.has_backups
-        || unlisted.is_some() != state.volumes.map.context.unlisted.is_some()
-        // While thousands of agents return, each would change the name.
-        || state.volumes.awaited.is_empty() && unlisted != state.volumes.map.context.unlisted;
+    let published = &state.volumes.map.context;
+    // The host's name is updated only when no reports are awaited: each of thousands of returning agents would change it.
+    let has_unlisted_changed = unlisted.is_some() != published.unlisted.is_some()
+        || (state.volumes.awaited.is_empty() && unlisted != published.unlisted);
+    let has_new_context = has_new_grants || has_backups != published.has_backups || has_unlisted_changed;
     if has_new_context {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
@@ -64,8 +65,8 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     let mut events = Vec::new();
     for stream in state.volume_work.watchers.keys() {
         // A framework may have got the right to see more.
-        let all = has_new_grants.then(|| state.volumes.map.paths.keys()).into_iter().flatten();
-        events.extend(updates(state, *stream, changed.iter().chain(all), has_new_context));
+        let all_paths = has_new_grants.then(|| state.volumes.map.paths.keys()).into_iter().flatten();
+        events.extend(updates(state, *stream, changed.iter().chain(all_paths), has_new_context));
     }
     state.effects.extend(events);
 }
@@ -136,26 +137,26 @@ fn updates<'a>(
     let sees_all = rights.may(Action::ViewApp, &Object::cluster());
     // Tasks may also mount the volumes of the directories above their path.
     let framework_paths: BTreeSet<Path> = framework.paths().collect();
-    let sees = |directory: &str| {
+    let may_view = |directory: &str| {
         sees_all || {
             let directory = Path::of(directory);
             let is_above = framework_paths.iter().any(|path| directory.covers(path));
-            is_above && (wanted.is_some() || !directory.is_root())
+            (is_above && (wanted.is_some() || !directory.is_root()))
                 || rights.may(Action::ViewApp, &Object::at(directory))
         }
     };
     let paths = paths.filter(|path| wanted.as_ref().is_none_or(|wanted| wanted.contains(*path)));
     let paths: Vec<&String> =
-        paths.filter(|path| sees(path.rsplit_once('/').unwrap_or_default().0)).collect();
+        paths.filter(|path| may_view(path.rsplit_once('/').unwrap_or_default().0)).collect();
     let map = &state.volumes.map;
     let mut context = MapContext::clone(&map.context);
-    context.restricted.retain(|path| path == "/" || sees(path));
-    context.held.retain(|_, hold| sees(hold.role.trim_start_matches('*')));
+    context.restricted.retain(|path| path == "/" || may_view(path));
+    context.held.retain(|_, hold| may_view(hold.role.trim_start_matches('*')));
     if !sees_all {
-        context.backed_up.retain(|name, _| sees(&VolumeRef::app_of(name).unwrap_or_default()));
+        context.backed_up.retain(|name, _| may_view(&VolumeRef::app_of(name).unwrap_or_default()));
         context.arrivals.retain_mut(|arrival| {
-            arrival.paths.retain(|path| sees(path.rsplit_once('/').unwrap_or_default().0));
-            arrival.handover.take_if(|handover| !sees(&handover.app));
+            arrival.paths.retain(|path| may_view(path.rsplit_once('/').unwrap_or_default().0));
+            arrival.handover.take_if(|handover| !may_view(&handover.app));
             arrival.handover.is_some() || !arrival.paths.is_empty()
         });
     }

@@ -37,7 +37,8 @@ pub(crate) fn check_tracker_message(message: link::ToTracker) -> Option<to_track
             wanted.id.as_ref().is_some_and(is_valid_id) && wanted.not_from.len() <= MAX_LIST
         }
         to_tracker::Body::Lookup(lookup) => {
-            lookup.tag.is_empty() != lookup.digest.is_empty()
+            let has_either_tag_or_digest = lookup.tag.is_empty() != lookup.digest.is_empty();
+            has_either_tag_or_digest
                 && lookup.logins.len() <= MAX_LIST
                 && are_short([&lookup.repository, &lookup.tag, &lookup.digest])
         }

@@ -156,15 +156,16 @@ impl Tracker {
     /// The newest resolution of a name that was anonymous or used one of the agent's credentials.
     fn look_up(&self, link: LinkId, lookup: &link::ImageLookup) -> Option<link::KnownImage> {
         let id = link::ImageId { repository: lookup.repository.clone(), digest: lookup.digest.clone() };
-        let first = Arc::new(ImageKey::new(id, &self.members.get(&link)?.peer));
-        let by_tag = first.digest.is_empty();
-        let swarms = self.swarms.range(first.clone()..).take_while(|(key, _)| {
-            key.repository == first.repository
-                && key.platform == first.platform
-                && (by_tag || key.digest == first.digest)
+        let first_key = Arc::new(ImageKey::new(id, &self.members.get(&link)?.peer));
+        let by_tag = first_key.digest.is_empty();
+        let swarms = self.swarms.range(first_key.clone()..).take_while(|(key, _)| {
+            key.repository == first_key.repository
+                && key.platform == first_key.platform
+                && (by_tag || key.digest == first_key.digest)
         });
-        let all = swarms.flat_map(|(key, swarm)| swarm.resolutions().iter().map(move |known| (key, known)));
-        let allowed = all.filter(|(_, known)| {
+        let resolutions =
+            swarms.flat_map(|(key, swarm)| swarm.resolutions().iter().map(move |known| (key, known)));
+        let allowed = resolutions.filter(|(_, known)| {
             let link::ImageResolution { tag, login, .. } = &known.resolution;
             (!by_tag || *tag == lookup.tag) && (login.is_empty() || lookup.logins.contains(login))
         });
@@ -206,7 +207,7 @@ pub(in crate::logic) fn on_message(state: &mut State, link: LinkId, message: to_
         }
         to_tracker::Body::Lookup(lookup) => {
             let is_allowed = sharing == ImageSharing::All || !lookup.digest.is_empty();
-            let known = is_allowed.then(|| state.tracker.look_up(link, &lookup)).flatten();
+            let known = if is_allowed { state.tracker.look_up(link, &lookup) } else { None };
             link::ImageSource { request: lookup.request, parent: None, known }
         }
     };
@@ -216,7 +217,7 @@ pub(in crate::logic) fn on_message(state: &mut State, link: LinkId, message: to_
 impl State {
     /// The message that lets a registered agent take part; none if sharing is off.
     pub(crate) fn start_image_sharing(&self) -> Option<link::FromTracker> {
-        // Agents store their fingerprints, so the key must be the same on every leader, as that of the secrets is.
+        // Agents store fingerprints made with this key, so it is derived from the secrets key, which all leaders share.
         let keys = self.secrets.keys.as_deref().ok();
         let login_key = keys.map(|keys| keys.derive_key("registry logins")).unwrap_or_default().into();
         let body = Some(from_tracker::Body::Start(link::StartSharing { login_key }));

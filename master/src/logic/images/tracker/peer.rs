@@ -44,7 +44,7 @@ impl Peer {
         if parent.uses_tls {
             return other.uses_tls;
         }
-        !is_private || is_loopback || parent.insecure && other.insecure
+        !is_private || is_loopback || (parent.insecure && other.insecure)
     }
 
     pub(super) fn as_parent(&self, repository: &str, digest: &str) -> link::ImageParent {

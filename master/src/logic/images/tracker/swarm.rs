@@ -79,7 +79,7 @@ pub(super) struct Swarm {
     /// Number of nodes that are not pulling.
     holders: usize,
     next_order: u64,
-    /// They stay true when their agent leaves, and are kept as long as any agent is in the swarm.
+    /// Newest first. A resolution stays valid when its agent leaves, and is kept as long as any agent is in the swarm.
     resolutions: Vec<KnownResolution>,
 }
 
@@ -97,18 +97,22 @@ impl Swarm {
     }
 
     /// Keeps the newest resolution for each tag and credential.
-    pub(super) fn record(&mut self, resolution: ImageResolution, by: &Peer) {
+    pub(super) fn record(&mut self, resolution: ImageResolution, reporter: &Peer) {
         let is_same = |known: &KnownResolution| {
             known.resolution.tag == resolution.tag && known.resolution.login == resolution.login
         };
-        let all = &mut self.resolutions;
-        if all.iter().any(|known| is_same(known) && known.resolution.resolved_at >= resolution.resolved_at) {
+        let resolutions = &mut self.resolutions;
+        if resolutions
+            .iter()
+            .any(|known| is_same(known) && known.resolution.resolved_at >= resolution.resolved_at)
+        {
             return;
         }
-        all.retain(|known| !is_same(known));
-        let place = all.partition_point(|known| known.resolution.resolved_at > resolution.resolved_at);
-        all.insert(place, KnownResolution { resolution, agent: by.hostname.clone() });
-        all.truncate(MAX_RESOLUTIONS);
+        resolutions.retain(|known| !is_same(known));
+        let place =
+            resolutions.partition_point(|known| known.resolution.resolved_at > resolution.resolved_at);
+        resolutions.insert(place, KnownResolution { resolution, agent: reporter.hostname.clone() });
+        resolutions.truncate(MAX_RESOLUTIONS);
     }
 
     pub(super) fn add_holder(&mut self, link: LinkId, peer: &Arc<Peer>, stage: Stage) {
@@ -166,11 +170,14 @@ impl Swarm {
             let entries = self.ranking.range((zone.clone(), from)..).take_while(|entry| entry.0 == *zone);
             let mut candidates = entries.map(|entry| entry.1).peekable();
             let first = *candidates.peek()?;
-            let equal = candidates.take_while(|it| it.load == first.load && it.stage == first.stage);
-            let allowed = equal.take_while(|it| it.stage != Stage::Pulling || it.order < before);
+            let same_rank = candidates
+                .take_while(|candidate| candidate.load == first.load && candidate.stage == first.stage);
+            let allowed = same_rank
+                .take_while(|candidate| candidate.stage != Stage::Pulling || candidate.order < before);
             if let Some(found) = allowed.take(MAX_EXAMINED).find(is_usable) {
                 return Some(found);
             }
+            // Skips to the next rank: the next combination of load and stage.
             from = Candidate { order: u64::MAX, ..first };
         }
     }
@@ -188,7 +195,7 @@ impl Swarm {
 
     fn leave_parent(&mut self, link: LinkId) {
         let Some(parent) = self.nodes.get_mut(&link).and_then(|node| node.parent.take()) else { return };
-        // The parent may have left and joined again.
+        // A parent that has left and joined again has a new `order`, and doesn't count this child.
         self.change(parent.link, |node| node.children -= u32::from(node.order == parent.order));
     }
 
@@ -219,8 +226,9 @@ impl Swarm {
     #[cfg(test)]
     pub(super) fn assert_consistent(&self) {
         for (link, node) in &self.nodes {
-            let is_child =
-                |other: &&Node| other.parent.is_some_and(|it| it.link == *link && it.order == node.order);
+            let is_child = |other: &&Node| {
+                other.parent.is_some_and(|parent| parent.link == *link && parent.order == node.order)
+            };
             assert_eq!(self.nodes.values().filter(is_child).count(), node.children as usize, "{link:?}");
         }
         assert_eq!(self.nodes.values().filter(|node| node.stage != Stage::Pulling).count(), self.holders);

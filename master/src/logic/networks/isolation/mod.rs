@@ -137,7 +137,7 @@ pub(in crate::logic) fn on_timer(state: &mut State) {
     }
 }
 
-/// Follows the policies, and sends agents what is due.
+/// Turns isolation on or off as the policies require, and sends agents the messages that are due.
 pub(in crate::logic) fn finish_step(state: &mut State) {
     if !state.has_stepped_down() {
         super::cluster_hosts::finish_step(state);
@@ -162,6 +162,7 @@ pub(in crate::logic) fn finish_step(state: &mut State) {
 }
 
 impl Active {
+    /// Starts or continues a round if one is due, and sets the timer for the next work.
     fn proceed(&mut self, state: &mut State) {
         let recovery_end =
             state.elected + if state.agents.recovered().is_empty() { GATEWAY_PAUSE } else { RECOVERY_PAUSE };
@@ -175,8 +176,8 @@ impl Active {
             }
             self.send_some(state);
         }
-        let next = [(!self.is_idle()).then_some(self.due), (!self.is_recovered).then_some(recovery_end)];
-        if let Some(due) = next.into_iter().flatten().min()
+        let deadlines = [(!self.is_idle()).then_some(self.due), (!self.is_recovered).then_some(recovery_end)];
+        if let Some(due) = deadlines.into_iter().flatten().min()
             && self.timer.is_none_or(|timer| due < timer)
         {
             self.timer = Some(due);
@@ -191,6 +192,7 @@ impl Active {
             && !self.replaces_ports
     }
 
+    /// Recomputes the entries of the touched sources, and decides which agents get which kind of message.
     fn begin_round(&mut self, state: &State) {
         // The ports of a gateway depend on the addresses of the agent on its host.
         if self.touched.iter().any(|source| matches!(source, Source::Agent(_))) {
@@ -216,9 +218,9 @@ impl Active {
 
     /// Sends the messages of the round to the next agents.
     fn send_some(&mut self, state: &mut State) {
-        let mut rest = MAX_STEP_ENTRIES;
+        let mut budget = MAX_STEP_ENTRIES;
         let vip_range = state.settings.virtual_addresses;
-        while rest > 0 {
+        while budget > 0 {
             let Some((agent, content)) = self.recipients.pop_first() else { break };
             let Some(Subscription { teams, .. }) = self.subscribers.get(&agent) else { continue };
             let message = match content {
@@ -237,7 +239,7 @@ impl Active {
             };
             let size =
                 message.blocked.len() + message.unblocked.len() + message.opened.len() + message.closed.len();
-            rest = rest.saturating_sub(MESSAGE_ENTRIES + size);
+            budget = budget.saturating_sub(MESSAGE_ENTRIES + size);
             state.send_to_agent(&agent, message);
         }
         self.due = if self.recipients.is_empty() { self.next_round } else { state.now + STEP_PAUSE };

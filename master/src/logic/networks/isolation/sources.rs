@@ -99,6 +99,7 @@ fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -
         .collect()
 }
 
+/// Blocks the known addresses of an agent. Until it reports them on its current link, its earlier entries stay.
 fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) -> Option<BTreeSet<Entry>> {
     let registered = state.agents.get(agent).map(|row| vec![&row.facts.address, &row.facts.info.hostname]);
     let lost = || state.agents.unreachable().get(agent).map(|row| vec![&row.address, &row.hostname]);
@@ -108,18 +109,19 @@ fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) ->
     let mut entries = BTreeSet::new();
     if stated.is_none() {
         entries.extend(before.into_iter().flatten().cloned());
-        // The registry has no address of an agent, but those of its VXLAN devices.
+        // The registry stores no agent addresses except the endpoints of VXLAN devices.
         let members = state.networks.table.values().filter_map(|network| network.agents.get(agent));
         names.extend(members.map(|member| &member.endpoint));
     }
-    let named = names.iter().filter_map(|name| name.split(':').next()?.parse::<Ipv4Addr>().ok());
+    let parsed = names.iter().filter_map(|name| name.split(':').next()?.parse::<Ipv4Addr>().ok());
     let stated = stated.iter().flat_map(|needs| &needs.addresses).map(|bits| Ipv4Addr::from_bits(*bits));
-    let usable = named.chain(stated).filter(|address| !address.is_loopback() && !address.is_unspecified());
+    let usable = parsed.chain(stated).filter(|address| !address.is_loopback() && !address.is_unspecified());
     entries.extend(usable.map(Entry::Blocked));
     Some(entries)
 }
 
-/// The mapped ports of a task. Only while it runs does its keeper hold them, so that no other server can have them.
+/// The mapped ports of a task. They are open only while it runs: afterwards its keeper releases them, and another
+/// server could bind them.
 fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
     let task = state.tasks.get(key)?;
     let mut mappings = mappings_of(state, task).peekable();
@@ -140,13 +142,13 @@ fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
 /// A VIP is open to the teams of its instances, and to all teams if all of its instances share it.
 fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
     let range = state.settings.virtual_addresses?;
-    let kept = address_in(&state.vips.addresses, Some(range), &port.name)?;
-    let address = ipv4(kept.address)?;
+    let vip = address_in(&state.vips.addresses, Some(range), &port.name)?;
+    let address = ipv4(vip.address)?;
     let row = state.vips.ports.get(port)?;
-    let teams: BTreeSet<String> = if row.is_shared(kept) {
+    let teams: BTreeSet<String> = if row.is_shared(vip) {
         [ALL_TEAMS.to_owned()].into()
     } else {
-        row.admitted(kept).filter_map(|key| team_of(state, key)).collect()
+        row.admitted(vip).filter_map(|key| team_of(state, key)).collect()
     };
     let open = teams.into_iter().map(|team| {
         Entry::Open(OpenPort {
@@ -157,7 +159,7 @@ fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
             gateway: 0,
         })
     });
-    // Agents block the whole range.
+    // Agents already block the whole VIP range, so only an address outside of it needs an entry.
     Some(open.chain((!range.contains(address)).then_some(Entry::Blocked(address))).collect())
 }
 

@@ -59,19 +59,20 @@ pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String
 
 fn is_well_formed(plan: &Plan) -> bool {
     let is_valid = |part: &Part| {
-        let has_source = match &part.source {
+        let is_source_valid = match &part.source {
             Source::OldCopy => part.old.is_some(),
             Source::Backup { from, id } => from.is_valid() && id.len() <= MAX_TEXT,
             Source::Upload { run } => run.len() <= MAX_TEXT,
         };
-        let has_successor = match &part.successor {
+        let is_successor_valid = match &part.successor {
             Some(successor) => {
                 successor.is_valid() && successor.instance().is_some() && plan.handover.is_some()
             }
             None => true,
         };
-        has_source
-            && has_successor
+        // Persistent volumes have no path. They need a successor, and named volumes must have none.
+        is_source_valid
+            && is_successor_valid
             && part.volume.is_valid()
             && part.volume.path().is_none() == part.successor.is_some()
     };
@@ -89,7 +90,7 @@ fn is_well_formed(plan: &Plan) -> bool {
         })
 }
 
-/// Returns whether the old copy has to be sealed.
+/// Validates a part that concerns a named volume. Returns whether the old copy has to be sealed.
 fn check_named(state: &State, plan: &Plan, part: &Part) -> Result<bool, String> {
     let Part { volume, source, old, .. } = part;
     let copies = state.volumes.map.copies(&volume.name);
@@ -113,7 +114,7 @@ fn check_named(state: &State, plan: &Plan, part: &Part) -> Result<bool, String> 
     Ok(needs_seal)
 }
 
-/// Like [`check_named`].
+/// Like [`check_named`], for a persistent volume.
 fn check_persistent(state: &State, plan: &Plan, part: &Part) -> Result<bool, String> {
     let Part { volume, source, old, .. } = part;
     let Some(old) = old else { return Ok(false) };

@@ -95,6 +95,7 @@ enum Next {
     Fail(String),
 }
 
+/// Stores an operation and drops its current order. The operation advances only after the registry has the record.
 fn store(state: &mut State, operation: Operation) {
     let id = operation.plan.id.clone();
     state.volumes.orders.remove(&id);
@@ -283,7 +284,7 @@ fn examine(state: &mut State, operation: &Operation) -> Next {
     }
 }
 
-/// `None` if all of these agents respond.
+/// Waits for an agent that doesn't respond, and fails after [`AGENT_TIMEOUT`]. `None` if all of these agents respond.
 fn await_agents(state: &mut State, operation: &Operation, agents: &[&str]) -> Option<Next> {
     let away = agents.iter().find(|agent| !is_up(state, agent)).map(|agent| AgentId::from(*agent));
     let watch = state.volume_work.operations.get_mut(&operation.plan.id)?;
@@ -301,6 +302,7 @@ fn await_agents(state: &mut State, operation: &Operation, agents: &[&str]) -> Op
     })
 }
 
+/// Issues the order for the current step, or moves on if the phase has no further step.
 fn order_step(state: &mut State, operation: &Operation) -> Next {
     let Some((index, work)) = orders::steps(operation).into_iter().nth(operation.step) else {
         return Next::Phase;
@@ -324,18 +326,18 @@ fn order_step(state: &mut State, operation: &Operation) -> Next {
 /// Whether an undo goes on without a step. An agent that is away drops its staged data by itself.
 fn is_skipped(state: &State, path: &str, work: &Work) -> bool {
     let Work::Run(job, step) = work else { return false };
-    match step {
-        _ if job.name.ends_with(orders::REOPEN) => {
-            !state.agents.is_member(&AgentId::from(job.agent_id.as_str()))
-        }
-        _ if !is_up(state, &job.agent_id) => true,
-        Step::Retire { id } => {
-            state.volumes.map.copies(path).iter().any(|copy| copy.id == *id && !copy.workloads.is_empty())
-        }
-        _ => false,
+    if job.name.ends_with(orders::REOPEN) {
+        return !state.agents.is_member(&AgentId::from(job.agent_id.as_str()));
     }
+    if !is_up(state, &job.agent_id) {
+        return true;
+    }
+    // A new copy that workloads have used is not moved to the trash.
+    let Step::Retire { id } = step else { return false };
+    state.volumes.map.copies(path).iter().any(|copy| copy.id == *id && !copy.workloads.is_empty())
 }
 
+/// Runs the Stop phase: waits for jobs that use the old copies, then kills the tasks that their schedulers replace.
 fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let parts = || operation.plan.parts.iter().zip(&operation.states);
     let sources =
@@ -345,7 +347,7 @@ fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Ne
     if let Some(next) = await_agents(state, operation, &agents) {
         return next;
     }
-    // Such an agent can't record that its tasks have exited.
+    // An agent with a failed disk can't record that its tasks have exited.
     if let Some((part, _)) = parts().find(|(part, _)| super::has_failed_disk(state, part)) {
         return Next::Fail(format!("the disk of {} fails to write", part.volume));
     }
@@ -379,10 +381,10 @@ fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Ne
 fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let plan = &operation.plan;
     let parts = || plan.parts.iter().zip(&operation.states);
-    let named = || parts().filter(|(part, _)| part.successor.is_none());
-    let all: Vec<Replacement> =
+    let named_parts = || parts().filter(|(part, _)| part.successor.is_none());
+    let replaced_copies: Vec<Replacement> =
         parts().filter_map(|(part, part_state)| orders::replacement(part, part_state)).collect();
-    let unreported = named().find(|(part, part_state)| {
+    let unreported = named_parts().find(|(part, part_state)| {
         let copies = state.volumes.map.copies(&part.volume.name);
         !copies.iter().any(|copy| copy.id == part_state.installed && copy.state == Presence::Present)
     });
@@ -390,15 +392,15 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
         Some((part, _)) => {
             Err(format!("{} has not reported the new copy of {}", operation.host, part.volume))
         }
-        None => all.iter().try_for_each(|replacement| replacements::check(state, replacement)),
+        None => replaced_copies.iter().try_for_each(|replacement| replacements::check(state, replacement)),
     };
     if let Err(why) = checked {
         return if elapsed > REPORT_TIMEOUT { Next::Fail(why) } else { Next::Wait };
     }
-    for replacement in &all {
+    for replacement in &replaced_copies {
         replacements::apply(state, replacement);
     }
-    for (part, part_state) in named().filter(|(part, _)| part.source != Source::OldCopy) {
+    for (part, part_state) in named_parts().filter(|(part, _)| part.source != Source::OldCopy) {
         state.change_volume(&part.volume.name, |copies| {
             copies
                 .iter_mut()
@@ -444,16 +446,17 @@ pub(super) fn arrivals(state: &State) -> Vec<Arrival> {
             is_final: operation.phase == Phase::Start,
         }
     };
-    let all = state
+    let operations = state
         .volumes
         .operations()
         .filter(|operation| (Phase::Fill..=Phase::Start).contains(&operation.phase));
-    all.map(arrival)
-        .filter(|arrival| arrival.handover.is_some() || arrival.is_final && !arrival.paths.is_empty())
+    operations
+        .map(arrival)
+        .filter(|arrival| arrival.handover.is_some() || (arrival.is_final && !arrival.paths.is_empty()))
         .collect()
 }
 
-/// The operations that were undone, since their commands may be gone.
+/// Reports the operations that were undone, since the commands that started them may have exited.
 pub(super) fn problems(state: &State) -> Vec<Problem> {
     let problem = |operation: &Operation| {
         let volume = &operation.plan.parts[0].volume;

@@ -89,16 +89,16 @@ struct Item<'a> {
 /// The steps of the current phase, each with the index of its part.
 pub(super) fn steps(operation: &Operation) -> Vec<(usize, Work)> {
     let items = operation.plan.parts.iter().zip(&operation.states);
-    let mut all = Vec::new();
+    let mut ordered = Vec::new();
     for (index, (part, state)) in items.enumerate() {
         let part_steps = Item { operation, part, state }.steps();
-        all.extend(
+        ordered.extend(
             part_steps.into_iter().enumerate().filter_map(|(round, work)| Some((round, index, work?))),
         );
     }
     // All volumes are opened again before any staged data is deleted.
-    all.sort_unstable_by_key(|(round, index, _)| (*round, *index));
-    all.into_iter().map(|(_, index, work)| (index, work)).collect()
+    ordered.sort_unstable_by_key(|(round, index, _)| (*round, *index));
+    ordered.into_iter().map(|(_, index, work)| (index, work)).collect()
 }
 
 /// The named copy that a part replaces by another one, once that is installed.
@@ -140,11 +140,12 @@ impl Item<'_> {
         Some(Work::Pipe { from, to: self.job(&self.operation.plan.agent_id, purpose), extent })
     }
 
+    /// The steps of this part in the current phase, one slot per round. `None` skips a round.
     fn steps(&self) -> Vec<Option<Work>> {
         let Item { operation, part, state } = self;
         let agent_id = operation.plan.agent_id.clone();
         let entry = state.installed.clone();
-        let only = match (operation.phase, &part.source) {
+        let work = match (operation.phase, &part.source) {
             (Phase::Undo, _) => return self.undo(),
             (Phase::Copy, Source::OldCopy) => self.pipe(DATA, Extent::Ahead),
             (Phase::Copy, Source::Backup { from, id }) => {
@@ -165,7 +166,7 @@ impl Item<'_> {
             (Phase::Retire, _) => replacement(part, state).map(Work::Retire),
             _ => None,
         };
-        vec![only]
+        vec![work]
     }
 
     fn undo(&self) -> Vec<Option<Work>> {

@@ -27,7 +27,7 @@ fn users_of(state: &State, agent: &str, volume: &str) -> Vec<User> {
         let demand = demand_of(&state.volumes.map, task, framework);
         let is_user = demand.is_some_and(|demand| demand.mounts.contains_key(volume))
             || super::super::persistent_volumes(state, task).any(|id| id.name == volume);
-        let mut labels = framework.info.labels.iter().flat_map(|all| &all.labels);
+        let mut labels = framework.info.labels.iter().flat_map(|labels| &labels.labels);
         let is_replaceable = labels.any(|label| label.key == MOVES_TASKS_LABEL && label.value() == "true");
         let name = if is_replaceable {
             task.object(&framework.info).path.to_string()
