@@ -42,14 +42,14 @@ const FIELDS: [(&str, &str); 5] = [
 
 /// Finds the invalid field of a line.
 fn explain(line: &str) -> Option<String> {
-    line.split(' ').zip(FIELDS).enumerate().find_map(|(place, (field, (name, values)))| {
-        let mut alone = ["*"; 5];
-        alone[place] = field;
-        let is_read = Cron::from_str(&alone.join(" ")).is_ok();
+    line.split(' ').zip(FIELDS).enumerate().find_map(|(index, (field, (name, values)))| {
+        let mut test_line = ["*"; 5];
+        test_line[index] = field;
+        let is_valid = Cron::from_str(&test_line.join(" ")).is_ok();
         let why = format!(
             "'{field}' is not a valid {name}: expected {values}, or a list, a range or a step such as */5"
         );
-        (!is_read).then_some(why)
+        (!is_valid).then_some(why)
     })
 }
 
@@ -75,18 +75,18 @@ impl CronLine {
     pub fn new(line: &str, zone: Zone) -> Result<CronLine, String> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let line = fields.join(" ");
-        let named = NICKNAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&line));
-        let plain = named.map_or(line.as_str(), |(_, fields)| fields);
-        if plain.split(' ').count() != 5 {
+        let nickname = NICKNAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&line));
+        let expanded = nickname.map_or(line.as_str(), |(_, fields)| fields);
+        if expanded.split(' ').count() != 5 {
             return Err(format!(
                 "'{line}' is not a valid cron expression: it needs minute, hour, day of month, month and day of week"
             ));
         }
-        let cron = Cron::from_str(plain).map_err(|error| {
-            let why = explain(plain).unwrap_or_else(|| error.to_string());
+        let cron = Cron::from_str(expanded).map_err(|error| {
+            let why = explain(expanded).unwrap_or_else(|| error.to_string());
             format!("'{line}' is not a valid cron expression: {why}")
         })?;
-        let any_hour = plain.split(' ').nth(1).is_some_and(|hour| hour.starts_with('*'));
+        let any_hour = expanded.split(' ').nth(1).is_some_and(|hour| hour.starts_with('*'));
         let cron = CronLine { line: line.clone(), zone, cron: Box::new(cron), any_hour };
         match cron.next(0) {
             Some(_) => Ok(cron),
@@ -102,7 +102,7 @@ impl CronLine {
         &self.zone
     }
 
-    /// The first run at or after this one.
+    /// The number of the first run at or after run `from`.
     pub(super) fn next(&self, from: u64) -> Option<u64> {
         let from = i64::try_from(from).ok()?;
         // A local time that was skipped just before `from` is due as well.
@@ -139,8 +139,9 @@ impl CronLine {
     /// The minutes in which a run with this local time is due, in order.
     fn minutes(&self, local: i64) -> [Option<i64>; 2] {
         let (before, after) = (self.offset(local - DAY), self.offset(local + DAY));
-        let is_right = |offset: i64| Some(local - offset).filter(|minute| self.offset(*minute) == offset);
-        match (is_right(before), is_right(after)) {
+        let minute_with_offset =
+            |offset: i64| Some(local - offset).filter(|minute| self.offset(*minute) == offset);
+        match (minute_with_offset(before), minute_with_offset(after)) {
             _ if before == after => [Some(local - before), None],
             // Twice in autumn.
             (Some(first), Some(second)) => [Some(first), self.any_hour.then_some(second)],

@@ -11,29 +11,29 @@ use super::state::State;
 impl State {
     /// Checks that the parents of a job exist and don't depend on it themselves.
     pub(super) fn check_parents(&self, name: &JobName, spec: &Spec) -> Result<(), RequestError> {
-        let Trigger::Parents(wanted) = &spec.trigger else { return Ok(()) };
-        if wanted.is_empty() {
+        let Trigger::Parents(parents) = &spec.trigger else { return Ok(()) };
+        if parents.is_empty() {
             return Err(RequestError::NoParents);
         }
-        let unknown = wanted.iter().filter(|parent| !self.jobs.contains(*parent) && *parent != name);
+        let unknown = parents.iter().filter(|parent| !self.jobs.contains(*parent) && *parent != name);
         let unknown: Vec<&str> = unknown.map(JobName::as_str).collect();
         if !unknown.is_empty() {
             return Err(RequestError::UnknownParents(unknown.join(", ")));
         }
-        // For each job that was found, the one that depends on it.
-        let mut found: BTreeMap<&JobName, &JobName> = BTreeMap::new();
-        let mut to_visit: Vec<(&JobName, &JobName)> = wanted.iter().map(|parent| (parent, name)).collect();
+        // Search the ancestors for `name`. Each visited job maps to the child that led to it, to print the cycle.
+        let mut child_of: BTreeMap<&JobName, &JobName> = BTreeMap::new();
+        let mut to_visit: Vec<(&JobName, &JobName)> = parents.iter().map(|parent| (parent, name)).collect();
         while let Some((job, from)) = to_visit.pop() {
             if job == name {
                 let mut path = vec![name.as_str(), from.as_str()];
                 let mut last = from;
-                while let Some(before) = found.get(last) {
-                    path.push(before.as_str());
-                    last = before;
+                while let Some(child) = child_of.get(last) {
+                    path.push(child.as_str());
+                    last = child;
                 }
                 return Err(RequestError::Cycle(path.join(" -> ")));
             }
-            if found.insert(job, from).is_none()
+            if child_of.insert(job, from).is_none()
                 && let Some(known) = self.jobs.get(job)
             {
                 to_visit.extend(known.spec.parents().map(|parent| (parent, job)));

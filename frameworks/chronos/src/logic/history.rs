@@ -35,8 +35,8 @@ impl State {
 }
 
 impl JobState {
-    /// Moves old outcomes out of the job's record once there are many, and deletes the oldest. Their own record is
-    /// written first.
+    /// Moves old outcomes out of the job's record once there are many, and deletes the oldest. The history record
+    /// is written before the job's record.
     fn archive(&mut self, name: &JobName, limit: usize, out: &mut Vec<Effect>) {
         let change = |first, part| Effect::Store(RecordChange::History(name.clone(), first, part));
         let record = &mut self.record;

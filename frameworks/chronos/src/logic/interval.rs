@@ -204,13 +204,14 @@ impl Interval {
         if other.runs_when_sent() || self.period != other.period || self.zone != other.zone {
             return false;
         }
-        let has_same_start = self.start == other.start || self.starts_now && other.starts_now;
+        let has_same_start = self.start == other.start || (self.starts_now && other.starts_now);
         if has_same_start && self.wanted == other.wanted {
             return true;
         }
         if other.starts_now {
             return false;
         }
+        // Otherwise `other` must start at one of this interval's runs, and have the number of runs that is left from there.
         let Some(begin) = other.time(0) else { return false };
         let done = self.endless_count(begin).saturating_sub(1);
         self.time(done) == Some(begin) && other.count == self.count.map(|count| count.saturating_sub(done))

@@ -13,7 +13,8 @@ impl JobState {
         if let Some(run) = record.runs.iter().find(|run| run.task.is_none() && run.not_before <= now) {
             return Some((run.id, run.latest_start));
         }
-        if record.disabled || !self.spec.concurrent && !record.runs.is_empty() {
+        let must_wait_for_active_run = !self.spec.concurrent && !record.runs.is_empty();
+        if record.disabled || must_wait_for_active_run {
             return None;
         }
         if let Some(request) = record.requested.front() {
@@ -133,6 +134,7 @@ impl JobState {
         }
         let (id, due, failures, message) = (run.id, run.due, run.failures, run.message);
         let task = run.task.or(run.last_task);
+        // `failures` already includes the last attempt of a failed run.
         let attempts = failures + u32::from(outcome != Outcome::Failed && task.is_some());
         self.add_outcome(HistoryEntry { run: id, count: 1, due, at: now, outcome, attempts, task, message });
     }

@@ -51,6 +51,7 @@ impl View {
                 remedy,
             ))
         } else if job.record.disabled {
+            // A limit of 0 means that failures never disable a job.
             let is_by_failures =
                 (1..=job.record.errors_since_success).contains(&self.settings.disable_after_failures);
             is_by_failures.then(|| {

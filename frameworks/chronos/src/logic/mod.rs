@@ -81,7 +81,9 @@ impl State {
             }
             Event::Volumes(update) => {
                 let before = update.paths.keys().flat_map(|path| self.volumes.map.copies(path));
-                if before.chain(update.paths.values().flatten()).any(|copy| !copy.taken_over_by.is_empty()) {
+                let involves_takeover =
+                    before.chain(update.paths.values().flatten()).any(|copy| !copy.taken_over_by.is_empty());
+                if involves_takeover {
                     self.dirty.extend(self.jobs.keys().cloned());
                 }
                 self.volumes.apply(*update);
@@ -145,6 +147,7 @@ impl State {
         let before = Time::from(std::mem::replace(&mut self.clocks, clocks).wall);
         let now = Time::from(clocks.wall);
         if now < before {
+            // The wall clock was set back.
             self.dirty.extend(self.jobs.keys().cloned());
             self.unwatched.0 = now.min(self.unwatched.0);
         } else if now > before + MAX_PAUSE {
@@ -176,8 +179,8 @@ impl State {
     /// Reports runs that can't start any more, and checks whether the job has a run to launch.
     pub(super) fn reconcile_job(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) {
         self.adopt_survivors(now, name, out);
-        let Some(known) = self.jobs.get(name).cloned() else { return };
-        let (due, mut job) = (self.due_end(now, &known), (*known).clone());
+        let Some(stored_job) = self.jobs.get(name).cloned() else { return };
+        let (due, mut job) = (self.due_end(now, &stored_job), (*stored_job).clone());
         self.close_windows(now, due, &mut job);
         self.end_runs(now, &mut job);
         let next = job.next_run(now, due);
@@ -185,9 +188,9 @@ impl State {
         let wakeup = self.job_wakeup(now, due, &job).into_iter().chain(delay).min();
         let may_launch = next.is_some() && delay.is_none() && !self.is_held(name, &job);
         let priority = job.spec.high_priority;
-        if job.record.history_length != known.record.history_length {
+        if job.record.history_length != stored_job.record.history_length {
             self.save(now, name, job, out);
-        } else if job.record != known.record {
+        } else if job.record != stored_job.record {
             self.jobs.insert(name.clone(), job);
         }
         self.timers.set(name, wakeup);
@@ -196,9 +199,10 @@ impl State {
 
     /// Sets whether a job waits for offers. It keeps its place in the queue while it waits.
     pub(super) fn set_waiting(&mut self, now: Time, name: &JobName, waits: bool, priority: bool) {
-        let known = self.waiting.get(name).map(|waiting| waiting.since);
-        match (known, waits) {
+        let waiting_since = self.waiting.get(name).map(|waiting| waiting.since);
+        match (waiting_since, waits) {
             (Some(since), true) => {
+                // The key starts with `!priority`, so high priority sorts first. Drop the entry with the other priority.
                 self.queue.remove(&(priority, since, name.clone()));
                 self.queue.insert((!priority, since, name.clone()));
             }
@@ -209,9 +213,9 @@ impl State {
             }
             (Some(since), false) => {
                 self.waiting.remove(name);
-                [false, true].into_iter().for_each(|first| {
-                    self.queue.remove(&(first, since, name.clone()));
-                });
+                for is_low_priority in [false, true] {
+                    self.queue.remove(&(is_low_priority, since, name.clone()));
+                }
             }
             (None, false) => {}
         }
@@ -305,6 +309,7 @@ impl State {
         self.unreachable.get(task).is_some_and(|since| self.clocks >= *since + after)
     }
 
+    /// When the job must be reconciled next: for a due run, the end of a window, a retry, or a lost agent's timeout.
     fn job_wakeup(&self, now: Time, due: u64, job: &JobState) -> Option<Time> {
         let record = &job.record;
         let next_due = match &job.spec.trigger {
@@ -321,8 +326,8 @@ impl State {
             None => Some(just_after(run.latest_start)),
             Some(task) => Some(self.wakeup_at(*self.unreachable.get(&task.id())? + lost_after)),
         };
-        let all = record.runs.iter().filter_map(run_deadline).chain(next_due).chain(window_end);
-        all.filter(|when| *when > now && *when < Time::NEVER).min()
+        let deadlines = record.runs.iter().filter_map(run_deadline).chain(next_due).chain(window_end);
+        deadlines.filter(|when| *when > now && *when < Time::NEVER).min()
     }
 
     /// A number that is unique among all leaders.

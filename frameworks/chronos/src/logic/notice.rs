@@ -34,9 +34,10 @@ impl JobState {
     /// The notifications about outcomes that were added since the history had `known` entries.
     pub(super) fn new_notices(&self, known: u64) -> Vec<NoticeKind> {
         let history = &self.record.history;
-        let new = usize::try_from(self.record.history_length.saturating_sub(known)).unwrap_or(usize::MAX);
-        let first = history.len().saturating_sub(new);
-        let kind = |i: usize| {
+        let added_count =
+            usize::try_from(self.record.history_length.saturating_sub(known)).unwrap_or(usize::MAX);
+        let first = history.len().saturating_sub(added_count);
+        let notice_at = |i: usize| {
             let entry = history[i].clone();
             Some(match entry.outcome {
                 Outcome::Succeeded | Outcome::Killed => return None,
@@ -49,6 +50,6 @@ impl JobState {
                 Outcome::Missed(reason) => NoticeKind::Missed(entry, reason),
             })
         };
-        (first..history.len()).filter_map(kind).collect()
+        (first..history.len()).filter_map(notice_at).collect()
     }
 }

@@ -33,8 +33,8 @@ pub enum Mismatch {
 
 /// The part of an offer that a task uses, or why the offer doesn't fit.
 fn pick(now: Time, offer: &Offer, task: &TaskSpec) -> Result<Resources, Mismatch> {
-    if let Some(place) = task.constraints.iter().position(|constraint| !constraint.allows(&offer.agent)) {
-        return Err(Mismatch::Constraint(place));
+    if let Some(index) = task.constraints.iter().position(|constraint| !constraint.allows(&offer.agent)) {
+        return Err(Mismatch::Constraint(index));
     }
     if offer.maintenance.is_some_and(|start| Time::from(start) <= now) {
         return Err(Mismatch::Maintenance);
@@ -45,9 +45,9 @@ fn pick(now: Time, offer: &Offer, task: &TaskSpec) -> Result<Resources, Mismatch
         ("mem", task.mem, Mismatch::Mem),
         ("disk", task.disk, Mismatch::Disk),
     ];
-    for (name, amount, lack) in scalars {
+    for (name, amount, mismatch) in scalars {
         let resource: Resources = std::iter::once(Resource::scalar(name, amount)).collect();
-        sdk::fit::pick(&offer.resources, &resource).ok_or(lack)?;
+        sdk::fit::pick(&offer.resources, &resource).ok_or(mismatch)?;
         wanted.add(&resource);
     }
     if let Some(container) = &task.container {
@@ -77,11 +77,11 @@ impl State {
             while !self.cluster_ends
                 && launches.len() < MAX_LAUNCHES
                 && bytes < MAX_ACCEPT_SIZE
-                && let Some(next) = self.queue.range((from, Bound::Unbounded)).next().cloned()
+                && let Some(queue_key) = self.queue.range((from, Bound::Unbounded)).next().cloned()
             {
-                let launch = self.launch(now, &next.2, &mut offer, offers.as_slice(), out);
+                let launch = self.launch(now, &queue_key.2, &mut offer, offers.as_slice(), out);
                 // A concurrent job may have more runs to launch.
-                from = if launch.is_some() { Bound::Included(next) } else { Bound::Excluded(next) };
+                from = if launch.is_some() { Bound::Included(queue_key) } else { Bound::Excluded(queue_key) };
                 if let Some(launch) = launch {
                     bytes += length(&launch.spec);
                     self.reconcile_job(now, &launch.job, out);

@@ -61,6 +61,7 @@ impl State {
         self.save(now, name, job, out);
     }
 
+    /// Creates or replaces a job. A changed trigger begins a new series of runs.
     pub(super) fn put_job(
         &mut self,
         now: Time,
@@ -77,7 +78,7 @@ impl State {
             spec: Arc::new(spec.clone()),
             older: Arc::default(),
         });
-        let starts_over = is_new || resumes && job.record.disabled;
+        let starts_over = is_new || (resumes && job.record.disabled);
         if !starts_over {
             spec.continue_schedule(&job.spec);
         }
@@ -129,6 +130,7 @@ impl State {
         let due = self.due_end(now, job);
         match &job.spec.trigger {
             _ if is_new || job.record.next >= due => {}
+            // Runs that the parents have already triggered are kept as requested runs.
             Trigger::Parents(_) if !disabled => {
                 for _ in job.record.next..due {
                     let id = self.new_id();

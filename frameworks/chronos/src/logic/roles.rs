@@ -43,18 +43,19 @@ impl State {
     /// Requests offers only for roles with waiting jobs: an agent is offered to one role at a time, so idle roles would
     /// delay the others. Returns when to retry.
     pub(super) fn request_offers(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Instant> {
-        let before = out.len();
-        let again = self.offer_demand.update(now, !self.waiting.is_empty(), out);
-        if matches!(out[before..], [Effect::Revive]) {
+        let first_new_effect = out.len();
+        let retry_at = self.offer_demand.update(now, !self.waiting.is_empty(), out);
+        // Narrow a REVIVE to the roles that have waiting jobs.
+        if matches!(out[first_new_effect..], [Effect::Revive]) {
             let waiting = self.waiting.keys().filter_map(|name| self.jobs.get(name));
             let wanted: BTreeSet<&String> = waiting.map(|job| self.settings.role_of(&job.spec)).collect();
             let (needed, idle): (Vec<String>, Vec<String>) =
                 self.all_roles().cloned().partition(|role| wanted.contains(role));
             if !needed.is_empty() && !idle.is_empty() {
-                out.truncate(before);
+                out.truncate(first_new_effect);
                 out.extend([Effect::SuppressRoles(idle), Effect::ReviveRoles(needed)]);
             }
         }
-        again
+        retry_at
     }
 }

@@ -19,6 +19,7 @@ impl RunSet {
     pub(super) fn insert(&mut self, run: u64, next: u64) {
         self.0.push((run, next));
         self.0.sort_unstable();
+        // Merge ranges that touch, and then the closest ones while there are too many.
         let gap = |ranges: &[(u64, u64)]| ranges[1].0.saturating_sub(ranges[0].1);
         while let Some((i, gap)) = self.0.windows(2).map(gap).enumerate().min_by_key(|(_, gap)| *gap)
             && (gap == 0 || self.0.len() > MAX_RANGES)

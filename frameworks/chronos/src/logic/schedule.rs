@@ -56,18 +56,18 @@ impl Schedule {
         if let Schedule::Interval(_) = self {
             return (from < end).then(|| end - 1);
         }
-        let is_there = |from| self.next(from).is_some_and(|run| run < end);
+        let has_run_from = |from| self.next(from).is_some_and(|run| run < end);
         let first = self.next(from).filter(|run| *run < end)?;
         // Binary search: there is a run at or after `some`, but none at or after `none`.
-        let (mut some, mut none) = (first, end);
-        if !is_there(first + 1) {
+        let (mut low, mut high) = (first, end);
+        if !has_run_from(first + 1) {
             return Some(first);
         }
-        while none - some > 1 {
-            let middle = some + (none - some) / 2;
-            if is_there(middle) { some = middle } else { none = middle }
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            if has_run_from(middle) { low = middle } else { high = middle }
         }
-        Some(some)
+        Some(low)
     }
 
     /// The number of runs in `from..end`; at most a thousand for a cron line.

@@ -72,8 +72,8 @@ impl Spec {
     /// Keeps the schedule of the previous definition if this one continues it. The API shows a schedule from the next run
     /// on, and sending that back doesn't change it.
     pub fn continue_schedule(&mut self, previous: &Spec) {
-        if let (Trigger::Schedule(stored), Trigger::Schedule(given)) = (&previous.trigger, &self.trigger)
-            && stored.is_continued_by(given)
+        if let (Trigger::Schedule(stored), Trigger::Schedule(submitted)) = (&previous.trigger, &self.trigger)
+            && stored.is_continued_by(submitted)
         {
             self.trigger = previous.trigger.clone();
         }
@@ -170,11 +170,16 @@ pub struct TaskSpec {
 impl TaskSpec {
     /// Whether it has a command that runs without a shell in a container of type DOCKER.
     pub fn is_docker_program(&self) -> bool {
-        !self.shell && !self.command.trim().is_empty() && self.container.as_ref().is_some_and(|it| it.docker)
+        !self.shell
+            && !self.command.trim().is_empty()
+            && self.container.as_ref().is_some_and(|container| container.docker)
     }
 
     pub fn has_entrypoint_option(&self) -> bool {
-        self.container.iter().flat_map(|it| &it.parameters).any(|parameter| parameter.key == "entrypoint")
+        self.container
+            .iter()
+            .flat_map(|container| &container.parameters)
+            .any(|parameter| parameter.key == "entrypoint")
     }
 }
 
@@ -225,11 +230,13 @@ impl Container {
 
     /// Chooses the host port for each mapping from the `free` ones; `None` if one isn't available.
     pub fn host_ports(&self, free: &Ranges) -> Option<Vec<u16>> {
-        let named: BTreeSet<u16> = self.port_mappings().filter_map(|mapping| mapping.host_port).collect();
+        let fixed_ports: BTreeSet<u16> =
+            self.port_mappings().filter_map(|mapping| mapping.host_port).collect();
         let numbers = free.numbers().filter_map(|port| u16::try_from(port).ok());
-        let mut others = numbers.filter(|port| *port > 0 && !named.contains(port));
+        let mut dynamic_ports = numbers.filter(|port| *port > 0 && !fixed_ports.contains(port));
         let choose = |mapping: &PortMapping| match mapping.host_port.unwrap_or(0) {
-            0 => others.next(),
+            // Port 0 requests any free port.
+            0 => dynamic_ports.next(),
             port => free.contains(&Ranges::one(port.into(), port.into())).then_some(port),
         };
         self.port_mappings().map(choose).collect()

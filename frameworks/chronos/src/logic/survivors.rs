@@ -38,7 +38,7 @@ impl Survivor {
 }
 
 impl JobState {
-    /// The volume and the workload because of which the job is held.
+    /// If the job is held after a restore: its volume, and the workload that has taken the volume over.
     fn hold(
         &self,
         name: &JobName,
@@ -79,7 +79,7 @@ impl State {
             job_survivors.map(|(id, survivor)| (id.clone(), survivor.clone())).collect::<Vec<_>>()
         {
             let Some(mut job) = self.jobs.get(name).map(|job| JobState::clone(job)) else { return };
-            // It may be the retry of a run in the backup.
+            // The survivor may be the retry of a run in the backup.
             let mut run =
                 match job.record.runs.iter().position(|run| run.due == survivor.due && run.task.is_none()) {
                     Some(place) => job.record.runs.remove(place),

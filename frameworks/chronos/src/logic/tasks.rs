@@ -110,13 +110,13 @@ impl State {
             return;
         }
         self.next_sweep = now + SWEEP_INTERVAL;
-        let running = self.tasks.iter().filter(|(task, _)| !self.confirmed.contains(*task));
+        let unconfirmed = self.tasks.iter().filter(|(task, _)| !self.confirmed.contains(*task));
         let task_and_agent = |(task, name): (&TaskId, &JobName)| {
             let mut tasks = self.jobs.get(name)?.record.runs.iter().filter_map(|run| run.task.as_ref());
             let found = tasks.find(|known| known.id == task.as_str())?;
             Some((task.clone(), found.agent.clone()))
         };
-        let missing: Vec<(TaskId, AgentId)> = running.filter_map(task_and_agent).collect();
+        let missing: Vec<(TaskId, AgentId)> = unconfirmed.filter_map(task_and_agent).collect();
         out.extend(Effect::reconcile(&missing));
         if now >= self.next_full_reconciliation {
             self.next_full_reconciliation = now + FULL_RECONCILIATION_INTERVAL;
@@ -127,7 +127,7 @@ impl State {
     pub(super) fn on_status(&mut self, now: Time, status: Status, out: &mut Vec<Effect>) {
         let Status { task, agent, state, acknowledge, message, is_agent_gone, facts, .. } = status;
         let progress = match RunProgress::of(state) {
-            // It may have succeeded, but its agent is gone and can't report that.
+            // The task may have succeeded, but its agent is gone and can't report that.
             RunProgress::NeverStarted if is_agent_gone => RunProgress::Ended(Outcome::Lost),
             progress => progress,
         };
@@ -139,7 +139,7 @@ impl State {
                     facts,
                 );
             }
-            // Its job was deleted, or its run was given up as lost.
+            // The task's job was deleted, or its run was given up as lost.
             None if matches!(progress, RunProgress::Running | RunProgress::Starting) => {
                 out.push(Effect::kill(task.clone(), agent.clone()));
             }
@@ -201,7 +201,8 @@ impl State {
         self.task_ended(now, &name, task, None, out);
     }
 
-    /// `end` is `None` if the task never started, or else the outcome with the agent's message.
+    /// Ends the task's run, or prepares its relaunch. `end` is `None` if the task never started, or else the outcome with
+    /// the agent's message.
     fn task_ended(
         &mut self,
         now: Time,
@@ -212,8 +213,8 @@ impl State {
     ) {
         self.forget_task(task);
         let Some(mut job) = self.jobs.get(name).map(|job| (**job).clone()) else { return };
-        let Some(place) = job.record.runs.iter().position(|run| run.has_task(task)) else { return };
-        let run = &mut job.record.runs[place];
+        let Some(index) = job.record.runs.iter().position(|run| run.has_task(task)) else { return };
+        let run = &mut job.record.runs[index];
         let outcome = end.map(|(outcome, message)| {
             run.message = message.chars().take(MAX_MESSAGE).collect();
             if outcome == Outcome::Failed && run.killed { Outcome::Killed } else { outcome }
@@ -221,10 +222,11 @@ impl State {
         match outcome {
             // A killed run isn't launched again.
             None if run.killed => {
-                let run = job.record.runs.remove(place);
+                let run = job.record.runs.remove(index);
                 job.end_run(now, run, Outcome::Killed);
                 return self.save(now, name, job, out);
             }
+            // The task never started, so the run is launched again.
             None => run.task = None,
             Some(Outcome::Failed) => {
                 run.last_task = run.task.take();
@@ -234,21 +236,27 @@ impl State {
             Some(_) => {}
         }
         let has_retries = run.failures <= job.spec.retries;
-        let ended = outcome.filter(|outcome| *outcome != Outcome::Failed || !has_retries);
-        if let Some(outcome) = ended {
-            let run = job.record.runs.remove(place);
+        let final_outcome = outcome.filter(|outcome| *outcome != Outcome::Failed || !has_retries);
+        if let Some(outcome) = final_outcome {
+            let run = job.record.runs.remove(index);
             job.end_run(now, run, outcome);
         }
-        let kind = ended.and_then(|_| self.end_notice(now, &mut job));
+        let notice_kind = final_outcome.and_then(|_| self.end_notice(now, &mut job));
         self.save(now, name, job.clone(), out);
-        let notice = kind.map(|kind| Notice { job: name.clone(), at: now, state: job, kind });
+        let notice = notice_kind.map(|notice_kind| Notice {
+            job: name.clone(),
+            at: now,
+            state: job,
+            kind: notice_kind,
+        });
         out.extend(notice.map(|notice| Effect::Publish(Box::new(notice))));
     }
 
     /// Disables a job that fails too often, and reports that or the end of its last run.
     fn end_notice(&self, now: Time, job: &mut JobState) -> Option<NoticeKind> {
-        let (failures, most) = (job.record.errors_since_success, self.settings.disable_after_failures);
-        if most > 0 && failures >= most && !job.record.disabled {
+        let (failures, failure_limit) =
+            (job.record.errors_since_success, self.settings.disable_after_failures);
+        if failure_limit > 0 && failures >= failure_limit && !job.record.disabled {
             let due = self.due_end(now, job);
             job.miss_until(now, due, Reason::JobDisabled);
             job.record.disabled = true;

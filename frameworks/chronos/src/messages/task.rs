@@ -29,8 +29,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         extract: Some(false),
         ..Uri::default()
     });
-    let modes = task.secrets.iter().filter_map(|secret| Some(secret.file_mode?.label(secret.file.as_ref()?)));
-    let described = TaskDescription {
+    let file_mode_labels =
+        task.secrets.iter().filter_map(|secret| Some(secret.file_mode?.label(secret.file.as_ref()?)));
+    let description = TaskDescription {
         base: CommandTask {
             id: launch.task.to_string(),
             name: format!("ChronosTask:{}", launch.job),
@@ -47,12 +48,12 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         options,
         container: job_container.map(|spec| container(spec, &launch.resources.ports(), for_agent)),
         labels: task_labels(
-            &modes.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
+            &file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
             &launch.spec.path(&launch.job),
         ),
         ..TaskDescription::default()
     };
-    let mut info = described.into_task_info(&(&launch.agent.id).into(), &launch.resources);
+    let mut info = description.into_task_info(&(&launch.agent.id).into(), &launch.resources);
     task.secrets.iter().for_each(|secret| secret_use(secret).add_to(&mut info));
     info
 }
@@ -93,12 +94,12 @@ fn command(launch: &Launch, is_downloaded: bool) -> Command {
     if arguments.is_empty() {
         return Command::Shell(program);
     }
-    let mut more = arguments.join(" ");
+    let mut argument_text = arguments.join(" ");
     if launch.arguments.is_none() {
         // Chronos: a semicolon would end the command.
-        more = more.replace(';', "");
+        argument_text = argument_text.replace(';', "");
     }
-    Command::Shell(format!("{} {more}", program.trim_end()))
+    Command::Shell(format!("{} {argument_text}", program.trim_end()))
 }
 
 /// Variables of the job and of Chronos; the latter take precedence.
@@ -117,8 +118,8 @@ fn variables(launch: &Launch, task: &TaskSpec) -> Vec<(String, String)> {
         ("CHRONOS_JOB_RUN_ATTEMPT", launch.attempt.to_string()),
     ];
     built_in.retain(|(name, _)| *name != "HOST" || has_port_variables(&launch.spec.about.labels));
-    let is_free = |name: &&String| built_in.iter().all(|(reserved, _)| reserved != name);
-    let given = task.env.iter().filter(|(name, _)| is_free(name));
-    let given = given.map(|(name, value)| (name.clone(), value.clone()));
-    given.chain(built_in.iter().map(|(name, value)| ((*name).to_owned(), value.clone()))).collect()
+    let is_unreserved = |name: &&String| built_in.iter().all(|(reserved, _)| reserved != name);
+    let job_variables = task.env.iter().filter(|(name, _)| is_unreserved(name));
+    let job_variables = job_variables.map(|(name, value)| (name.clone(), value.clone()));
+    job_variables.chain(built_in.iter().map(|(name, value)| ((*name).to_owned(), value.clone()))).collect()
 }
