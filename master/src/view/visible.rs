@@ -44,8 +44,10 @@ impl Visibility<'_> {
 
     pub fn wire_resource(self, resource: &v1::Resource) -> bool {
         let reserved = resource.reservations.iter().map(|reservation| reservation.role());
-        let older = resource.role.as_deref().filter(|role| *role != "*");
-        self.roles(reserved.chain(older).chain(resource.allocation_info.as_ref().map(|info| info.role())))
+        let legacy_role = resource.role.as_deref().filter(|role| *role != "*");
+        self.roles(
+            reserved.chain(legacy_role).chain(resource.allocation_info.as_ref().map(|info| info.role())),
+        )
     }
 
     fn resources(self, resources: &Resources) -> Resources {
@@ -70,15 +72,18 @@ impl Visibility<'_> {
         self.is_listed(framework) && self.0.may(Action::ViewTask, &task.object(&framework.info))
     }
 
-    /// Whether an executor is shown whose tasks have these paths.
+    /// Whether the client sees an executor. `paths` are the paths of the executor's tasks.
     fn executor(self, framework: &Framework, executor: &Executor, paths: Option<&BTreeSet<Path>>) -> bool {
         let info = &framework.info;
         let user = executor.info.command.as_ref().and_then(|command| command.user.as_deref());
         let user = model::user::of_task(user, &info.user);
-        let may = |path: Path| self.0.may(Action::ViewExecutor, &Object::user(user, path));
-        // Without tasks its path is unknown.
+        let may_view_at = |path: Path| self.0.may(Action::ViewExecutor, &Object::user(user, path));
+        // An executor without tasks has no known path, so it needs a grant on the root.
         self.is_listed(framework)
-            && paths.map_or_else(|| may(Path::root()), |all| all.iter().cloned().all(may))
+            && paths.map_or_else(
+                || may_view_at(Path::root()),
+                |task_paths| task_paths.iter().cloned().all(may_view_at),
+            )
     }
 
     /// A framework without the roles and terminal tasks of other paths.
@@ -160,14 +165,14 @@ impl View {
     fn hide_frameworks(&self, view: &mut View, visible: Visibility<'_>) {
         let with_tasks: BTreeSet<&FrameworkId> =
             view.tasks.keys().chain(view.unreachable_tasks.keys()).map(|key| &key.framework).collect();
-        let shown = |framework: &Arc<Framework>| {
+        let visible_row = |framework: &Arc<Framework>| {
             let row = visible.framework_row(framework);
             let has_tasks = with_tasks.contains(&row.id) || !row.completed.is_empty();
             (has_tasks || visible.framework(framework)).then(|| Arc::new(row))
         };
         view.frameworks =
-            self.frameworks.values().filter_map(shown).map(|row| (row.id.clone(), row)).collect();
-        view.completed_frameworks = self.completed_frameworks.iter().filter_map(shown).collect();
+            self.frameworks.values().filter_map(visible_row).map(|row| (row.id.clone(), row)).collect();
+        view.completed_frameworks = self.completed_frameworks.iter().filter_map(visible_row).collect();
     }
 
     fn hide_executors(&self, view: &mut View, visible: Visibility<'_>) {
