@@ -203,11 +203,12 @@ impl Push<'_> {
             Ok::<_, PushError>(())
         };
         tokio::select! {
-            // A local error also breaks the upload, and is the one to report.
-            biased;
-            outcome = read => return outcome.and(Err(self.timed_out(blob))),
-            outcome = upload => outcome?,
-        }
+                    // A local error also breaks the upload, and is the one to report.
+                    biased;
+                    // `read` succeeds only after its final sleep, which means that the upload has timed out.
+        outcome = read => return outcome.and(Err(self.timed_out(blob))),
+                    outcome = upload => outcome?,
+                }
         progress.layer(&blob.digest, LayerEvent::Done);
         Ok(true)
     }

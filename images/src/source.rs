@@ -116,8 +116,8 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>>;
 
     /// The configuration of an image.
-    fn config<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<Bytes, SourceError>> {
-        Box::pin(read_whole(self.blob(of, self.start())))
+    fn config<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, Result<Bytes, SourceError>> {
+        Box::pin(read_whole(self.blob(descriptor, self.start())))
     }
 
     /// A configuration or layer.

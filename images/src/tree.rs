@@ -92,8 +92,8 @@ fn empty_level(dir: OwnedFd, top: BorrowedFd<'_>, depth: usize, moved: &mut u64)
 fn move_up(dir: BorrowedFd<'_>, name: &CStr, top: BorrowedFd<'_>, moved: &mut u64) -> Result<(), Errno> {
     loop {
         *moved += 1;
-        let free = format!(".removed-{moved}");
-        match rustix::fs::renameat_with(dir, name, top, &free, RenameFlags::NOREPLACE) {
+        let unused_name = format!(".removed-{moved}");
+        match rustix::fs::renameat_with(dir, name, top, &unused_name, RenameFlags::NOREPLACE) {
             Err(Errno::EXIST) => {}
             other => return other,
         }

@@ -55,7 +55,7 @@ impl LayerPull {
     }
 }
 
-/// Leases the layer, downloading it if it is not in the store, or if its repository must show that it has it.
+/// Leases the layer, downloading it if it is not in the store, or if this pull must prove that its repository has the blob.
 pub(super) async fn pull_layer(
     job: LayerPull,
     source: Arc<dyn BlobSource>,
@@ -75,7 +75,7 @@ pub(super) async fn pull_layer(
     Ok(lease)
 }
 
-/// Leases the layer if it is in the store and the source may have it.
+/// Leases the layer if it is in the store and this pull's repository may access it.
 async fn lease_stored(
     job: &Arc<LayerPull>,
     source: &dyn BlobSource,
@@ -99,25 +99,30 @@ async fn lease_stored(
 /// without them.
 async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<Arc<LayerLease>, LayerError> {
     let digest = &job.layer.blob.digest;
-    // A saved part may be the whole blob, so only its own repository continues a private one.
+    // A partial download may hold the whole blob, so a private one is named after its origin: no other repository can resume it.
     let saved_as = if source.is_private() {
         Digest::of(Algorithm::Sha256, format!("{:?}", job.origin).as_bytes())
     } else {
         digest.clone()
     };
     let size = job.layer.blob.size;
-    let is_saved = source.is_resumable() && (size >= job.store.limits.resume_from || job.offer.is_some());
-    let mut is_first = true;
+    let saves_partial =
+        source.is_resumable() && (size >= job.store.limits.resume_from || job.offer.is_some());
+    let mut is_first_attempt = true;
     loop {
         let name = saved_as.clone();
-        let partial =
-            if is_saved { job.store.blocking(move |store| store.partial(&name, size)).await } else { None };
+        let partial = if saves_partial {
+            job.store.blocking(move |store| store.partial(&name, size)).await
+        } else {
+            None
+        };
         let attempt = Attempt::new(job, &saved_as, partial.as_ref().is_some_and(|partial| partial.len() > 0));
         let error = match attempt.run(&*source, partial).await {
             Ok(lease) => return Ok(lease),
             Err(error) => error,
         };
-        if is_first && error.is_no_space() {
+        // Retry only if something changes: space is freed, a suspect sender is excluded, or a resumed download starts over.
+        if is_first_attempt && error.is_no_space() {
             // Tasks matter more than the blob cache.
             if job.store.blocking(|store| store.evict_blobs(u64::MAX, false)).await.unwrap_or(0) == 0 {
                 return Err(error);
@@ -126,10 +131,10 @@ async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<
             return Err(error);
         } else if let Some(others) = source.without_senders_of(digest) {
             source = others;
-        } else if !(is_first && attempt.is_resumed.load(Ordering::Relaxed)) {
+        } else if !(is_first_attempt && attempt.is_resumed.load(Ordering::Relaxed)) {
             return Err(error);
         }
-        is_first = false;
+        is_first_attempt = false;
         tracing::warn!(layer = %digest, %error, "downloading the layer again from the start");
     }
 }
@@ -170,9 +175,8 @@ impl Attempt {
         }
         // A later pull can continue only after a network failure. Small blobs are saved only for other agents.
         let is_small = job.layer.blob.size < job.store.limits.resume_from;
-        if source.is_resumable()
-            && (is_small || outcome.as_ref().err().is_none_or(LayerError::invalidates_partial))
-        {
+        let is_partial_obsolete = outcome.as_ref().err().is_none_or(LayerError::invalidates_partial);
+        if source.is_resumable() && (is_small || is_partial_obsolete) {
             let job = job.clone();
             let saved_as = self.saved_as.clone();
             let is_verified = outcome.is_ok();
@@ -241,15 +245,15 @@ impl Attempt {
         is_private: bool,
     ) -> Result<Arc<LayerLease>, LayerError> {
         let (job, expected) = (self.job.clone(), self.job.layer.diff_id.clone());
-        let wrong = match hashed.map(Hasher::finish) {
+        let mismatch = match hashed.map(Hasher::finish) {
             _ if digest != job.layer.blob.digest => Some(LayerError::WrongDigest { actual: digest }),
             Some(actual) if actual == expected => None,
             Some(actual) => Some(LayerError::WrongDiffId { expected: expected.clone(), actual }),
             None => Some(LayerError::Aborted),
         };
-        if let Some(wrong) = wrong {
+        if let Some(mismatch) = mismatch {
             blocking(move || drop(staged)).await;
-            return Err(wrong);
+            return Err(mismatch);
         }
         let (staged, unpacked) = staged;
         let record = LayerRecord::new(expected, unpacked);

@@ -162,7 +162,7 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
             let stored = if options.force { None } else { cached(pull).await? };
             let Some(image) = stored else { return fetch_remote(pull, source).await };
             let Err(refusal) = check_stored(pull, &image) else { return Ok(image) };
-            // It may have been signed or replaced since.
+            // The policy refuses the stored image, but the registry may have a signature or a newer image by now.
             fetch_remote(pull, source).await.map_err(|failure| match failure {
                 PullFailure::Source(source) => PullFailure::StoredRefused { refusal: refusal.into(), source },
                 other => other,
@@ -323,6 +323,7 @@ async fn fetch_layers(
             blob: digest.clone(),
             registry: source.repository().registry,
         };
+        // Stays `Some` if this pull joins a download that another pull has started.
         let mut unstarted_job = Some(job(fanout.clone()));
         let flight = store.flights.layers.join(key, fanout.clone(), |fanout| {
             unstarted_job = None;
@@ -343,6 +344,7 @@ async fn fetch_layers(
     drop(working);
     let outcome = stream::iter(jobs).buffered(store.limits.parallel_layers.max(1)).try_collect().await;
     if outcome.is_err() {
+        // Nothing is ever sent: the channel closes when the last layer job has been dropped.
         let _ = tokio::time::timeout(store.limits.idle_timeout, ended.recv()).await;
     }
     outcome
@@ -355,7 +357,8 @@ impl Plan {
             (self.config.clone(), self.config_bytes.clone()),
         ];
         documents.extend(self.index_bytes.clone().map(|index| (self.top.clone(), index)));
-        documents.extend(self.signature.as_ref().map(|it| (signature_blob(), it.encode().into())));
+        documents
+            .extend(self.signature.as_ref().map(|signature| (signature_blob(), signature.encode().into())));
         offer.publish(documents, self.layers.iter().map(|layer| layer.blob.digest.clone()).collect());
     }
 

@@ -104,7 +104,9 @@ async fn require_signature(
 ) -> Result<Signature, PullFailure> {
     let name = name.to_owned();
     let record = store.blocking(move |store| store.read_image_record(&name)).await?;
-    if let Some(stored) = record.and_then(|record| record.signature).filter(|it| verifier.accepts(it)) {
+    if let Some(stored) =
+        record.and_then(|record| record.signature).filter(|signature| verifier.accepts(signature))
+    {
         return Ok(stored);
     }
     let found = source.find_signature(&mut verifier).await?;
@@ -122,8 +124,8 @@ async fn find_manifest(
         return Ok(found);
     }
     let mut raw = source.root_document().await?;
-    let demanded = source.expected_digest().cloned();
-    let top = verify("manifest", &raw.bytes, demanded)?;
+    let expected_digest = source.expected_digest().cloned();
+    let top = verify("manifest", &raw.bytes, expected_digest)?;
     let mut digest = top.clone();
     let mut index_bytes = None;
     for _ in 0..=MAX_NESTED_INDEXES {

@@ -27,13 +27,14 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The image that a name refers to.
 #[derive(Debug, Clone)]
 pub struct Resolved {
-    /// Of its index, or else of its manifest.
+    /// Digest of the image's index, or of its manifest if there is no index.
     pub digest: Digest,
     pub config: ImageConfig,
-    /// Why this is the copy of an agent, instead of the registry's answer.
+    /// The registry's error, if the result comes from an agent's copy instead.
     pub failure: Option<PullError>,
 }
 
+/// Looks the name up in its registry. If that fails, falls back to other agents and then to the local store.
 pub(crate) async fn resolve(
     store: Arc<StoreState>,
     name: ImageName,
@@ -43,12 +44,12 @@ pub(crate) async fn resolve(
     let trusted = required_keys(&store, &name).await.map_err(|why| PullError::new(&name, why.into()))?;
     let grant = options.grant(&store, &name);
     let pull = Pull { store, name, options, grant, trusted, fanout: Arc::default() };
-    let failed = |failure| PullError::new(&pull.name, failure);
+    let to_pull_error = |failure| PullError::new(&pull.name, failure);
     let ImageName::Registry(reference) = &pull.name else {
-        let image = Box::pin(run(&pull)).await.map_err(failed)?;
+        let image = Box::pin(run(&pull)).await.map_err(to_pull_error)?;
         return Ok(Resolved { digest: image.top, config: image.config, failure: None });
     };
-    let source = pull.source(reference).await.map_err(failed)?;
+    let source = pull.source(reference).await.map_err(to_pull_error)?;
     if (prefer_stored || reference.digest.is_some())
         && let Some(found) = stored(&pull, pull.name.clone()).await
     {
@@ -58,28 +59,31 @@ pub(crate) async fn resolve(
     let was_silent = {
         let mut silent = lock(&pull.store.silent_registries);
         silent.retain(|_, since| since.elapsed() < SILENCE_MEMORY);
-        // The short timeout would never get past a dead server.
+        // The cluster's registry has several servers, and the short timeout would expire before failing over from a dead one.
         silent.contains_key(registry) && registry != crate::CLUSTER_REGISTRY
     };
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let no_response = || RegistryError::Silent { registry: registry.clone() };
-    let contact = tokio::time::timeout(if was_silent { SHORT_TIMEOUT } else { TIMEOUT }, source.head()).await;
-    let is_overloaded = matches!(&contact, Ok(Err(error)) if error.is_outage());
+    let head_result =
+        tokio::time::timeout(if was_silent { SHORT_TIMEOUT } else { TIMEOUT }, source.head()).await;
+    let is_overloaded = matches!(&head_result, Ok(Err(error)) if error.is_outage());
     let deadline =
         if is_overloaded { deadline.min(tokio::time::Instant::now() + RETRY_TIME) } else { deadline };
-    let failure = match contact {
+    let failure = match head_result {
         Err(_) => {
             lock(&pull.store.silent_registries).entry(registry.clone()).or_insert_with(Instant::now);
             SourceError::from(no_response()).into()
         }
         Ok(Err(error)) if error.is_connect() => SourceError::from(error).into(),
-        Ok(first) => match tokio::time::timeout_at(deadline, Box::pin(describe(&pull, &source))).await {
-            Ok(Ok(found)) => return Ok(found),
-            Ok(Err(failure)) => failure,
-            Err(_) => SourceError::from(first.err().unwrap_or_else(no_response)).into(),
-        },
+        Ok(first_response) => {
+            match tokio::time::timeout_at(deadline, Box::pin(describe(&pull, &source))).await {
+                Ok(Ok(found)) => return Ok(found),
+                Ok(Err(failure)) => failure,
+                Err(_) => SourceError::from(first_response.err().unwrap_or_else(no_response)).into(),
+            }
+        }
     };
-    let error = failed(failure);
+    let error = to_pull_error(failure);
     // As at a launch, an unforced name that is in the store needs no registry.
     let may_use_store = error.is_outage() || !pull.options.force;
     let mut found = None;

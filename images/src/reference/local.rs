@@ -50,18 +50,19 @@ impl LayoutRef {
         let whole = self.to_string();
         let whole = whole.strip_prefix("oci:").unwrap_or_default();
         let splits = whole.rmatch_indices(':').map(|(colon, _)| (&whole[..colon], &whole[colon + 1..]));
-        let mut fitting = splits.filter(|(dir, name)| is_ref_name(name) && Path::new(dir).is_dir());
-        let found = fitting.next().map(|(dir, name)| Self { dir: dir.into(), tag: Some(name.to_owned()) });
+        let mut existing_splits = splits.filter(|(dir, name)| is_ref_name(name) && Path::new(dir).is_dir());
+        let found =
+            existing_splits.next().map(|(dir, name)| Self { dir: dir.into(), tag: Some(name.to_owned()) });
         found.unwrap_or_else(|| self.clone())
     }
 }
 
 /// Accepts slightly more than the image specification allows for names in a layout.
 fn is_ref_name(name: &str) -> bool {
-    let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     name.len() <= 512
-        && name.bytes().next().is_some_and(word)
-        && name.bytes().all(|b| word(b) || b".-+:@/".contains(&b))
+        && name.bytes().next().is_some_and(is_word_byte)
+        && name.bytes().all(|b| is_word_byte(b) || b".-+:@/".contains(&b))
 }
 
 /// Whether two texts name the same image; one of them may be abbreviated.
@@ -89,9 +90,9 @@ impl ArchiveRef {
         if !Path::new(file).is_absolute() || file.contains('\0') {
             return Err("an archive requires an absolute path, as in docker-archive:/srv/busybox.tar");
         }
-        let usable =
+        let is_valid_image =
             |image: &str| is_tag(image) || canonical(image).is_some() || (is_layout && is_ref_name(image));
-        if image.is_some_and(|image| !usable(image)) {
+        if image.is_some_and(|image| !is_valid_image(image)) {
             return Err("the archive path must be followed by a tag or name:tag");
         }
         Ok(Self { file: file.into(), image: image.map(str::to_owned), is_layout })

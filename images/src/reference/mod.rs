@@ -112,7 +112,7 @@ impl RegistryRef {
         if !is_host(&registry) {
             return Err("the registry is not a host with an optional port");
         }
-        // In lower case, the name would be read as that of a local image the next time.
+        // The registry has been lowercased, so the canonical form of `OCI:…` would parse as a local image.
         if ["oci:", "docker-archive:", "oci-archive:"].iter().any(|prefix| registry.starts_with(prefix)) {
             return Err("write oci:, docker-archive: and oci-archive: in lower case");
         }
@@ -191,9 +191,11 @@ pub(crate) fn is_repository(path: &str) -> bool {
 }
 
 fn is_tag(tag: &str) -> bool {
-    let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     let mut bytes = tag.bytes();
-    tag.len() <= TAG_MAX && bytes.next().is_some_and(word) && bytes.all(|b| word(b) || b == b'.' || b == b'-')
+    tag.len() <= TAG_MAX
+        && bytes.next().is_some_and(is_word_byte)
+        && bytes.all(|b| is_word_byte(b) || b == b'.' || b == b'-')
 }
 
 /// `[a-z0-9]+` joined by `.`, `_`, `__` or any number of `-`.
@@ -215,14 +217,14 @@ pub(crate) fn is_host(text: &str) -> bool {
     if let Some(v6) = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')) {
         return port_ok && v6.parse::<std::net::Ipv6Addr>().is_ok();
     }
-    let label = |label: &str| {
-        !label.is_empty()
-            && label.len() <= 63
-            && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
-            && !label.starts_with('-')
-            && !label.ends_with('-')
+    let is_label = |is_label: &str| {
+        !is_label.is_empty()
+            && is_label.len() <= 63
+            && is_label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+            && !is_label.starts_with('-')
+            && !is_label.ends_with('-')
     };
-    port_ok && host.split('.').all(label)
+    port_ok && host.split('.').all(is_label)
 }
 
 #[cfg(test)]

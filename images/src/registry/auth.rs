@@ -21,15 +21,15 @@ pub(super) enum Challenge {
 /// The strongest supported challenge: a token before a password.
 pub(super) fn challenge(headers: &HeaderMap) -> Option<Challenge> {
     let lines = headers.get_all(WWW_AUTHENTICATE).iter().take(8).filter_map(|value| value.to_str().ok());
-    let all: Vec<_> = lines.filter(|line| line.len() <= 4096).flat_map(parse).collect();
-    let bearer = all.iter().find_map(|(scheme, parameters)| {
+    let offered: Vec<_> = lines.filter(|line| line.len() <= 4096).flat_map(parse).collect();
+    let bearer = offered.iter().find_map(|(scheme, parameters)| {
         if scheme != "bearer" {
             return None;
         }
         let realm = parameters.get("realm")?;
         Some(Challenge::Bearer { realm: realm.clone(), service: parameters.get("service").cloned() })
     });
-    bearer.or_else(|| all.iter().any(|(scheme, _)| scheme == "basic").then_some(Challenge::Basic))
+    bearer.or_else(|| offered.iter().any(|(scheme, _)| scheme == "basic").then_some(Challenge::Basic))
 }
 
 /// Number of challenges in one header line; for fuzzing.
@@ -42,20 +42,20 @@ const BLANKS: [char; 2] = [' ', '\t'];
 
 type Parameters = BTreeMap<String, String>;
 
-/// `scheme key=value, key="quoted \" value", scheme …`
+/// Parses the challenges of one header line: `scheme key=value, key="quoted \" value", scheme …`
 fn parse(line: &str) -> Vec<(String, Parameters)> {
     let mut found: Vec<(String, Parameters)> = Vec::new();
     let mut rest = line.trim_start_matches([' ', ',']);
     while !rest.is_empty() {
-        let word = rest.find([' ', '\t', '=', ',']).unwrap_or(rest.len());
-        let (name, after) = (rest[..word].to_ascii_lowercase(), &rest[word..]);
+        let name_end = rest.find([' ', '\t', '=', ',']).unwrap_or(rest.len());
+        let (name, after) = (rest[..name_end].to_ascii_lowercase(), &rest[name_end..]);
         match after.trim_start_matches(BLANKS).strip_prefix('=') {
             Some(value) => {
-                let (value, next) = take_value(value.trim_start_matches(BLANKS));
+                let (value, after_value) = take_value(value.trim_start_matches(BLANKS));
                 if let Some((_, parameters)) = found.last_mut() {
                     parameters.entry(name).or_insert(value);
                 }
-                rest = next;
+                rest = after_value;
             }
             None => {
                 found.push((name, Parameters::new()));
@@ -67,6 +67,7 @@ fn parse(line: &str) -> Vec<(String, Parameters)> {
     found
 }
 
+/// Splits a token or a quoted string off the front; returns its unescaped value and the remaining text.
 fn take_value(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find([',', ' ', '\t']).unwrap_or(text.len());
@@ -99,9 +100,9 @@ pub(super) fn token_service(peer: &RegistryHost, realm: &str) -> Result<(Url, bo
     if !url.username().is_empty() || url.password().is_some() {
         return Err("the URL of its token service contains credentials");
     }
-    let known = |pair: &(&str, &str)| registry_host == Some(pair.0) && host == Some(pair.1);
-    let listed = || peer.token_services.iter().any(|service| host == Some(service.as_str()));
-    let is_trusted = registry_host == host || KNOWN_REALMS.iter().any(known) || listed();
+    let is_known_pair = |pair: &(&str, &str)| registry_host == Some(pair.0) && host == Some(pair.1);
+    let is_listed = || peer.token_services.iter().any(|service| host == Some(service.as_str()));
+    let is_trusted = registry_host == host || KNOWN_REALMS.iter().any(is_known_pair) || is_listed();
     match url.scheme() {
         "https" => Ok((url, is_trusted)),
         "http" if peer.allows_http => Ok((url, is_trusted)),

@@ -53,11 +53,11 @@ impl RegistryBody {
     /// Requests the blob from the servers in their order.
     pub(super) async fn open(
         source: RegistrySource,
-        of: &Descriptor,
+        descriptor: &Descriptor,
         start: FetchOptions,
     ) -> Result<Self, RegistryError> {
-        let blob = Blob { digest: of.digest.clone(), size: of.size };
-        let (last, mut failed) = (source.endpoints.len() - 1, Vec::new());
+        let blob = Blob { digest: descriptor.digest.clone(), size: descriptor.size };
+        let (last, mut mirror_errors) = (source.endpoints.len() - 1, Vec::new());
         for server in 0..=last {
             let endpoint = source.endpoints[server].clone();
             if !endpoint.is_up() {
@@ -79,10 +79,10 @@ impl RegistryBody {
                         waiting: start.waiting,
                     });
                 }
-                Err(error) if server == last => return Err(with_mirrors(&endpoint, &failed, error)),
+                Err(error) if server == last => return Err(with_mirrors(&endpoint, &mirror_errors, error)),
                 Err(error) => {
                     endpoint.record_failure(&error);
-                    failed.push(error.to_string());
+                    mirror_errors.push(error.to_string());
                 }
             }
         }
@@ -161,9 +161,9 @@ impl RegistryBody {
 
     /// Skips bytes received before; refuses bytes beyond the expected length.
     fn accept(&mut self, mut bytes: Bytes) -> Result<Option<Bytes>, RegistryError> {
-        let again = usize::try_from(self.current.skip).unwrap_or(usize::MAX).min(bytes.len());
-        bytes.advance(again);
-        self.current.skip -= again as u64;
+        let repeated_bytes = usize::try_from(self.current.skip).unwrap_or(usize::MAX).min(bytes.len());
+        bytes.advance(repeated_bytes);
+        self.current.skip -= repeated_bytes as u64;
         let total = self.got + bytes.len() as u64;
         if total > self.blob.size {
             return Err(self.blob.wrong_length(self.endpoint(), total));
@@ -248,9 +248,11 @@ pub(crate) fn is_rest(range: &str, from: u64, size: u64) -> bool {
     let Some((span, total)) = range.strip_prefix("bytes ").and_then(|range| range.split_once('/')) else {
         return false;
     };
-    let whole = total == "*" || total.parse() == Ok(size);
-    let ends = |last: &str| last.parse::<u64>().ok().and_then(|last| last.checked_add(1)) == Some(size);
-    whole && span.split_once('-').is_some_and(|(first, last)| first.parse() == Ok(from) && ends(last))
+    let has_right_total = total == "*" || total.parse() == Ok(size);
+    let is_last_byte =
+        |last: &str| last.parse::<u64>().ok().and_then(|last| last.checked_add(1)) == Some(size);
+    has_right_total
+        && span.split_once('-').is_some_and(|(first, last)| first.parse() == Ok(from) && is_last_byte(last))
 }
 
 impl BlobBody for RegistryBody {

@@ -46,15 +46,19 @@ impl CertificateFiles {
             path: path.to_owned(),
             why: why.to_string(),
         };
-        let certificates = |path: &Path| {
+        let read_certificates = |path: &Path| {
             let text = fs::read(path).map_err(|error| failed(path, &error))?;
-            let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-            let all = all.map_err(|error| failed(path, &error))?;
-            if all.is_empty() { Err(failed(path, &"it has no certificate in PEM format")) } else { Ok(all) }
+            let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+            let chain = chain.map_err(|error| failed(path, &error))?;
+            if chain.is_empty() {
+                Err(failed(path, &"it has no certificate in PEM format"))
+            } else {
+                Ok(chain)
+            }
         };
         let mut found = Certificates::default();
         if let Some(path) = &self.authorities {
-            found.authorities = certificates(path)?;
+            found.authorities = read_certificates(path)?;
         }
         // Host names may be written in upper case.
         let dir = self.dir.join(registry.to_ascii_lowercase());
@@ -71,13 +75,13 @@ impl CertificateFiles {
         files.sort();
         for path in files {
             match path.extension().and_then(|end| end.to_str()) {
-                Some("crt") => found.authorities.extend(certificates(&path)?),
+                Some("crt") => found.authorities.extend(read_certificates(&path)?),
                 Some("cert") if found.client.is_none() => {
                     let key = path.with_extension("key");
                     let secret = fs::read(&key).map_err(|error| failed(&key, &error))?;
                     let secret =
                         PrivateKeyDer::from_pem_slice(&secret).map_err(|error| failed(&key, &error))?;
-                    found.client = Some((certificates(&path)?, secret));
+                    found.client = Some((read_certificates(&path)?, secret));
                 }
                 _ => {}
             }

@@ -145,7 +145,7 @@ impl RegistrySource {
         Self { owner: self.is_of_cluster().then_some(owner), ..self }
     }
 
-    /// The same on all hosts, so that they share an owner's images.
+    /// Stands in for a credential. The value is the same on all hosts, so that they share an owner's images.
     fn owner_login(&self) -> Option<String> {
         self.owner.map(|owner| format!("{CLUSTER_REGISTRY} {owner}"))
     }
@@ -169,7 +169,7 @@ impl RegistrySource {
         }
     }
 
-    /// For a name with both, asks whether the tag refers to the digest.
+    /// For a name with both a tag and a digest, asks the registry whether the tag refers to the digest.
     pub(crate) async fn confirm_tag(&mut self) {
         if let (Some(tag), Some(_)) = (&self.name().tag, &self.digest) {
             self.is_tag_confirmed = self.head_of(tag).await.is_ok_and(|digest| digest == self.digest);
@@ -233,7 +233,7 @@ impl RegistrySource {
         digest: Option<&Digest>,
     ) -> Result<RawDocument, RegistryError> {
         let (origin, mirrors) = (self.origin(), &self.endpoints[..self.endpoints.len() - 1]);
-        let mut failed = Vec::new();
+        let mut mirror_errors = Vec::new();
         for mirror in mirrors.iter().filter(|mirror| mirror.is_up()) {
             let error = match mirror.document(target, limit, &self.waiting).await {
                 Ok(document) => match digest.filter(|digest| !digest.matches(&document.bytes)) {
@@ -245,15 +245,15 @@ impl RegistrySource {
                         actual: Digest::of(digest.algorithm(), &document.bytes).to_string(),
                     },
                 },
-                // A server answers for a majority.
+                // A cluster server answers for a majority of the servers, so its 404 is final.
                 Err(error @ RegistryError::UnknownImage { .. }) if self.is_of_cluster() => return Err(error),
                 Err(error) => error,
             };
             mirror.record_failure(&error);
-            failed.push(error.to_string());
+            mirror_errors.push(error.to_string());
         }
         let document = origin.document(target, limit, &self.waiting).await;
-        document.map_err(|error| with_mirrors(origin, &failed, error))
+        document.map_err(|error| with_mirrors(origin, &mirror_errors, error))
     }
 
     /// The same source with only the registry itself, if it has mirrors.
@@ -264,11 +264,15 @@ impl RegistrySource {
 }
 
 /// The registry's own error, preceded by those of its mirrors.
-pub(super) fn with_mirrors(origin: &Endpoint, failed: &[String], error: RegistryError) -> RegistryError {
-    if failed.is_empty() {
+pub(super) fn with_mirrors(
+    origin: &Endpoint,
+    mirror_errors: &[String],
+    error: RegistryError,
+) -> RegistryError {
+    if mirror_errors.is_empty() {
         return error;
     }
-    let (registry, mirrors) = (origin.peer.registry.clone(), failed.join("; "));
+    let (registry, mirrors) = (origin.peer.registry.clone(), mirror_errors.join("; "));
     RegistryError::Mirrors { registry, mirrors, source: Box::new(error) }
 }
 
@@ -287,15 +291,21 @@ impl BlobSource for RegistrySource {
         self.is_of_cluster() || self.origin().tokens.is_secret_used()
     }
 
-    fn has_blob<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, bool> {
+    fn has_blob<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let server = self.endpoints.iter().find(|endpoint| self.is_of_cluster() && endpoint.is_up());
             let origin = server.unwrap_or(self.origin());
-            // The blob is requested next, with retries.
+            // No retries: if this check fails, the blob is downloaded, and the download has its own.
             let mut retries = origin.retries().at_most(0);
-            let path = format!("blobs/{}", of.digest);
+            let path = format!("blobs/{}", descriptor.digest);
             let response = origin
-                .request(Method::HEAD, &path, format!("the blob {}", of.digest), &self.start(), &mut retries)
+                .request(
+                    Method::HEAD,
+                    &path,
+                    format!("the blob {}", descriptor.digest),
+                    &self.start(),
+                    &mut retries,
+                )
                 .await;
             response.is_ok_and(|response| response.status() == StatusCode::OK)
         })
@@ -316,12 +326,16 @@ impl BlobSource for RegistrySource {
         })
     }
 
-    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
-        Box::pin(async move { Ok(self.document(&of.digest.to_string(), of.size, Some(&of.digest)).await?) })
+    fn manifest<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+        Box::pin(async move {
+            Ok(self
+                .document(&descriptor.digest.to_string(), descriptor.size, Some(&descriptor.digest))
+                .await?)
+        })
     }
 
-    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
-        Box::pin(async move { Ok(Box::new(RegistryBody::open(self.clone(), of, start).await?) as _) })
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+        Box::pin(async move { Ok(Box::new(RegistryBody::open(self.clone(), descriptor, start).await?) as _) })
     }
 
     fn find_signature<'a>(

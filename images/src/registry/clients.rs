@@ -68,7 +68,7 @@ impl Clients {
             let builder = client_builder(limits).dns_resolver(resolver);
             if rules.uses_proxy { builder } else { builder.no_proxy() }
         };
-        // Docker ignores these files, too, if any certificate will do.
+        // Like Docker, ignore the registry's certificate files if certificates aren't verified.
         if rules.verifies_certificates {
             let certificates = self.certificates.read(&peer.registry)?;
             if !certificates.is_empty() {

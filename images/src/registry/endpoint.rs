@@ -161,8 +161,9 @@ impl Endpoint {
             return Ok(first);
         }
         let mut challenge = auth::challenge(first.headers());
-        let refused = request.authorization.take();
-        if refused.is_some() && (challenge.is_none() || status == StatusCode::FORBIDDEN) {
+        let refused_header = request.authorization.take();
+        // Repeat the request anonymously: it either succeeds or returns a fresh challenge.
+        if refused_header.is_some() && (challenge.is_none() || status == StatusCode::FORBIDDEN) {
             let repeated = self.http.send(&self.peer, &request, retries).await?;
             if repeated.status().is_success() {
                 return Ok(repeated);
@@ -171,21 +172,25 @@ impl Endpoint {
         }
         let Some(challenge) = challenge else {
             // Without credentials, 403 is final, and the registry's own message says more.
-            let is_last = status == StatusCode::FORBIDDEN && refused.is_none();
-            return if is_last { Ok(first) } else { Err(self.denial(first, refused.as_deref()).await) };
+            let is_final = status == StatusCode::FORBIDDEN && refused_header.is_none();
+            return if is_final {
+                Ok(first)
+            } else {
+                Err(self.denial(first, refused_header.as_deref()).await)
+            };
         };
         let reason = self.reason(first).await;
-        let refusal = AuthRequest {
+        let auth_request = AuthRequest {
             http: &self.http,
             peer: &self.peer,
             of: &self.reference,
-            refused: refused.as_deref(),
+            refused: refused_header.as_deref(),
             challenge: &challenge,
             waiting: &request.waiting,
         };
-        request.authorization = self.tokens.authorize(refusal, retries).await?;
+        request.authorization = self.tokens.authorize(auth_request, retries).await?;
         if request.authorization.is_none() {
-            return Err(self.unauthorized(status, &reason, refused.as_deref()));
+            return Err(self.unauthorized(status, &reason, refused_header.as_deref()));
         }
         let response = self.http.send(&self.peer, &request, retries).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own_response(&response) {

@@ -45,7 +45,7 @@ pub(super) async fn get_credential(name: &str, registry: &str) -> Result<Option<
 }
 
 /// Runs one program; the error describes its failure.
-async fn run(program: &OsStr, registry: &str, time: Duration) -> Result<Option<Credential>, String> {
+async fn run(program: &OsStr, registry: &str, timeout: Duration) -> Result<Option<Credential>, String> {
     let mut command = Command::new(program);
     command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     // In its own process group, so that programs started by it are killed too.
@@ -55,21 +55,25 @@ async fn run(program: &OsStr, registry: &str, time: Duration) -> Result<Option<C
         .spawn()
         .map_err(|error| format!("it can't be started ({error}); is it in the PATH?"))?;
     let group = child.id();
-    let outcome = tokio::time::timeout(time, exchange(&mut child, registry)).await;
+    let outcome = tokio::time::timeout(timeout, exchange(&mut child, registry)).await;
     let (success, output) = match outcome {
         Ok(Ok(result)) if result.1.len() as u64 <= MAX_OUTPUT => result,
         other => {
             kill_group(group);
             return Err(match other {
-                Err(_) => format!("it did not answer within {} s", time.as_secs_f32()),
+                Err(_) => format!("it did not answer within {} s", timeout.as_secs_f32()),
                 Ok(Err(error)) => format!("communication with it failed ({error})"),
                 Ok(Ok(_)) => format!("its output exceeds {MAX_OUTPUT} bytes"),
             });
         }
     };
     if !success {
-        let nothing = output.windows(NOTHING_FOUND.len()).any(|part| part == NOTHING_FOUND);
-        return if nothing { Ok(None) } else { Err("it failed; run it by hand to see why".into()) };
+        let has_no_credentials = output.windows(NOTHING_FOUND.len()).any(|part| part == NOTHING_FOUND);
+        return if has_no_credentials {
+            Ok(None)
+        } else {
+            Err("it failed; run it by hand to see why".into())
+        };
     }
     parse_credential(&output).map(Some).map_err(str::to_owned)
 }

@@ -49,13 +49,16 @@ impl RegistryHost {
                 })
                 .any(|entry| entry.eq_ignore_ascii_case(registry) || entry.eq_ignore_ascii_case(host))
         };
-        let with = |scheme: &str| Url::parse(&format!("{scheme}://{registry}/")).map_err(|_| refuse());
-        let base = with("https")?;
+        let url_with_scheme =
+            |scheme: &str| Url::parse(&format!("{scheme}://{registry}/")).map_err(|_| refuse());
+        let base = url_with_scheme("https")?;
         let host = base.host_str().ok_or_else(refuse)?;
         let (loopback, listed) = (guard::is_loopback_host(host), listed(host));
-        let base = if loopback && !listed { with("http")? } else { base };
-        let registry_services =
-            trust.token_services.iter().filter(|(of, _)| of.eq_ignore_ascii_case(registry));
+        let base = if loopback && !listed { url_with_scheme("http")? } else { base };
+        let registry_services = trust
+            .token_services
+            .iter()
+            .filter(|(service_registry, _)| service_registry.eq_ignore_ascii_case(registry));
         let token_services = registry_services.map(|(_, host)| host.to_ascii_lowercase()).collect();
         Ok(Self {
             registry: registry.to_owned(),

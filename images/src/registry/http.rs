@@ -82,7 +82,7 @@ impl Http {
         Self { limits, clients: Clients::new(certificates, None) }
     }
 
-    /// Clients that connect only within a fence. They share no connections with these.
+    /// Clients that connect only within a fence. They share no connections with the clients of `self`.
     pub(super) fn within(&self, fence: Fence) -> Self {
         Self {
             limits: self.limits.clone(),

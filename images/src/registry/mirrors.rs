@@ -81,12 +81,12 @@ impl Mirror {
     }
 
     /// The image's name on the mirror.
-    pub(super) fn reference(&self, of: &RegistryRef) -> RegistryRef {
+    pub(super) fn reference(&self, image: &RegistryRef) -> RegistryRef {
         let repository = match self.prefix.as_str() {
-            "" => of.repository.clone(),
-            prefix => format!("{prefix}/{}", of.repository),
+            "" => image.repository.clone(),
+            prefix => format!("{prefix}/{}", image.repository),
         };
-        RegistryRef { registry: self.host.clone(), repository, ..of.clone() }
+        RegistryRef { registry: self.host.clone(), repository, ..image.clone() }
     }
 }
 

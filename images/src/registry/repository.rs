@@ -122,7 +122,7 @@ impl Repository {
 
     /// Prepares the next attempt after a failure, or returns the final error.
     ///
-    /// `oci-client` hides challenges and `Retry-After`. So the client for pulls begins an upload, which meets them too.
+    /// `oci-client` hides challenges and `Retry-After`. To handle both, this starts an upload with the pull client.
     pub(crate) async fn recover(
         &self,
         error: RegistryError,
@@ -136,7 +136,7 @@ impl Repository {
                 let least = if *status == 429 { THROTTLED_PAUSE } else { Duration::ZERO };
                 sleep(pause.max(least), &error.summary(), &self.waiting).await;
             }
-            // The first contact has had its retries.
+            // Without a session, the error comes from the first contact, which has already used up its own retries.
             _ if self.session.lock().await.is_none() => return Err(error),
             _ if retries.wait_for_retry(&error, &self.waiting).await => {}
             _ => return Err(error),

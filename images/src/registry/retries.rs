@@ -54,9 +54,9 @@ impl Retries {
     }
 
     /// Pauses before the next attempt; `false` if the error is final.
-    pub(super) async fn wait_for_retry(&mut self, after: &RegistryError, waiting: &RetryListener) -> bool {
-        let Some(pause) = after.cost().and_then(|cost| self.pause(cost, None)) else { return false };
-        sleep(pause, &after.summary(), waiting).await;
+    pub(super) async fn wait_for_retry(&mut self, error: &RegistryError, waiting: &RetryListener) -> bool {
+        let Some(pause) = error.cost().and_then(|cost| self.pause(cost, None)) else { return false };
+        sleep(pause, &error.summary(), waiting).await;
         true
     }
 }

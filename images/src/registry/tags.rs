@@ -20,7 +20,7 @@ use crate::store::StoreConfig;
 
 /// 1000 tags per request are the maximum that common registries accept.
 const PAGE_SIZE: usize = 1000;
-/// These stop a registry whose list never ends.
+/// This limit and the next two guard against a registry whose list never ends.
 const MAX_TAGS: usize = 1_000_000;
 const MAX_PAGES: usize = 20_000;
 const MAX_PAGE_BYTES: u64 = 64 << 20;
@@ -56,27 +56,28 @@ struct TagList<'a> {
 }
 
 impl TagList<'_> {
+    /// Reads all pages, following `Link` headers or, if the registry sends none, paginating with `last`.
     async fn all(&self) -> Result<Vec<String>, RegistryError> {
         let mut tags = BTreeSet::new();
         let mut visited = BTreeSet::new();
         let mut path = format!("tags/list?n={PAGE_SIZE}");
-        let (mut has_links, mut was_short) = (false, false);
+        let (mut has_links, mut was_short_page) = (false, false);
         while tags.len() < MAX_TAGS && visited.len() < MAX_PAGES && visited.insert(path.clone()) {
             let page = match self.page(&path).await {
                 // Some registries accept only their own cursors in `last`.
                 Err(
                     RegistryError::Status { status: 400 | 405, .. } | RegistryError::UnknownRepository { .. },
-                ) if was_short => Page::default(),
+                ) if was_short_page => Page::default(),
                 page => page?,
             };
-            let (known, listed) = (tags.len(), page.tags.unwrap_or_default());
+            let (previous_count, listed) = (tags.len(), page.tags.unwrap_or_default());
             tags.extend(listed.iter().map(|tag| printable(tag, 128)));
             has_links |= page.next.is_some();
-            was_short = !has_links && listed.len() < PAGE_SIZE;
+            was_short_page = !has_links && listed.len() < PAGE_SIZE;
             path = match (page.next, listed.last()) {
                 (Some(next), _) => next,
                 // Without links, the list ends with the first page that has no new tag.
-                (None, Some(last)) if !has_links && tags.len() > known => {
+                (None, Some(last)) if !has_links && tags.len() > previous_count => {
                     let last: String = form_urlencoded::byte_serialize(last.as_bytes()).collect();
                     format!("tags/list?n={PAGE_SIZE}&last={last}")
                 }
@@ -119,7 +120,8 @@ impl TagList<'_> {
     }
 }
 
-/// The link's host is dropped: behind a proxy it is often wrong, and no other one may get the credentials.
+/// Path and query of the `rel=next` link. The link's host is dropped: behind a proxy it is often wrong, and no other host may
+/// get the credentials.
 fn next_page(current: &Url, header: &str) -> Option<String> {
     let is_next = |parameter: &str| parameter.replace(['"', ' '], "").eq_ignore_ascii_case("rel=next");
     let mut links = header.split('<').filter_map(|link| link.split_once('>'));

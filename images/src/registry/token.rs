@@ -104,23 +104,23 @@ impl TokenCache {
         self.secret_used.load(Ordering::Relaxed)
     }
 
-    fn slot(&self, of: &RegistryRef) -> Slot {
+    fn slot(&self, image: &RegistryRef) -> Slot {
         let mut slots = lock(&self.slots);
         if slots.len() >= MAX_SLOTS {
             slots.retain(|_, slot| Arc::strong_count(slot) > 1);
         }
-        slots.entry((of.registry.clone(), of.repository.clone())).or_default().clone()
+        slots.entry((image.registry.clone(), image.repository.clone())).or_default().clone()
     }
 
     /// The credential with which the repository was last accessed, if it required one.
-    pub(super) async fn used_credential(&self, of: &RegistryRef) -> Option<Credential> {
-        let slot = self.slot(of);
+    pub(super) async fn used_credential(&self, image: &RegistryRef) -> Option<Credential> {
+        let slot = self.slot(image);
         let cached = slot.lock().await;
         cached.as_ref()?.credential.clone()
     }
 
-    pub(super) async fn credential(&self, of: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
-        if let Some(credential) = self.secret.as_ref().and_then(|secret| secret.stored(of)) {
+    pub(super) async fn credential(&self, image: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
+        if let Some(credential) = self.secret.as_ref().and_then(|secret| secret.stored(image)) {
             self.secret_used.store(true, Ordering::Relaxed);
             return Ok(Some(credential.clone()));
         }
@@ -128,22 +128,22 @@ impl TokenCache {
         let Some(config) = self.docker_config() else { return Ok(None) };
         let config = config.reload().await;
         *lock(&self.docker_config) = Some(config.clone());
-        config.credential(of).await
+        config.credential(image).await
     }
 
     /// Whether the credential was stored together with this token service. So a pull secret can't redirect the
     /// operator's credentials.
-    fn allows_token_service(&self, of: &RegistryRef, credential: &Credential, host: &str) -> bool {
+    fn allows_token_service(&self, image: &RegistryRef, credential: &Credential, host: &str) -> bool {
         let operator_config = self.docker_config();
         [&self.secret, &operator_config]
             .into_iter()
             .flatten()
-            .any(|config| config.allows_token_service(of, credential, host))
+            .any(|config| config.allows_token_service(image, credential, host))
     }
 
     /// The header for a first attempt; none until the registry has required one.
-    pub(super) async fn cached_header(&self, of: &RegistryRef) -> Option<String> {
-        let slot = self.slot(of);
+    pub(super) async fn cached_header(&self, image: &RegistryRef) -> Option<String> {
+        let slot = self.slot(image);
         let cached = slot.lock().await;
         cached.as_ref().filter(|token| token.until > Instant::now()).map(|token| token.header.clone())
     }
@@ -172,14 +172,14 @@ impl TokenCache {
             }
         };
         let fresh = fresh.map(|token| CachedToken { credential, ..token });
-        // Credentials that were refused already are not tried again.
         cached.clone_from(&fresh);
+        // Credentials that were refused already are not tried again.
         Ok(fresh.map(|token| token.header).filter(|header| !is_refused(header)))
     }
 
     /// Advice for a user whose access was refused.
-    pub(super) fn hint(&self, of: &RegistryRef, tried: Option<&str>) -> String {
-        let registry = &of.registry;
+    pub(super) fn hint(&self, image: &RegistryRef, tried: Option<&str>) -> String {
+        let registry = &image.registry;
         let without_credentials = lock(&self.without_credentials).get(registry).cloned();
         if let Some(host) = without_credentials {
             return without_credentials_hint(registry, &host);
@@ -189,22 +189,23 @@ impl TokenCache {
         let wrong = |whose: &str| {
             format!("the credentials for {registry} in {whose} are wrong or lack the right to {action}")
         };
-        let found = [&self.secret, &docker_config].into_iter().flatten().find_map(|c| c.stored(of));
+        let found = [&self.secret, &docker_config].into_iter().flatten().find_map(|c| c.stored(image));
         if matches!(found, Some(Credential::IdentityToken(_))) {
             return format!(
                 "the identity token for {registry} is not accepted, or it asks for user and password instead; \
                  store these (or an access token) in \"auth\""
             );
         }
-        let has_credentials =
-            |config: &Option<DockerConfig>| config.as_ref().is_some_and(|config| config.stored(of).is_some());
+        let has_credentials = |config: &Option<DockerConfig>| {
+            config.as_ref().is_some_and(|config| config.stored(image).is_some())
+        };
         if has_credentials(&self.secret) {
             return wrong("the pull secret");
         }
         if has_credentials(&docker_config) || tried.is_some_and(|header| header.starts_with("Basic ")) {
             return wrong("the Docker configuration");
         }
-        let hint = docker_config.unwrap_or_default().hint(of);
+        let hint = docker_config.unwrap_or_default().hint(image);
         // Registries refuse an anonymous pull in the same way if the repository doesn't exist. A push would create it.
         if self.access == Access::Push { hint } else { format!("{hint}, or the image does not exist") }
     }
@@ -265,7 +266,8 @@ impl AuthRequest<'_> {
             || credential
                 .as_ref()
                 .is_some_and(|credential| cache.allows_token_service(self.of, credential, &host));
-        let login = if !is_trusted && credential.take().is_some() {
+        // An untrusted token service is contacted anonymously: `take` withholds the credential.
+        let credentials_note = if !is_trusted && credential.take().is_some() {
             let hint = format!("without credentials: {}", without_credentials_hint(&registry, &host));
             lock(&cache.without_credentials).insert(registry, host);
             hint
@@ -276,7 +278,7 @@ impl AuthRequest<'_> {
         };
         let request = self.token_request(url, service, credential, cache.access);
         loop {
-            match self.token_once(&request, &login, retries).await {
+            match self.token_once(&request, &credentials_note, retries).await {
                 Err(error) if retries.wait_for_retry(&error, self.waiting).await => {}
                 outcome => return outcome,
             }
@@ -286,7 +288,7 @@ impl AuthRequest<'_> {
     async fn token_once(
         &self,
         request: &HttpRequest,
-        login: &str,
+        credentials_note: &str,
         retries: &mut Retries,
     ) -> Result<CachedToken, RegistryError> {
         let response = self.http.send(self.peer, request, retries).await?;
@@ -300,7 +302,7 @@ impl AuthRequest<'_> {
         if !status.is_success() {
             let body = self.http.read(self.peer, &request.what, response, MAX_RESPONSE_BYTES).await;
             let reason = error_message(&body.unwrap_or_default());
-            return Err(failed(format!("it returned {} {login}{reason}", status.as_u16())));
+            return Err(failed(format!("it returned {} {credentials_note}{reason}", status.as_u16())));
         }
         let bytes = self.http.read(self.peer, &request.what, response, MAX_RESPONSE_BYTES).await?;
         let (token, seconds) = parse_token(&bytes).map_err(|why| failed(why.into()))?;

@@ -35,7 +35,7 @@ pub async fn find_token_service(
     };
     Ok(match auth::token_service(&endpoint.peer, &realm) {
         Ok((url, false)) => url.host_str().map(str::to_owned),
-        // It is trusted anyway, or pulls refuse it.
+        // The token service is already trusted, or pulls would refuse to contact it.
         Ok((_, true)) | Err(_) => None,
     })
 }

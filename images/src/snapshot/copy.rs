@@ -73,24 +73,29 @@ impl<'a> Copy<'a> {
     /// Copies a file or directory; `path` is its new path below the root.
     pub(super) fn entry(&mut self, (from, name): At<'_>, to: At<'_>, path: &[u8]) -> Result<(), Errno> {
         let stat = rustix::fs::statat(from, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let (dir, new) = to;
+        let (dir, new_name) = to;
         if is_whiteout(&stat) {
-            return tree::remove_at(dir, new);
+            return tree::remove_at(dir, new_name);
         }
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => self.subdirectory((from, name), to, path, &stat),
             FileType::RegularFile => self.file((from, name), to, path, &stat),
             FileType::Symlink => {
-                tree::remove_at(dir, new)?;
+                tree::remove_at(dir, new_name)?;
                 let target = rustix::fs::readlinkat(from, name, Vec::new())?;
-                rustix::fs::symlinkat(&*target, dir, new)?;
-                copy_metadata_at(dir, new, &stat)
+                rustix::fs::symlinkat(&*target, dir, new_name)?;
+                copy_metadata_at(dir, new_name, &stat)
             }
             FileType::Fifo => {
-                tree::remove_at(dir, new)?;
-                rustix::fs::mknodat(dir, new, FileType::Fifo, Mode::empty(), 0)?;
-                rustix::fs::chmodat(dir, new, Mode::from_raw_mode(stat.st_mode & 0o7777), AtFlags::empty())?;
-                copy_metadata_at(dir, new, &stat)
+                tree::remove_at(dir, new_name)?;
+                rustix::fs::mknodat(dir, new_name, FileType::Fifo, Mode::empty(), 0)?;
+                rustix::fs::chmodat(
+                    dir,
+                    new_name,
+                    Mode::from_raw_mode(stat.st_mode & 0o7777),
+                    AtFlags::empty(),
+                )?;
+                copy_metadata_at(dir, new_name, &stat)
             }
             _ => Ok(()),
         }
@@ -99,21 +104,21 @@ impl<'a> Copy<'a> {
     fn subdirectory(
         &mut self,
         (from, name): At<'_>,
-        (to, new): At<'_>,
+        (to, new_name): At<'_>,
         path: &[u8],
         stat: &Stat,
     ) -> Result<(), Errno> {
         let source = tree::open_dir(from, name)?;
-        match tree::open_dir(to, new) {
+        match tree::open_dir(to, new_name) {
             Ok(existing) if is_opaque(&source) => tree::empty(existing)?,
             Ok(_) => {}
-            Err(Errno::NOENT) => rustix::fs::mkdirat(to, new, Mode::RWXU)?,
+            Err(Errno::NOENT) => rustix::fs::mkdirat(to, new_name, Mode::RWXU)?,
             Err(_) => {
-                tree::remove_at(to, new)?;
-                rustix::fs::mkdirat(to, new, Mode::RWXU)?;
+                tree::remove_at(to, new_name)?;
+                rustix::fs::mkdirat(to, new_name, Mode::RWXU)?;
             }
         }
-        let target = tree::open_dir(to, new)?;
+        let target = tree::open_dir(to, new_name)?;
         copy_attributes(&source, &target)?;
         self.directory(source, target.as_fd(), path)?;
         copy_metadata(&target, stat)
@@ -122,20 +127,20 @@ impl<'a> Copy<'a> {
     fn file(
         &mut self,
         (from, name): At<'_>,
-        (to, new): At<'_>,
+        (to, new_name): At<'_>,
         path: &[u8],
         stat: &Stat,
     ) -> Result<(), Errno> {
-        tree::remove_at(to, new)?;
+        tree::remove_at(to, new_name)?;
         if let Some(first) = self.linked.get(&stat.st_ino)
-            && rustix::fs::linkat(self.root, first.as_slice(), to, new, AtFlags::empty()).is_ok()
+            && rustix::fs::linkat(self.root, first.as_slice(), to, new_name, AtFlags::empty()).is_ok()
         {
             return Ok(());
         }
         let reading = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let source = rustix::fs::openat(from, name, reading, Mode::empty())?;
         let writing = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let target = rustix::fs::openat(to, new, writing, Mode::RUSR)?;
+        let target = rustix::fs::openat(to, new_name, writing, Mode::RUSR)?;
         let (mut source, mut target) = (File::from(source), File::from(target));
         std::io::copy(&mut source, &mut target).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
         // Owner before attributes: changing it drops setuid bits and capabilities.

@@ -37,14 +37,14 @@ pub fn extract_directory(layers: &[PathBuf], path: &Path, into: &Path) -> Result
 
 /// The names that lead to the directory at `path` without links, if there is one.
 fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Errno> {
-    let mut found = Vec::new();
-    let mut directories = open_merged(layers, &found)?;
-    let mut ahead = reversed_names(path);
+    let mut resolved_names = Vec::new();
+    let mut directories = open_merged(layers, &resolved_names)?;
+    let mut pending_names = reversed_names(path);
     let mut links = 0;
-    while let Some(name) = ahead.pop() {
+    while let Some(name) = pending_names.pop() {
         if name == ".." {
-            found.pop();
-            directories = open_merged(layers, &found)?;
+            resolved_names.pop();
+            directories = open_merged(layers, &resolved_names)?;
             continue;
         }
         let topmost = directories.iter().find_map(|directory| {
@@ -54,24 +54,24 @@ fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Err
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
                 directories = enter(&directories, &name)?;
-                found.push(name);
+                resolved_names.push(name);
             }
             FileType::Symlink if links < MAX_LINKS => {
                 links += 1;
                 let target = rustix::fs::readlinkat(directory, &name, Vec::new())?;
                 let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
                 if target.is_absolute() {
-                    found.clear();
-                    directories = open_merged(layers, &found)?;
+                    resolved_names.clear();
+                    directories = open_merged(layers, &resolved_names)?;
                 }
-                ahead.extend(reversed_names(&target));
+                pending_names.extend(reversed_names(&target));
             }
-            // Also a whiteout.
+            // Any other file type, including a whiteout, or too many symlinks.
             _ => return Ok(None),
         }
     }
     // Nothing can be mounted on the root.
-    Ok((!found.is_empty()).then_some(found))
+    Ok((!resolved_names.is_empty()).then_some(resolved_names))
 }
 
 fn reversed_names(path: &Path) -> Vec<OsString> {

@@ -41,7 +41,7 @@ impl Inheritance {
         Ok(union.found)
     }
 
-    /// Files whose names are all in the root need no directory.
+    /// Checks both lists, because files in the root directory have no entry in `directories`.
     pub(super) fn is_empty(&self) -> bool {
         self.directories.is_empty() && self.files.is_empty()
     }

@@ -38,6 +38,7 @@ impl Snapshotter for OverlaySnapshotter {
         };
         let (unmerged, merged) = topmost_first.split_at(unmerged);
         let mut lower: Vec<PathBuf> = unmerged.iter().map(|layer| layer.short.clone()).collect();
+        // `lower` holds the flattened excess layers, or stays empty for an image without layers.
         if !merged.is_empty() || lower.is_empty() {
             lower.push(dir.join("lower"));
         }

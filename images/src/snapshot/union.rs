@@ -130,19 +130,19 @@ impl Union {
 
     /// Makes `path` the current directory, keeping the parents that are already on the stack.
     fn enter(&mut self, path: &[u8]) -> Result<(), SnapshotError> {
-        let leads_there = |directory: &MergedDirectory| {
+        let is_ancestor_or_self = |directory: &MergedDirectory| {
             let rest = path.strip_prefix(directory.path.as_slice());
             rest.is_some_and(|rest| directory.path.is_empty() || rest.is_empty() || rest[0] == b'/')
         };
-        while !leads_there(&self.stack[self.stack.len() - 1]) {
+        while !is_ancestor_or_self(&self.stack[self.stack.len() - 1]) {
             self.stack.pop();
         }
         loop {
-            let at = self.stack[self.stack.len() - 1].path.len();
-            if at == path.len() {
+            let current_length = self.stack[self.stack.len() - 1].path.len();
+            if current_length == path.len() {
                 return Ok(());
             }
-            let start = if at == 0 { 0 } else { at + 1 };
+            let start = if current_length == 0 { 0 } else { current_length + 1 };
             let end = path[start..].iter().position(|b| *b == b'/').map_or(path.len(), |slash| start + slash);
             let directory = self.merge_directory(&path[..end])?;
             self.stack.push(directory);
@@ -159,6 +159,7 @@ impl Union {
             is_blocked: false,
             is_listed: false,
         };
+        // Layers below an opaque directory contribute no files, but may still provide the directory's metadata.
         let mut is_covered = false;
         for &index in &self.stack[self.stack.len() - 1].merged {
             self.lookups += 1;
@@ -189,8 +190,8 @@ impl Union {
         if self.lookups <= MAX_LOOKUPS {
             return Ok(());
         }
-        let many = io::Error::other("the image's layers have too many directories without a tar entry");
-        Err(SnapshotError::new("find the owner of", as_path(path), many))
+        let cause = io::Error::other("the image's layers have too many directories without a tar entry");
+        Err(SnapshotError::new("find the owner of", as_path(path), cause))
     }
 
     /// Finds the files in lower layers that hard links of upper layers refer to.
@@ -221,10 +222,10 @@ impl Union {
                 }
             }
         }
-        let none = io::Error::other(
+        let cause = io::Error::other(
             "it is a hard link to a file that is missing from this layer and all lower layers",
         );
-        Err(SnapshotError::new("make", as_path(name), none))
+        Err(SnapshotError::new("make", as_path(name), cause))
     }
 
     /// Whether none of the layers has, or hides, an entry at the path.
@@ -249,9 +250,9 @@ impl Union {
         }
         self.enter(split_path(&name).0)?;
         if self.stack.iter().any(|directory| directory.is_blocked) {
-            let other =
+            let cause =
                 io::Error::other("it is a hard link whose parent is not a directory in another layer");
-            return Err(SnapshotError::new("make", as_path(&name), other));
+            return Err(SnapshotError::new("make", as_path(&name), cause));
         }
         self.add_current();
         self.found.files.entry(source).or_default().insert(name);
@@ -265,7 +266,7 @@ impl Union {
         let (parent, last) = split_path(path);
         let (mut dir, mut is_covered) = (None, false);
         let root = &self.layers[index].root;
-        let none = |is_covered| Ok(if is_covered { Entry::Hidden } else { Entry::Missing });
+        let absent = |is_covered| Ok(if is_covered { Entry::Hidden } else { Entry::Missing });
         for component in parent.split(|b| *b == b'/').filter(|component| !component.is_empty()) {
             self.lookups += 1;
             match tree::open_dir(dir.as_ref().unwrap_or(root), component) {
@@ -273,12 +274,12 @@ impl Union {
                     is_covered |= is_opaque(&next);
                     dir = Some(next);
                 }
-                Err(Errno::NOENT) => return none(is_covered),
+                Err(Errno::NOENT) => return absent(is_covered),
                 Err(_) => return Ok(Entry::Hidden),
             }
         }
         match rustix::fs::statat(dir.as_ref().unwrap_or(root), last, AtFlags::SYMLINK_NOFOLLOW) {
-            Err(Errno::NOENT) => none(is_covered),
+            Err(Errno::NOENT) => absent(is_covered),
             Err(error) => Err(failed(error)),
             Ok(stat) if is_whiteout(&stat) => Ok(Entry::Hidden),
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => Ok(Entry::Directory),

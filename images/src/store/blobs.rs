@@ -94,7 +94,7 @@ impl StoreState {
     pub(crate) fn open_blob(&self, diff_id: &Digest, blob: &Digest, size: u64) -> Option<BlobFile> {
         let file = File::open(self.blob_path(diff_id, blob)).ok()?;
         file.metadata().ok().filter(|meta| meta.len() == size)?;
-        // Without the time, the blob is only evicted earlier.
+        // Best effort: with a stale modification time, the blob is merely evicted earlier.
         let _ = file.set_modified(SystemTime::now());
         Some(BlobFile { file: Arc::new(file), written: watch::channel(size).1, size })
     }

@@ -47,9 +47,9 @@ pub(super) struct GcPlan {
 /// Keeps what names, root file systems and leases need and removes the rest.
 pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
     // The number of names that need each layer.
-    let mut needed: BTreeMap<&Digest, usize> = BTreeMap::new();
-    for layer in input.names.iter().flat_map(|named| &named.layers) {
-        *needed.entry(layer).or_default() += 1;
+    let mut reference_counts: BTreeMap<&Digest, usize> = BTreeMap::new();
+    for layer in input.names.iter().flat_map(|candidate| &candidate.layers) {
+        *reference_counts.entry(layer).or_default() += 1;
     }
     let used: BTreeSet<&Digest> = input.uses.iter().flatten().collect();
     let free = |plan: &mut GcPlan, layer: &Digest| {
@@ -61,27 +61,29 @@ pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
         }
     };
     let mut plan = GcPlan::default();
-    for orphan in input.layers.keys().filter(|layer| !needed.contains_key(layer)) {
+    for orphan in input.layers.keys().filter(|layer| !reference_counts.contains_key(layer)) {
         free(&mut plan, orphan);
     }
-    let mut candidates: Vec<&GcCandidate> = input.names.iter().filter(|named| !named.kept).collect();
-    candidates.sort_by_key(|named| (named.used_at, &named.name));
-    for named in candidates {
-        let old = target.unused_for.is_some_and(|least| now.saturating_sub(named.used_at) >= least);
-        if !old && plan.bytes >= target.bytes {
+    let mut candidates: Vec<&GcCandidate> = input.names.iter().filter(|candidate| !candidate.kept).collect();
+    candidates.sort_by_key(|candidate| (candidate.used_at, &candidate.name));
+    for candidate in candidates {
+        let is_expired =
+            target.unused_for.is_some_and(|min_age| now.saturating_sub(candidate.used_at) >= min_age);
+        if !is_expired && plan.bytes >= target.bytes {
             continue;
         }
-        let is_used = !named.layers.is_empty() && input.uses.iter().any(|uses| named.layers.is_subset(uses));
+        let is_used =
+            !candidate.layers.is_empty() && input.uses.iter().any(|uses| candidate.layers.is_subset(uses));
         if is_used {
-            plan.in_use.push(named.name.clone());
+            plan.in_use.push(candidate.name.clone());
             continue;
         }
-        for layer in &named.layers {
-            if *needed.entry(layer).and_modify(|count| *count -= 1).or_default() == 0 {
+        for layer in &candidate.layers {
+            if *reference_counts.entry(layer).and_modify(|count| *count -= 1).or_default() == 0 {
                 free(&mut plan, layer);
             }
         }
-        plan.names.push(named.name.clone());
+        plan.names.push(candidate.name.clone());
     }
     plan
 }

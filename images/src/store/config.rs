@@ -65,8 +65,8 @@ impl StoreConfig {
 
     /// Reduces the default registry to a host if it is a URL.
     pub(crate) fn with_plain_default(mut self) -> Self {
-        let given = std::mem::take(&mut self.default_registry);
-        let (scheme, rest) = given.split_once("://").unwrap_or(("", &given));
+        let configured = std::mem::take(&mut self.default_registry);
+        let (scheme, rest) = configured.split_once("://").unwrap_or(("", &configured));
         let host = rest.trim_end_matches('/').to_ascii_lowercase();
         if scheme == "http" {
             self.insecure_registries.push(host.clone());

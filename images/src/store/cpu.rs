@@ -34,18 +34,20 @@ impl Image {
 
 /// The CPUs of the programs in these layers, the highest first. No link is followed.
 fn machines(layers: impl Iterator<Item = PathBuf>) -> BTreeSet<Machine> {
-    let (mut found, mut covered) = (BTreeSet::new(), BTreeSet::new());
+    let (mut found, mut seen_paths) = (BTreeSet::new(), BTreeSet::new());
     for layer in layers {
-        let (mut directories, mut left) = (VecDeque::from([PathBuf::new()]), MAX_FILES);
+        let (mut directories, mut files_left) = (VecDeque::from([PathBuf::new()]), MAX_FILES);
         while let Some(directory) = directories.pop_front() {
-            for entry in fs::read_dir(layer.join(&directory)).into_iter().flatten().flatten().take(left) {
-                left -= 1;
+            for entry in fs::read_dir(layer.join(&directory)).into_iter().flatten().flatten().take(files_left)
+            {
+                files_left -= 1;
                 let (Ok(meta), path) = (entry.metadata(), directory.join(entry.file_name())) else {
                     continue;
                 };
                 if meta.is_dir() {
                     directories.push_back(path);
-                } else if covered.insert(path) && meta.is_file() && meta.permissions().mode() & 0o111 != 0 {
+                } else if seen_paths.insert(path) && meta.is_file() && meta.permissions().mode() & 0o111 != 0
+                {
                     found.extend(machine_of(&entry.path()));
                 }
             }
@@ -67,6 +69,7 @@ fn machine_in(header: &[u8]) -> Option<Machine> {
     header.get(18..20)?.try_into().ok()
 }
 
+/// The CPUs for which an emulator is enabled in `binfmt_misc`.
 fn emulated() -> impl Iterator<Item = Machine> {
     fs::read_dir(EMULATORS).into_iter().flatten().flatten().filter_map(|entry| {
         let text = fs::read_to_string(entry.path()).ok().filter(|text| text.starts_with("enabled"))?;

@@ -103,6 +103,7 @@ impl StoreState {
             let Some(lease) = self.lease(&layer.diff_id)? else { return Ok(None) };
             leases.push(lease);
         }
+        // A record that was found by digest under another name is saved under the requested name too.
         if record.name != name.to_string() {
             let _locked = self.root.lock()?;
             self.write_image_record(&ImageRecord {
@@ -159,13 +160,13 @@ impl StoreState {
         if manifest.layers.len() != config.diff_ids().len() {
             return Ok(None);
         }
-        let Ok(run) = config.image_config() else { return Ok(None) };
+        let Ok(image_config) = config.image_config() else { return Ok(None) };
         let layers = manifest.layers.into_iter().zip(config.diff_ids()).map(|(layer, diff_id)| Layer {
             digest: layer.digest,
             diff_id: diff_id.clone(),
             size: layer.size,
         });
-        Ok(Some(Parts { config: run, layers: layers.collect() }))
+        Ok(Some(Parts { config: image_config, layers: layers.collect() }))
     }
 
     /// The layers of an image; none if its manifest or configuration is missing or damaged.
@@ -230,11 +231,11 @@ impl StoreState {
             return Ok(found.clone());
         }
         let found = Arc::new(Inheritance::of(layers)?);
-        let mut all = lock(&self.inheritances);
-        if all.len() >= MAX_INHERITANCES {
-            all.clear();
+        let mut cache = lock(&self.inheritances);
+        if cache.len() >= MAX_INHERITANCES {
+            cache.clear();
         }
-        all.insert(key, found.clone());
+        cache.insert(key, found.clone());
         Ok(found)
     }
 

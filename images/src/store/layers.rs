@@ -212,8 +212,9 @@ pub(super) fn remove_unsynced(root: &Root) -> Result<(), StoreError> {
     let boot = boot_id();
     for diff_id in root.digests("layers")? {
         let dir = root.by_digest("layers", &diff_id);
-        let is_complete = LayerRecord::read(&dir)?.is_some_and(|r| {
-            r.diff_id == diff_id && ((r.boot == boot && !boot.is_empty()) || dir.join("settled").exists())
+        let is_complete = LayerRecord::read(&dir)?.is_some_and(|record| {
+            let is_from_this_boot = record.boot == boot && !boot.is_empty();
+            record.diff_id == diff_id && (is_from_this_boot || dir.join("settled").exists())
         });
         if !is_complete && let Some(_lock) = try_lock_unused(&dir)? {
             tracing::warn!(layer = %diff_id, "removed an image layer that was not fully on disk when the host went down; it is pulled again when needed");

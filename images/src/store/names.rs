@@ -81,26 +81,26 @@ impl ImageRecord {
         }
         self.grants = grant.map(|grant| {
             let others = before.filter(|before| before.manifest == self.manifest).and_then(|p| p.grants);
-            let mut all: Vec<CredentialFingerprint> = others.unwrap_or_default();
-            all.retain(|other| *other != grant);
-            all.push(grant);
-            all.split_off(all.len().saturating_sub(MAX_GRANTS))
+            let mut fingerprints: Vec<CredentialFingerprint> = others.unwrap_or_default();
+            fingerprints.retain(|other| *other != grant);
+            fingerprints.push(grant);
+            fingerprints.split_off(fingerprints.len().saturating_sub(MAX_GRANTS))
         });
     }
 
     /// Adds earlier resolutions. One that is repeated soon keeps its time, so that the record need not be written.
-    fn merge_resolutions(&mut self, mut all: Vec<Resolution>) {
+    fn merge_resolutions(&mut self, mut history: Vec<Resolution>) {
         for new in self.resolutions.drain(..) {
             let is_same = |old: &Resolution| old.tag == new.tag && old.login == new.login;
             let is_recent =
                 |old: &Resolution| old.resolved_at.abs_diff(new.resolved_at) < MIN_REWRITE_INTERVAL;
-            if !all.iter().any(|old| is_same(old) && is_recent(old)) {
-                all.retain(|old| !is_same(old));
-                all.insert(0, new);
+            if !history.iter().any(|old| is_same(old) && is_recent(old)) {
+                history.retain(|old| !is_same(old));
+                history.insert(0, new);
             }
         }
-        all.truncate(MAX_RESOLUTIONS);
-        self.resolutions = all;
+        history.truncate(MAX_RESOLUTIONS);
+        self.resolutions = history;
     }
 
     /// Whether `before` is recent and differs only in its time.
@@ -154,13 +154,13 @@ impl StoreState {
         let exact = self.read_image_record(&name.to_string())?;
         let ImageName::Registry(wanted) = name else { return Ok(exact) };
         let (None, Some(digest)) = (&exact, &wanted.digest) else { return Ok(exact) };
-        let same = |record: &ImageRecord| match record.image_name() {
+        let has_wanted_digest = |record: &ImageRecord| match record.image_name() {
             Some(ImageName::Registry(other)) => {
                 other.same_repository(wanted) && (record.manifest == *digest || record.top == *digest)
             }
             _ => false,
         };
-        Ok(self.image_records()?.into_iter().find(same))
+        Ok(self.image_records()?.into_iter().find(has_wanted_digest))
     }
 
     /// Makes an image that was pulled as `name:tag@digest` available by its tag. A stored tag doesn't move, since other

@@ -97,7 +97,8 @@ impl StoreState {
             records.iter().filter(|record| record.manifest == *digest || record.config == *digest);
         let is_allowed = users.any(|record| match record.image_name() {
             Some(ImageName::Registry(name)) => {
-                record.grants.is_none() || name.registry == *registry && name.repository == origin.repository
+                let is_public = record.grants.is_none();
+                is_public || (name.registry == *registry && name.repository == origin.repository)
             }
             _ => false,
         });

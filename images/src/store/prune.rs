@@ -50,7 +50,7 @@ impl PrunePolicy {
             _ => wanted.to_string() == record.name,
         };
         record.pinned
-            || self.keeps_local && !matches!(name, ImageName::Registry(_))
+            || (self.keeps_local && !matches!(name, ImageName::Registry(_)))
             || self.keep.iter().any(matches)
             || self.only.as_ref().is_some_and(|only| !only.iter().any(matches))
     }
@@ -74,10 +74,10 @@ impl StoreState {
     pub(super) fn prune(&self, policy: &PrunePolicy) -> Result<PruneReport, StoreError> {
         let locked = self.root.lock()?;
         let records = self.image_records()?;
-        let missing = self.bytes_to_free(policy.headroom)?;
+        let headroom_deficit = self.bytes_to_free(policy.headroom)?;
         // Cached blobs go first: no task on this host needs them.
-        let evicted = self.evict_blobs(missing.max(policy.bytes), policy.dry_run)?;
-        let mut bytes = missing.saturating_sub(evicted);
+        let evicted = self.evict_blobs(headroom_deficit.max(policy.bytes), policy.dry_run)?;
+        let mut bytes = headroom_deficit.saturating_sub(evicted);
         let input = self.gc_input(&records, policy)?;
         let unused_for = policy.unused_for.map(|time| time.as_secs());
         let now = ImageRecord::now();
@@ -100,12 +100,14 @@ impl StoreState {
         let removed_names: BTreeSet<&String> = names.iter().collect();
         // Names last used in the future, because the clock was wrong: they are marked as used now, so that they age
         // like all others.
-        let future =
-            input.names.iter().filter(|named| named.used_at > now && !removed_names.contains(&named.name));
-        future.for_each(|named| self.touch(&named.name));
-        let rest: Vec<ImageRecord> =
+        let future_dated = input
+            .names
+            .iter()
+            .filter(|candidate| candidate.used_at > now && !removed_names.contains(&candidate.name));
+        future_dated.for_each(|candidate| self.touch(&candidate.name));
+        let kept_records: Vec<ImageRecord> =
             records.into_iter().filter(|record| !removed_names.contains(&record.name)).collect();
-        let needed = self.needed(&rest)?;
+        let needed = self.needed(&kept_records)?;
         let (removed, moved) = self.sweep(&needed)?;
         drop(locked);
         moved.iter().try_for_each(|layer| layers::remove(layer))?;

@@ -127,11 +127,11 @@ impl TreeHasher {
     }
 
     fn file(&mut self, dir: BorrowedFd<'_>, name: &std::ffi::CStr, stat: &Stat) -> Result<(), Errno> {
-        let next = self.seen.len() as u64;
+        let next_number = self.seen.len() as u64;
         if stat.st_nlink > 1 {
-            let number = *self.seen.entry(stat.st_ino).or_insert(next);
+            let number = *self.seen.entry(stat.st_ino).or_insert(next_number);
             self.hasher.update(&number.to_le_bytes());
-            if number != next {
+            if number != next_number {
                 return Ok(());
             }
         }

@@ -13,7 +13,7 @@ pub(crate) enum StoredBlob {
     /// The image has no such blob, or the store has lost it.
     Missing,
     Document(Vec<u8>),
-    /// Its blob may not be cached.
+    /// A layer of the image; its compressed blob is not necessarily in the cache.
     Layer {
         diff_id: Digest,
         size: u64,
@@ -30,7 +30,7 @@ impl ImageRecord {
 }
 
 impl StoreState {
-    /// Finds a blob of an image; none if the image is not in the store. Its pull has had access to all its layers.
+    /// Finds a blob of an image; none if the image is not in the store. The image's pull has proved access to all layers.
     pub(crate) fn find_shared(&self, image: &ImageId, blob: &Digest) -> Option<StoredBlob> {
         let is_wanted =
             |record: &ImageRecord| record.top == image.digest && record.shared_id().as_ref() == Some(image);
@@ -39,7 +39,9 @@ impl StoreState {
         let record = records.max_by_key(|record| (record.signature.is_some(), record.pulled_at))?;
         if *blob == signature_blob() {
             return Some(
-                record.signature.map_or(StoredBlob::Missing, |it| StoredBlob::Document(it.encode())),
+                record
+                    .signature
+                    .map_or(StoredBlob::Missing, |signature| StoredBlob::Document(signature.encode())),
             );
         }
         if [&record.top, &record.manifest, &record.config].contains(&blob) {

@@ -42,14 +42,14 @@ pub(crate) fn owner(uid: u32, gid: u32) -> (Option<Uid>, Option<Gid>) {
 /// ignored.
 fn is_kept(key: &[u8], value: &[u8]) -> bool {
     let is_user_attribute = key.starts_with(b"user.") && key.len() > 5 && !key.starts_with(b"user.overlay.");
-    let valid = !key.contains(&0);
-    valid && (is_user_attribute || (key == b"security.capability" && !value.is_empty()))
+    let is_valid_name = !key.contains(&0);
+    is_valid_name && (is_user_attribute || (key == b"security.capability" && !value.is_empty()))
 }
 
 /// The attributes of a file that a layer may set, sorted by name.
 pub(crate) fn kept_attributes(file: impl AsFd) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Errno> {
     let mut found = BTreeMap::new();
-    // Most files have no attributes, and need no large buffer. Any name is too long for this one.
+    // Most files have no attributes, and need no large buffer. The one-byte probe is too short for any attribute name.
     if matches!(rustix::fs::flistxattr(&file, &mut [0u8; 1][..]), Ok(0) | Err(Errno::OPNOTSUPP)) {
         return Ok(found);
     }

@@ -105,7 +105,7 @@ pub(super) fn digits(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// `[-]seconds[.fraction]`
+/// Parses `[-]seconds[.fraction]`. The nanoseconds of the result are never negative, so -1.25 becomes -2 s + 0.75 s.
 fn time(value: &[u8]) -> Result<Option<Mtime>, UnpackError> {
     if value.is_empty() {
         return Ok(None);

@@ -140,18 +140,20 @@ impl Dirs {
         self.without_entry.is_empty()
     }
 
+    /// Opens `path`, creating missing directories. After a dangling symlink it starts over with the path that the link leads to.
     fn open_or_create(&mut self, path: &[u8]) -> Result<OwnedFd, UnpackError> {
         let refuse = |reason| UnpackError::refuse(path, reason);
         let failed = |e: Errno| UnpackError::write("open the directory", &String::from_utf8_lossy(path), e);
         let mut wanted = path.to_vec();
         for _ in 0..=MAX_LINKS {
             let dir = match open_in(&self.root, &wanted, self.resolve) {
+                // Without symlinks, the depth is that of the path, which has been checked already.
                 Ok((dir, false)) => return Ok(dir),
                 Ok((dir, true)) => dir,
                 Err(Errno::NOENT | Errno::NOTDIR) => match self.create_missing(&wanted).map_err(failed)? {
                     Created::All(dir) => dir,
-                    Created::Link(other) if is_bounded(&other) => {
-                        wanted = other;
+                    Created::Link(link_path) if is_bounded(&link_path) => {
+                        wanted = link_path;
                         continue;
                     }
                     Created::Link(_) => return Err(refuse("its path resolves through too many symlinks")),
@@ -174,10 +176,10 @@ impl Dirs {
     /// Creates the missing directories of `path`.
     fn create_missing(&mut self, path: &[u8]) -> Result<Created, Errno> {
         let (mut dir, mut at) = self.open_deepest(path)?;
-        while let Some((component, next)) = component_at(path, at) {
+        while let Some((component, component_end)) = component_at(path, at) {
             if component == b".." {
-                dir = open_in(&self.root, &path[..next], self.resolve)?.0;
-                at = next;
+                dir = open_in(&self.root, &path[..component_end], self.resolve)?.0;
+                at = component_end;
                 continue;
             }
             let is_new = match rustix::fs::mkdirat(&dir, component, DIRECTORY_MODE) {
@@ -188,7 +190,12 @@ impl Dirs {
                         FileType::Directory => false,
                         FileType::Symlink => {
                             let target = rustix::fs::readlinkat(&dir, component, Vec::new())?;
-                            return Ok(Created::Link(replace_link(path, at, next, target.to_bytes())));
+                            return Ok(Created::Link(replace_link(
+                                path,
+                                at,
+                                component_end,
+                                target.to_bytes(),
+                            )));
                         }
                         _ => return Ok(Created::Blocked),
                     }
@@ -201,7 +208,7 @@ impl Dirs {
                 self.created += 1;
                 self.without_entry.insert(rustix::fs::fstat(&dir)?.st_ino);
             }
-            at = next;
+            at = component_end;
         }
         Ok(Created::All(dir))
     }

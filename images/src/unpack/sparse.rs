@@ -63,7 +63,7 @@ impl<R: BufRead> TarStream<R> {
         sparse: PaxSparse,
         stored: &mut u64,
     ) -> Result<(Parts, u64), UnpackError> {
-        let real = sparse.size.ok_or_else(|| invalid_map("has no size"))?;
+        let real_size = sparse.size.ok_or_else(|| invalid_map("has no size"))?;
         let numbers = match sparse.version {
             (Some(1), Some(0)) => self.map_before_data(stored)?,
             (Some(0) | None, Some(0 | 1) | None) => sparse.numbers,
@@ -74,20 +74,20 @@ impl<R: BufRead> TarStream<R> {
             return Err(invalid_map("has an offset without a length"));
         }
         let parts = pairs.iter().map(|[offset, length]| (*offset, *length)).collect();
-        Ok((check(parts, real, *stored)?, real))
+        Ok((check(parts, real_size, *stored)?, real_size))
     }
 
     /// Reads the map of version 1.0: lines with one number each, first the number of parts, then the offset and length
     /// of each, padded to whole blocks.
     fn map_before_data(&mut self, stored: &mut u64) -> Result<Vec<u64>, UnpackError> {
         let (mut numbers, mut digits_so_far) = (Vec::new(), Vec::new());
-        let mut wanted: Option<usize> = None;
-        while wanted.is_none_or(|wanted| numbers.len() < wanted) {
+        let mut expected_count: Option<usize> = None;
+        while expected_count.is_none_or(|expected_count| numbers.len() < expected_count) {
             *stored = stored.checked_sub(BLOCK_SIZE).ok_or_else(|| invalid_map("ends too early"))?;
             let mut block = [0; BLOCK_SIZE as usize];
             self.read_block(&mut block)?;
             for byte in block {
-                if wanted.is_some_and(|wanted| numbers.len() == wanted) {
+                if expected_count.is_some_and(|expected_count| numbers.len() == expected_count) {
                     break;
                 }
                 if byte != b'\n' {
@@ -99,11 +99,11 @@ impl<R: BufRead> TarStream<R> {
                 }
                 let number = digits(&digits_so_far).ok_or_else(|| invalid_map("has a bad number"))?;
                 digits_so_far.clear();
-                match wanted {
+                match expected_count {
                     Some(_) => numbers.push(number),
                     None => {
                         let parts = usize::try_from(number).ok().filter(|parts| *parts <= self.max_parts);
-                        wanted = Some(2 * parts.ok_or_else(|| too_many(self.max_parts))?);
+                        expected_count = Some(2 * parts.ok_or_else(|| too_many(self.max_parts))?);
                     }
                 }
             }
@@ -123,27 +123,27 @@ impl<R: BufRead> TarStream<R> {
             if parts.len() > max_parts { Err(too_many(max_parts)) } else { Ok(()) }
         };
         add(&gnu.sparse)?;
-        let mut more = gnu.is_extended();
-        while more {
+        let mut has_extension = gnu.is_extended();
+        while has_extension {
             let mut extension = GnuExtSparseHeader::new();
             self.read_block(extension.as_mut_bytes())?;
             add(extension.sparse())?;
-            more = extension.is_extended();
+            has_extension = extension.is_extended();
         }
-        let real = number(&gnu.realsize)?;
-        Ok((check(parts, real, stored)?, real))
+        let real_size = number(&gnu.realsize)?;
+        Ok((check(parts, real_size, stored)?, real_size))
     }
 }
 
 /// Checks that the parts are in order, inside the file, and add up to the stored size.
-fn check(parts: Parts, real: u64, stored: u64) -> Result<Parts, UnpackError> {
+fn check(parts: Parts, real_size: u64, stored: u64) -> Result<Parts, UnpackError> {
     let (mut end, mut total) = (0u64, 0u64);
     for (offset, length) in &parts {
-        let after = offset.checked_add(*length).ok_or_else(|| invalid_map("overflows"))?;
-        if *offset < end || after > real {
+        let part_end = offset.checked_add(*length).ok_or_else(|| invalid_map("overflows"))?;
+        if *offset < end || part_end > real_size {
             return Err(invalid_map("overlaps or exceeds the file"));
         }
-        (end, total) = (after, total + length);
+        (end, total) = (part_end, total + length);
     }
     if total == stored { Ok(parts) } else { Err(invalid_map("does not match the stored size")) }
 }

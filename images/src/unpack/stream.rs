@@ -82,12 +82,12 @@ impl<R: BufRead> TarStream<R> {
 
     /// The next member; `None` at the end of the archive.
     pub(crate) fn next(&mut self) -> Result<Option<Entry>, UnpackError> {
-        let mut before = ExtendedHeaders::default();
-        let mut described = false;
+        let mut extended = ExtendedHeaders::default();
+        let mut has_extended_header = false;
         loop {
             self.skip_rest()?;
             let Some(header) = self.read_header()? else {
-                return if described {
+                return if has_extended_header {
                     Err(UnpackError::malformed("it ends after an extended header"))
                 } else {
                     Ok(None)
@@ -97,11 +97,11 @@ impl<R: BufRead> TarStream<R> {
             match header.as_old().linkflag[0] {
                 b'x' => {
                     let data = self.read_small(size, MAX_EXTENDED_HEADER, "an extended header")?;
-                    set_once(&mut before.pax, Pax::parse(&data)?)?;
+                    set_once(&mut extended.pax, Pax::parse(&data)?)?;
                 }
-                b'L' => set_once(&mut before.name, self.read_long_name(size)?)?,
-                b'K' => set_once(&mut before.link, self.read_long_name(size)?)?,
-                b'g' if described => {
+                b'L' => set_once(&mut extended.name, self.read_long_name(size)?)?,
+                b'K' => set_once(&mut extended.link, self.read_long_name(size)?)?,
+                b'g' if has_extended_header => {
                     return Err(UnpackError::malformed(
                         "a global header appears between a header and its member",
                     ));
@@ -110,20 +110,21 @@ impl<R: BufRead> TarStream<R> {
                     Pax::check_global(&self.read_small(size, MAX_EXTENDED_HEADER, "a global header")?)?;
                     continue;
                 }
-                other => return self.member(&header, other, size, before).map(Some),
+                other => return self.member(&header, other, size, extended).map(Some),
             }
-            described = true;
+            has_extended_header = true;
         }
     }
 
+    /// Combines a member's header with the extended headers before it, and positions the stream at the member's content.
     fn member(
         &mut self,
         header: &Header,
         flag: u8,
-        stated: u64,
-        before: ExtendedHeaders,
+        header_size: u64,
+        extended: ExtendedHeaders,
     ) -> Result<Entry, UnpackError> {
-        let ExtendedHeaders { name, link, pax } = before;
+        let ExtendedHeaders { name, link, pax } = extended;
         let mut pax = pax.unwrap_or_default();
         if (name.is_some() && pax.path.is_some()) || (link.is_some() && pax.linkpath.is_some()) {
             return Err(UnpackError::malformed("a member has a GNU and a PAX name"));
@@ -134,7 +135,7 @@ impl<R: BufRead> TarStream<R> {
         let link = link.unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
         let kind = kind_of(header, flag, &path)?;
         // Directories and links may state a size, but no content follows them; Go's reader does the same.
-        let mut stored = if kind == Kind::Regular { member_size(stated, pax.size)? } else { 0 };
+        let mut stored = if kind == Kind::Regular { member_size(header_size, pax.size)? } else { 0 };
         let sparse = match pax.sparse {
             Some(_) if kind != Kind::Regular || flag == b'S' => {
                 return Err(UnpackError::refuse(&path, "it has a sparse map but is not a regular file"));
@@ -196,12 +197,13 @@ impl<R: BufRead> TarStream<R> {
             return Ok(None);
         }
         if header.as_bytes().iter().all(|b| *b == 0) {
-            let again = self.try_read_block(header.as_mut_bytes())?;
-            if again && header.as_bytes().iter().any(|b| *b != 0) {
+            let has_second_block = self.try_read_block(header.as_mut_bytes())?;
+            if has_second_block && header.as_bytes().iter().any(|b| *b != 0) {
                 return Err(UnpackError::malformed("a single block of zeros appears between members"));
             }
             return Ok(None);
         }
+        // The checksum covers the header with its own field, bytes 148..156, counted as eight spaces.
         let (before, after) = (&header.as_bytes()[..148], &header.as_bytes()[156..]);
         let sum = before.iter().chain(after).fold(8 * 32, |sum, b| sum + u32::from(*b));
         match number(&header.as_old().cksum) {
@@ -303,18 +305,19 @@ fn member_size(header: u64, pax: Option<u64>) -> Result<u64, UnpackError> {
 /// readers.
 pub(super) fn number(raw: &[u8]) -> Result<u64, UnpackError> {
     let bad = || UnpackError::malformed("a header has a malformed number");
+    // The top bit marks GNU's base-256 encoding: big-endian, with the marker bit not part of the value.
     if raw[0] & 0x80 != 0 {
         let (high, low) = raw.split_at(raw.len().saturating_sub(8));
-        let positive = high.iter().enumerate().all(|(i, b)| *b == if i == 0 { 0x80 } else { 0 });
+        let is_positive = high.iter().enumerate().all(|(i, b)| *b == if i == 0 { 0x80 } else { 0 });
         let value = low.iter().fold(0u64, |n, b| n << 8 | u64::from(*b));
         if high.is_empty() {
             return if raw[0] == 0x80 { Ok(value & !(0x80 << 56)) } else { Err(bad()) };
         }
-        return if positive { Ok(value) } else { Err(bad()) };
+        return if is_positive { Ok(value) } else { Err(bad()) };
     }
-    let blank = |b: &u8| matches!(b, 0 | b' ');
-    let start = raw.iter().position(|b| !blank(b)).unwrap_or(raw.len());
-    let end = raw.iter().rposition(|b| !blank(b)).map_or(start, |last| last + 1);
+    let is_blank = |b: &u8| matches!(b, 0 | b' ');
+    let start = raw.iter().position(|b| !is_blank(b)).unwrap_or(raw.len());
+    let end = raw.iter().rposition(|b| !is_blank(b)).map_or(start, |last| last + 1);
     // Twelve octal digits can't overflow.
     raw[start..end].iter().try_fold(0u64, |n, b| match b {
         b'0'..=b'7' => Ok(n << 3 | u64::from(b - b'0')),

@@ -24,7 +24,7 @@ use crate::compression::{Compression, MAGIC_LENGTH};
 const BLOCK: u64 = 4096;
 /// Maximum number of zeros after the end marker.
 const MAX_PADDING: u64 = 16 << 20;
-/// A database that compresses its pages leaves a hole in each.
+/// Maximum number of parts of a sparse file. It is high because a database that compresses its pages leaves a hole in each.
 const MAX_SPARSE_PARTS: usize = 1 << 22;
 const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
@@ -98,8 +98,11 @@ impl Read for Watched<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.account.charge(0)?;
         let read = self.input.read(buffer);
-        if read.as_ref().map_or_else(|why| why.kind() == io::ErrorKind::UnexpectedEof, |length| *length == 0)
-        {
+        let is_at_end = match &read {
+            Ok(length) => *length == 0,
+            Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+        };
+        if is_at_end {
             self.account.has_ended.set(true);
         }
         read
@@ -234,7 +237,7 @@ impl VolumeUnpacker<'_> {
             let name = &name;
             move |why: Errno| UnpackError::write(operation, &name.display(), why)
         };
-        // Each entry puts its parent's time back. A list of all directories would grow with the volume.
+        // Restore the parent's mtime after each entry: deferring that would need a list that grows with the volume.
         let before = rustix::fs::fstat(&*parent).map_err(failed("look at the parent of"))?;
         let mtime = (before.st_mtime, i64::try_from(before.st_mtime_nsec).unwrap_or(0));
         let attributes = std::mem::take(&mut entry.xattrs);

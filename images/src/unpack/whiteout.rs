@@ -118,7 +118,7 @@ impl Unpacker {
         }
         let mut previous: Option<Box<[u8]>> = None;
         for (key, hidden) in pending {
-            // The parent is already hidden.
+            // Skip paths below a directory that is already hidden. They sort right after it, with NUL as the separator.
             if previous
                 .as_ref()
                 .is_some_and(|parent| key.strip_prefix(&**parent).is_some_and(|k| k.starts_with(b"\0")))
@@ -127,11 +127,11 @@ impl Unpacker {
             }
             let path = from_sort_key(&key);
             let (parent, last) = split_path(&path);
-            let outcome = match hidden {
+            let was_created = match hidden {
                 Hidden::Name => self.create_whiteout(parent, last),
                 Hidden::Content => self.mark_opaque(&path).map(|()| false),
             };
-            if outcome? && !parent.is_empty() && !parents.contains(parent) {
+            if was_created? && !parent.is_empty() && !parents.contains(parent) {
                 parents.insert(parent.to_vec());
             }
             let created = self.dirs.take_created();

@@ -113,7 +113,9 @@ impl Directory {
         let record = EndRecord::find(archive)?;
         let EndRecord { at: end, fields, .. } =
             record.ok_or_else(|| UnpackError::malformed("its central directory is missing"))?;
-        if !matches!(field::<2>(&fields, 4), 0 | 0xffff) {
+        // 0xffff means that the number is in the Zip64 record.
+        let disk_number = field::<2>(&fields, 4);
+        if !matches!(disk_number, 0 | 0xffff) {
             return Err(UnpackError::malformed("split archives are not supported"));
         }
         Ok(Self::read_zip64(archive, end)?.unwrap_or(Self {
@@ -169,19 +171,20 @@ impl Member {
         if !fixed.starts_with(b"PK\x01\x02") {
             return Err(UnpackError::malformed("its central directory is corrupt"));
         }
-        let mut part = |at: usize| {
+        let mut read_variable_field = |at: usize| {
             let mut bytes = vec![0; usize::try_from(field::<2>(&fixed, at)).unwrap_or_default()];
             listing.read_exact(&mut bytes).map(|()| bytes).map_err(read_error)
         };
-        let (name, extra) = (part(28)?, part(30)?);
-        part(32)?;
+        // The name, extra field and comment follow the entry; these are the offsets of their lengths. The comment is skipped.
+        let (name, extra) = (read_variable_field(28)?, read_variable_field(30)?);
+        read_variable_field(32)?;
         let path = with_slashes(name, fixed[5]);
         if field::<2>(&fixed, 8) & 1 != 0 {
             return Err(UnpackError::refuse(&path, "it is encrypted"));
         }
         let mut zip64 = extra_field(&extra, 1).unwrap_or_default();
         // The Zip64 field has only the values that don't fit, in this order.
-        let mut wide = |at: usize| -> Result<u64, UnpackError> {
+        let mut read_size_or_offset = |at: usize| -> Result<u64, UnpackError> {
             let short = field::<4>(&fixed, at);
             if short != IN_ZIP64_FIELD {
                 return Ok(short);
@@ -191,7 +194,8 @@ impl Member {
             zip64 = &zip64[8..];
             Ok(long)
         };
-        let (size, compressed, header_at) = (wide(24)?, wide(20)?, wide(42)?);
+        let (size, compressed, header_at) =
+            (read_size_or_offset(24)?, read_size_or_offset(20)?, read_size_or_offset(42)?);
         let (kind, mode) = kind_and_mode(&path, fixed[5], field::<4>(&fixed, 38));
         let mtime = (
             extended_mtime(&extra).unwrap_or_else(|| time(field::<2>(&fixed, 14), field::<2>(&fixed, 12))),
@@ -272,9 +276,9 @@ fn kind_and_mode(path: &[u8], made_by: u8, attributes: u64) -> (Kind, u32) {
         0o020000 | 0o060000 => Kind::Block,
         _ => Kind::Regular,
     };
-    let usual = if kind == Kind::Directory { 0o755 } else { 0o644 };
+    let default_mode = if kind == Kind::Directory { 0o755 } else { 0o644 };
     let mode = u32::try_from(mode & 0o7777).ok().filter(|mode| *mode != 0);
-    (kind, mode.unwrap_or(usual))
+    (kind, mode.unwrap_or(default_mode))
 }
 
 /// The extra field with this id.
@@ -300,7 +304,9 @@ fn extended_mtime(extra: &[u8]) -> Option<i64> {
 
 /// The modification time from DOS date and time, which have no time zone.
 fn time(date: u64, time: u64) -> i64 {
-    let bits = |of: u64, at: u32, count: u32| i8::try_from(of >> at & ((1 << count) - 1)).unwrap_or_default();
+    let bits = |packed: u64, at: u32, count: u32| {
+        i8::try_from(packed >> at & ((1 << count) - 1)).unwrap_or_default()
+    };
     // Fields that are out of range carry over, as in unzip, so only the month goes through the calendar.
     let month = civil::date(1980 + i16::from(bits(date, 9, 7)), bits(date, 5, 4).clamp(1, 12), 1);
     let days = i64::from(bits(date, 0, 5).max(1)) - 1;

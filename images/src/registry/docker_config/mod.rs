@@ -110,7 +110,7 @@ impl DockerConfig {
     /// Parses the JSON text of a `config.json`.
     pub fn parse(text: &str) -> Result<Self, DockerConfigError> {
         let ConfigJson { mut auths, helpers, store } = ConfigJson::parse(text)?;
-        // Keys with a higher weight come later and replace the others.
+        // Keys with a higher precedence come later and replace the others.
         auths.sort_by_key(|(key, _)| precedence(key));
         let auths = auths.into_iter().filter(|(key, _)| precedence(key) > 0);
         Ok(Self {
@@ -148,7 +148,7 @@ impl DockerConfig {
     pub(super) async fn reload(self) -> Self {
         let Some(path) = self.file.clone() else { return self };
         match crate::pull::blocking(move || Self::load_unless_blank(&path)).await {
-            Ok(now) => now.unwrap_or(self),
+            Ok(reloaded) => reloaded.unwrap_or(self),
             Err(error) => {
                 tracing::warn!(%error, "keeping the previously loaded credentials");
                 self
@@ -171,44 +171,49 @@ impl DockerConfig {
 
     /// The credential in the file for this repository: that of the longest matching path, or else that of its registry
     /// (containers-auth.json(5), which `skopeo login` follows).
-    pub(super) fn stored(&self, of: &RegistryRef) -> Option<&Credential> {
-        self.entry(of).map(|entry| &entry.credential)
+    pub(super) fn stored(&self, image: &RegistryRef) -> Option<&Credential> {
+        self.entry(image).map(|entry| &entry.credential)
     }
 
     /// Whether the file has this credential for the repository, together with this token service.
-    pub(super) fn allows_token_service(&self, of: &RegistryRef, credential: &Credential, host: &str) -> bool {
-        self.entry(of).is_some_and(|entry| {
+    pub(super) fn allows_token_service(
+        &self,
+        image: &RegistryRef,
+        credential: &Credential,
+        host: &str,
+    ) -> bool {
+        self.entry(image).is_some_and(|entry| {
             entry.credential == *credential && entry.token_service.as_deref() == Some(host)
         })
     }
 
-    fn entry(&self, of: &RegistryRef) -> Option<&StoredCredential> {
-        self.stored_for_path(of).or_else(|| self.auths.get(&of.registry))
+    fn entry(&self, image: &RegistryRef) -> Option<&StoredCredential> {
+        self.stored_for_path(image).or_else(|| self.auths.get(&image.registry))
     }
 
-    fn stored_for_path(&self, of: &RegistryRef) -> Option<&StoredCredential> {
-        let (whole, host) = (format!("{}/{}", of.registry, of.repository), of.registry.len());
+    fn stored_for_path(&self, image: &RegistryRef) -> Option<&StoredCredential> {
+        let (whole, host_length) = (format!("{}/{}", image.registry, image.repository), image.registry.len());
         let ends = std::iter::once(whole.len()).chain(whole.rmatch_indices('/').map(|(at, _)| at));
-        ends.take_while(|end| *end > host).find_map(|end| self.auths.get(&whole[..end]))
+        ends.take_while(|end| *end > host_length).find_map(|end| self.auths.get(&whole[..end]))
     }
 
     /// The helper program for this repository. Docker: a registry's own helper takes precedence over `credsStore`. The
     /// latter knows only hosts, so credentials for the repository's path take precedence over it.
-    fn helper_program(&self, of: &RegistryRef) -> Option<&String> {
-        if let Some(helper) = self.helpers.get(&of.registry) {
+    fn helper_program(&self, image: &RegistryRef) -> Option<&String> {
+        if let Some(helper) = self.helpers.get(&image.registry) {
             return Some(helper);
         }
-        if self.stored_for_path(of).is_some() {
+        if self.stored_for_path(image).is_some() {
             return None;
         }
         self.store.as_ref()
     }
 
     /// The credential for the repository, from the helper program or else from the file.
-    pub(super) async fn credential(&self, of: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
-        let registry = of.registry.as_str();
-        let stored = self.stored(of);
-        let Some(helper_program) = self.helper_program(of) else { return Ok(stored.cloned()) };
+    pub(super) async fn credential(&self, image: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
+        let registry = image.registry.as_str();
+        let stored = self.stored(image);
+        let Some(helper_program) = self.helper_program(image) else { return Ok(stored.cloned()) };
         match helper::get_credential(helper_program, registry).await {
             Ok(Some(credential)) => Ok(Some(credential)),
             Ok(None) => Ok(stored.cloned()),
@@ -224,17 +229,17 @@ impl DockerConfig {
     /// A `config.json` with only the credentials for one registry, including those from helper programs; `None` if
     /// there are none. It names no token service.
     pub async fn export(&self, registry: &str) -> Result<Option<String>, RegistryError> {
-        let of = RegistryRef {
+        let root = RegistryRef {
             registry: canonical_registry(registry),
             repository: String::new(),
             tag: None,
             digest: None,
         };
-        let registry_auths = self.auths.iter().filter(|(key, _)| host_of(key) == of.registry);
+        let registry_auths = self.auths.iter().filter(|(key, _)| host_of(key) == root.registry);
         let mut auths: BTreeMap<&String, Value> =
             registry_auths.map(|(key, entry)| (key, entry.credential.to_json())).collect();
-        let host_credential = self.credential(&of).await?;
-        auths.extend(host_credential.map(|credential| (&of.registry, credential.to_json())));
+        let host_credential = self.credential(&root).await?;
+        auths.extend(host_credential.map(|credential| (&root.registry, credential.to_json())));
         Ok((!auths.is_empty()).then(|| json!({"auths": auths}).to_string()))
     }
 
@@ -249,9 +254,9 @@ impl DockerConfig {
     }
 
     /// Advice for a user whose anonymous request was refused.
-    pub(super) fn hint(&self, of: &RegistryRef) -> String {
-        let registry = &of.registry;
-        if let Some(helper_program) = self.helper_program(of) {
+    pub(super) fn hint(&self, image: &RegistryRef) -> String {
+        let registry = &image.registry;
+        if let Some(helper_program) = self.helper_program(image) {
             return format!(
                 "docker-credential-{} has no credentials for {registry}, nor does the Docker configuration in \
                  \"auths\"",

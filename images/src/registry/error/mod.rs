@@ -198,8 +198,8 @@ impl RegistryError {
 /// A registry that is just starting refuses or closes connections, so these failures are cheap. An unknown or silent
 /// host probably doesn't exist, and a certificate that isn't trusted stays so.
 fn connection_cost(error: &reqwest::Error) -> Option<u32> {
-    let name = causes(error).find_map(|cause| cause.downcast_ref::<NoAddress>());
-    match (name, tls_error(error)) {
+    let dns_error = causes(error).find_map(|cause| cause.downcast_ref::<NoAddress>());
+    match (dns_error, tls_error(error)) {
         _ if error.is_builder() => None,
         (Some(NoAddress::Forbidden(_)), _) => None,
         (Some(NoAddress::Unknown(_)), _) => Some(SLOW_FAILURE_COST),
