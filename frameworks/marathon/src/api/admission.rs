@@ -76,8 +76,9 @@ impl Admission<'_> {
         (has_no_more && !target.restart && target.spec.repeats(&goal.spec)).then_some(&*goal.spec)
     }
 
-    /// The role of the app's policy. Without one, that of a group with `enforceRole` and a quota: the logic lets apps
-    /// that are older than `enforceRole` keep their role, so members could grow them outside the quota.
+    /// The role that an app must run in: that of its policy, or else that of its top-level group if the group has
+    /// `enforceRole` and a quota. The logic lets apps that are older than `enforceRole` keep their role, so without this
+    /// rule members could grow them outside the quota.
     fn required_role(&self, id: &PathId) -> Option<String> {
         let restrictions = self.grants.restrictions_at(&Path::of(id.as_str()));
         restrictions.and_then(|restrictions| restrictions.policy.role.clone()).or_else(|| {
@@ -92,16 +93,16 @@ impl Admission<'_> {
     /// invents.
     fn check_role(&self, id: &PathId, spec: &Spec) -> Result<(), Refusal> {
         let Some(required) = self.required_role(id) else { return Ok(()) };
-        let refuse = |field: &str, given: &str| {
+        let refuse = |field: &str, refused_role: &str| {
             let why = format!(
                 "{id} must run in the role {required}, whose quota covers it, and can't use '{}'; leave this field out",
-                scheduling::json::shortened(given)
+                scheduling::json::shortened(refused_role)
             );
             Err(Refusal::rule(field, why))
         };
         let role = self.view.settings.role_of(spec);
-        // A different role would stop its instances permanently: they keep their reservations, which the master then
-        // refuses.
+        // A different role would stop a resident app's instances permanently: they keep their reservations, which the
+        // master then refuses.
         let resident = self.view.run_spec(id).map(|(_, goal)| &goal.spec).filter(|spec| spec.is_resident());
         if let Some(role) = resident.map(|spec| self.view.settings.role_of(spec))
             && *role != required
@@ -126,11 +127,12 @@ impl Admission<'_> {
     }
 }
 
+/// A team's usage of its limits once `change` is applied.
 fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
-    let is_own = |id: &PathId| team.contains(id);
+    let is_in_team = |id: &PathId| team.contains(id);
     let instances = |count: Count| u64::from(count.number().unwrap_or(1));
     let mut usage = TeamUsage::default();
-    for (id, app) in view.apps.iter().filter(|(id, _)| is_own(id)) {
+    for (id, app) in view.apps.iter().filter(|(id, _)| is_in_team(id)) {
         usage.bytes += app.specs.values().map(|spec| spec.stored_size()).sum::<usize>();
         if let Some(goal) = &app.record.desired
             && !change.apps.contains_key(id)
@@ -139,7 +141,7 @@ fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
             usage.instances += instances(goal.count);
         }
     }
-    let changed = change.apps.iter().filter(|(id, _)| is_own(id));
+    let changed = change.apps.iter().filter(|(id, _)| is_in_team(id));
     for target in changed.filter_map(|(_, app)| app.target.as_ref()) {
         usage.definitions += 1;
         usage.instances += instances(target.count);
@@ -147,7 +149,7 @@ fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
     }
     let kept = view.groups.iter().filter(|(id, _)| !change.groups.contains_key(*id));
     let changed = change.groups.iter().filter_map(|(id, group)| Some((id, group.as_ref()?)));
-    for (_, group) in kept.map(|(id, group)| (id, &**group)).chain(changed).filter(|(id, _)| is_own(id)) {
+    for (_, group) in kept.map(|(id, group)| (id, &**group)).chain(changed).filter(|(id, _)| is_in_team(id)) {
         usage.definitions += 1;
         usage.bytes += encode(group).len();
     }

@@ -43,7 +43,7 @@ impl Api {
             self.change(request, &|view, cluster| create_app(view, cluster, &body)).await?;
         request.publish_app_change(&id, &accepted);
         let view = request.view();
-        // It may have been deleted already.
+        // The app may have been deleted already.
         let bare = || json!({"id": id, "version": accepted.version});
         let mut app = view.app_json(request.now, &id, Embed::LIST).unwrap_or_else(bare);
         app["deployments"] = accepted.deployment.iter().map(|id| json!({"id": id})).collect();
@@ -128,6 +128,7 @@ impl ApiRequest {
     /// after they have sent their offers.
     pub(super) async fn placement_warning(&self, id: &PathId) -> Option<String> {
         let view = self.view();
+        // Don't wait for offers if a known agent fits.
         view.placement_warning(self.now, id)?;
         let waits = view.apps.get(id).is_some_and(|app| app.missing.is_some());
         if !waits && view.agents_known_at < self.now {
@@ -151,10 +152,8 @@ impl ApiRequest {
 
     /// `GET /v2/apps`
     pub(super) fn list_apps(&self) -> Result<Response, Refusal> {
-        let (selector, embed) = (
-            self.parameters.selector()?,
-            self.parameters.embed(Embed { exits: self.treats_pods_as_apps(), ..Embed::LIST }),
-        );
+        let selector = self.parameters.selector()?;
+        let embed = self.parameters.embed(Embed { exits: self.treats_pods_as_apps(), ..Embed::LIST });
         let part = |name| self.parameters.get(name).unwrap_or_default().to_lowercase();
         let (id_part, cmd_part) = (part("id"), part("cmd"));
         let view = self.view();

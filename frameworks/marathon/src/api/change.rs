@@ -26,6 +26,7 @@ fn target(definition: Definition) -> Option<Target> {
     Some(Target { spec: definition.spec, count: definition.instances, restart: false })
 }
 
+/// The app's current version, on which a change is based; `None` for a new app.
 fn seen(view: &View, id: &PathId) -> Option<Version> {
     view.run_spec(id).map(|(_, goal)| goal.version)
 }
@@ -76,9 +77,11 @@ pub fn update_app(
         }
         _ => read_named(body, id, cluster)?,
     };
-    let is_count = |(key, value): (&String, &Value)| key == "id" || key == "instances" || value.is_null();
-    if merge::is_given(body.get("instances")) && body.as_object().is_some_and(|all| all.iter().all(is_count))
-    {
+    let is_scaling_field =
+        |(key, value): (&String, &Value)| key == "id" || key == "instances" || value.is_null();
+    let only_scales = merge::is_given(body.get("instances"))
+        && body.as_object().is_some_and(|fields| fields.iter().all(is_scaling_field));
+    if only_scales {
         definition.spec.pins = goal.spec.pins.clone();
     }
     Ok(single_change(view, id, target(definition)))
@@ -95,18 +98,19 @@ fn read_named(body: &Value, id: &PathId, cluster: &Cluster) -> Result<Definition
 
 /// The version to return to. A response that a client sends back has a `version`, too, which is ignored.
 fn requested_version(body: &Value, current: Version) -> Result<Option<Version>, Refusal> {
-    let Some(given) = body.get("version").filter(|given| !given.is_null()) else { return Ok(None) };
-    let text = given.as_str().unwrap_or_default();
+    let Some(field) = body.get("version").filter(|field| !field.is_null()) else { return Ok(None) };
+    let text = field.as_str().unwrap_or_default();
     let bad = |why: String| invalid("/version", "error.expected.date.isoformat", &why);
     let version: Version = text.parse().map_err(|error| bad(format!("{error}")))?;
     let fields = body.as_object().into_iter().flatten();
-    let is_alone =
+    let has_only_version =
         fields.filter(|(_, value)| !value.is_null()).all(|(key, _)| key == "id" || key == "version");
-    if is_alone {
+    if has_only_version {
         return Ok(Some(version));
     }
-    let is_reply = ["versionInfo", "tasksRunning", "deployments"].iter().any(|key| body.get(key).is_some());
-    if version == current || is_reply {
+    let is_echoed_response =
+        ["versionInfo", "tasksRunning", "deployments"].iter().any(|key| body.get(key).is_some());
+    if version == current || is_echoed_response {
         return Ok(None);
     }
     Err(Refusal::rule("/", "The 'version' field may only be combined with the 'id' field."))
@@ -195,19 +199,20 @@ pub fn update_pod(view: &View, cluster: &Cluster, id: &PathId, body: &Value) -> 
         let other = &definition.id;
         return Err(Refusal::new(400, format!("'{id}' does not match definition's id ('{other}')")));
     }
-    // Responses always have a role. Sent back, it changes nothing.
+    // Responses show the scheduler's role for a pod without one. Sending that role back must not change the pod.
     let has_no_role = view.pod(id).is_some_and(|(_, goal)| goal.spec.role.is_none());
-    let own_role = |role: &String| !has_no_role || *role != cluster.role;
-    definition.spec.role = definition.spec.role.filter(own_role);
-    // A pod that is older than its team's network stays where it is if it is only scaled down.
+    let is_explicit_role = |role: &String| !has_no_role || *role != cluster.role;
+    definition.spec.role = definition.spec.role.filter(is_explicit_role);
+    // A pod that predates its team's network isn't moved into that network by a mere scale-down.
     if let Some((_, goal)) = view.pod(id).filter(|(_, goal)| goal.spec.networks.is_empty())
         && definition.instances.number() < goal.count.number()
-        && let Ok(mut plain) = read_pod(body, &Cluster { grants: Default::default(), ..cluster.clone() })
+        && let Ok(mut without_policy) =
+            read_pod(body, &Cluster { grants: Default::default(), ..cluster.clone() })
     {
-        plain.spec.role = plain.spec.role.filter(own_role);
-        plain.spec.pins = goal.spec.pins.clone();
-        if plain.spec == *goal.spec {
-            definition = plain;
+        without_policy.spec.role = without_policy.spec.role.filter(is_explicit_role);
+        without_policy.spec.pins = goal.spec.pins.clone();
+        if without_policy.spec == *goal.spec {
+            definition = without_policy;
         }
     }
     Ok(single_change(view, id, target(definition)))
@@ -310,10 +315,10 @@ fn whole(view: &View, definition: GroupDefinition) -> Result<Change, Refusal> {
             Some(Target { count, ..target })
         });
     } else if let Some(version) = definition.version {
-        if view
+        let predates_all_apps = view
             .run_specs_below(&id)
-            .all(|(_, app, _)| app.record.versions.iter().all(|past| past.version > version))
-        {
+            .all(|(_, app, _)| app.record.versions.iter().all(|past| past.version > version));
+        if predates_all_apps {
             return Err(Refusal::no_group(&id, Some(version)));
         }
         each_app(view, &id, &mut change, |id, app, target| {
@@ -384,14 +389,15 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
     let has_apps = change.apps.iter().any(|(path, app)| id.contains(path) && app.target.is_some());
     let known = view.groups.get(&id).map(|group| Group::clone(group));
     let is_new_top = id.segments().count() == 1 && !view.has_group(&id);
-    let by_default = is_new_top && view.settings.new_groups_enforce_role;
-    let is_known = known.is_some() || by_default;
-    let known = known.unwrap_or_else(|| Group { enforce_role: by_default, ..Group::default() });
+    let enforces_role_by_default = is_new_top && view.settings.new_groups_enforce_role;
+    let is_known = known.is_some() || enforces_role_by_default;
+    let known = known.unwrap_or_else(|| Group { enforce_role: enforces_role_by_default, ..Group::default() });
     let group = Group {
         dependencies: dependencies.unwrap_or(known.dependencies),
         enforce_role: enforce_role.unwrap_or(known.enforce_role),
     };
-    if is_known || group != Group::default() || !has_groups && !has_apps && !id.is_root() {
+    let is_empty = !has_groups && !has_apps && !id.is_root();
+    if is_known || group != Group::default() || is_empty {
         change.groups.insert(id, Some(group));
     }
 }

@@ -94,13 +94,14 @@ impl Api {
 /// Warns if another app has the same DNS name, as `/web-shop` and `/shop/web` do.
 fn dns_warning(view: &View, id: &PathId) -> Option<String> {
     let label = |id: &PathId| LabelRule::default().label(&id.task_name());
-    // Only separators can differ, and the sum is much cheaper than the name.
-    let sum =
+    // Ids with the same DNS name differ only in separators, so a cheap checksum of the other bytes rules out most apps.
+    let checksum =
         |id: &PathId| id.as_str().bytes().filter(u8::is_ascii_alphanumeric).map(usize::from).sum::<usize>();
-    let own_sum = sum(id);
+    let app_checksum = checksum(id);
     let name = label(id);
     let mut others = view.run_specs_below(&PathId::root()).map(|(other, ..)| other);
-    let other = others.find(|other| sum(other) == own_sum && *other != id && label(other) == name)?;
+    let other =
+        others.find(|other| checksum(other) == app_checksum && *other != id && label(other) == name)?;
     Some(format!("{id} and {other} have the same DNS name {name}: it resolves to the instances of both"))
 }
 
@@ -122,15 +123,15 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
     if let [id] = apps {
         warnings.entry(id).or_default().extend(dns_warning(view, id));
     }
-    let mut wanted = BTreeMap::<&Claim, Vec<(&PathId, &Spec)>>::new();
+    let mut claimants = BTreeMap::<&Claim, Vec<(&PathId, &Spec)>>::new();
     for id in apps {
         let Some((_, goal)) = view.run_spec(id) else { continue };
         warnings.entry(id).or_default().extend(closed_routes(view, id));
         for claim in goal.spec.gateway_claims() {
-            wanted.entry(claim).or_default().push((id, &goal.spec));
+            claimants.entry(claim).or_default().push((id, &goal.spec));
         }
     }
-    if wanted.is_empty() {
+    if claimants.is_empty() {
         return warnings;
     }
     for (other, _, goal) in view.run_specs_below(&PathId::root()) {
@@ -139,7 +140,7 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
             *id != other && (group.is_none() || spec.labels.get(DEPLOYMENT_GROUP) != group)
         };
         let conflict = goal.spec.gateway_claims().iter().find_map(|claim| {
-            let (id, _) = wanted.get(claim)?.iter().find(is_rival)?;
+            let (id, _) = claimants.get(claim)?.iter().find(is_rival)?;
             let effect = match claim.kind() {
                 Kind::Service => "requests go to either app",
                 _ => "only the app with the larger weight, or else the older one, gets the traffic",

@@ -50,7 +50,8 @@ impl Api {
         let runtime = Handle::current();
         let result =
             self.context.build_large_response(move || runtime.block_on(api.dispatch(&request, route))).await;
-        // The other thread can't reach the audit entry. Without its app, a refused dry run is hidden from the team.
+        // The worker thread can't reach the audit entry, so its target is set here. An entry without a target would
+        // hide a refused dry run from the team.
         if let Err(refusal) = &result
             && let Some(id) = refusal.object.as_ref().map(PathId::as_str).or(refusal.body["id"].as_str())
         {

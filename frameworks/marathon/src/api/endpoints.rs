@@ -34,13 +34,14 @@ pub(super) fn text(view: &View, apps: &[&PathId], networks: &[&str]) -> String {
     text
 }
 
-fn address(instance: &Arc<InstanceState>, port: usize, networks: &[&str]) -> Option<String> {
-    if let Some(mapped) = instance.record.ports.get(port).filter(|port| **port > 0) {
+fn address(instance: &Arc<InstanceState>, port_index: usize, networks: &[&str]) -> Option<String> {
+    if let Some(mapped) = instance.record.ports.get(port_index).filter(|port_index| **port_index > 0) {
         return Some(format!("{}:{mapped}", instance.record.agent.host));
     }
-    let mapping = instance.spec.port_mappings().get(port)?;
-    let mut all = instance.addresses_by_network();
-    let (_, addresses) = all.find(|(name, _)| name.is_some_and(|name| is_listed(name, mapping, networks)))?;
+    let mapping = instance.spec.port_mappings().get(port_index)?;
+    let mut by_network = instance.addresses_by_network();
+    let (_, addresses) =
+        by_network.find(|(name, _)| name.is_some_and(|name| is_listed(name, mapping, networks)))?;
     Some(format!("{}:{}", addresses.first()?, mapping.container_port))
 }
 

@@ -63,8 +63,9 @@ fn filter(parameters: &Parameters) -> impl Fn(&str) -> bool + Send + use<> {
     let wanted = if parameters.all("plan-format").any(|format| format == LIGHT) { LIGHT } else { FULL };
     move |key| {
         let (name, format) = key.split_once(' ').unwrap_or((key, wanted));
-        let is_named = || types.iter().any(|event_type| event_type == name);
-        format == wanted && (types.is_empty() && !name.starts_with(OPTIONAL_PREFIX) || is_named())
+        let is_sent_by_default = types.is_empty() && !name.starts_with(OPTIONAL_PREFIX);
+        let is_requested = || types.iter().any(|event_type| event_type == name);
+        format == wanted && (is_sent_by_default || is_requested())
     }
 }
 
@@ -94,7 +95,7 @@ impl Api {
         let subscriber = Subscriber { events: events.downgrade(), address };
         let (permissions, subject) = (self.context.permissions.clone(), request.rights.subject().clone());
         let response = events.subscribe_to(&request.client, move |key| {
-            // Dropped at the end of the stream.
+            // Moves the subscriber into the closure, so that it is dropped at the end of the stream.
             let _ = &subscriber;
             let mut lines = key.lines();
             // The grants may change while the stream is open.

@@ -96,11 +96,11 @@ impl ApiRequest {
 /// Warnings about pods in a group's definition that don't exist. Marathon: a group's change concerns its apps only, but
 /// responses have its pods, too, and clients send them back.
 fn missing_pods(view: &View, group: &Value) -> Vec<String> {
-    let all = |key: &str| group.get(key).and_then(Value::as_array).into_iter().flatten();
-    let pods = all("pods").filter_map(|pod| pod.get("id")?.as_str());
+    let items = |key: &str| group.get(key).and_then(Value::as_array).into_iter().flatten();
+    let pods = items("pods").filter_map(|pod| pod.get("id")?.as_str());
     let missing = pods.filter(|id| view.pod(&PathId::new(id)).is_none());
     let warnings = missing.map(|id| format!("the pod {id} is not created; send it to /v2/pods"));
-    warnings.chain(all("groups").flat_map(|group| missing_pods(view, group))).collect()
+    warnings.chain(items("groups").flat_map(|group| missing_pods(view, group))).collect()
 }
 
 /// The state with the apps and pods of a group as they were at this version.

@@ -24,7 +24,7 @@ impl ApiRequest {
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those of one app, for the body of a dry run.
+    /// The image warnings of one app, for the body of a dry run.
     pub(super) fn image_warnings_of(&self, id: &PathId) -> Vec<String> {
         self.image_warnings().iter().filter(|(app, _)| app == id).map(|(_, text)| text.clone()).collect()
     }
@@ -51,6 +51,7 @@ impl ApiRequest {
         Ok(())
     }
 
+    /// Chooses the image for one name. If the current image is unknown, the running instances' agents are asked first.
     async fn choose(&self, lookup: &Lookup, deadline: Instant) -> ImageChoice {
         let (order, mut current) = (&lookup.order, lookup.current.clone());
         let ask = async {
@@ -62,17 +63,17 @@ impl ApiRequest {
             }
             resolve(&self.master, order, false).await
         };
-        let late = |_| Resolution {
+        let timed_out = |_| Resolution {
             image: None,
             message: "no response in time".to_owned(),
             is_outage: true,
             is_timeout: true,
             is_unauthorized: false,
         };
-        let resolution = timeout_at(deadline, ask).await.unwrap_or_else(late);
+        let resolution = timeout_at(deadline, ask).await.unwrap_or_else(timed_out);
         let name = &order.image.name;
         let is_unsupported = resolution.image.is_none() && resolution.message.is_empty();
-        let is_unknown = current.is_none();
+        let is_current_unknown = current.is_none();
         let mut choice = resolution.choose(name, current);
         if let Some(warning) = &mut choice.warning
             && choice.is_refused
@@ -80,9 +81,10 @@ impl ApiRequest {
         {
             warning.push_str("; credentials among the fetched files apply only when a task starts");
         }
-        // What runs may be anything.
-        choice.is_moved |= lookup.is_pull && order.image.force && is_unknown && choice.image.is_some();
-        if is_unsupported && order.image.force && (lookup.is_pull || !is_unknown) {
+        // The running image is unknown, so an explicit pull assumes that the tag has moved.
+        choice.is_moved |=
+            lookup.is_pull && order.image.force && is_current_unknown && choice.image.is_some();
+        if is_unsupported && order.image.force && (lookup.is_pull || !is_current_unknown) {
             choice.warning =
                 Some(format!("{name} may be outdated: no connected agent is new enough to resolve tags"));
         }

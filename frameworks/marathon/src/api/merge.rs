@@ -17,7 +17,7 @@ pub(super) fn changed(old: Fields, new: Fields, partial: bool) -> Fields {
 /// definitions, the ports stay if only the container is replaced, and new definitions replace them.
 pub(super) fn carry_team_ports(old: &mut Fields, new: &mut Fields) {
     let has_definitions = is_given(new.get("portDefinitions"))
-        || is_given(new.get("ports")) && new.get("ports") != old.get("ports");
+        || (is_given(new.get("ports")) && new.get("ports") != old.get("ports"));
     let has_network = ["networks", "ipAddress"].iter().any(|key| is_given(new.get(*key)));
     let Some(Value::Object(stored)) = old.get_mut("container") else { return };
     if has_definitions {
@@ -49,11 +49,11 @@ fn without_known_ports(old: &Fields, mut new: Fields, partial: bool) -> Fields {
 
 /// Drops whichever of `uris` and `fetch` is unchanged: clients edit only the field that they know.
 fn without_known_files(old: &Fields, mut new: Fields, partial: bool) -> Fields {
-    let is_known = |key: &str| new.get(key) == old.get(key);
-    let (uris, fetch) = (is_given(new.get("uris")), is_given(new.get("fetch")));
-    if uris && is_known("uris") && (partial || fetch) {
+    let is_unchanged = |key: &str| new.get(key) == old.get(key);
+    let (has_uris, has_fetch) = (is_given(new.get("uris")), is_given(new.get("fetch")));
+    if has_uris && is_unchanged("uris") && (partial || has_fetch) {
         new.remove("uris");
-    } else if uris && fetch && is_known("fetch") {
+    } else if has_uris && has_fetch && is_unchanged("fetch") {
         new.remove("fetch");
     }
     new
@@ -62,24 +62,24 @@ fn without_known_files(old: &Fields, mut new: Fields, partial: bool) -> Fields {
 /// Merges new fields into an app's definition. Each replaces its old value as a whole, and older fields with the same
 /// meaning.
 fn merged(mut old: Fields, new: &Fields) -> Fields {
-    let given = |key: &str| new.get(key).filter(|value| !value.is_null());
-    let in_container = |path: &str| given("container").and_then(|container| container.pointer(path));
+    let new_field = |key: &str| new.get(key).filter(|value| !value.is_null());
+    let in_container = |path: &str| new_field("container").and_then(|container| container.pointer(path));
     let mut replaced = vec!["ports", "uris", "version"];
     for (key, old) in
         [("uris", "fetch"), ("cmd", "args"), ("ports", "portDefinitions"), ("ipAddress", "networks")]
     {
-        replaced.extend(given(key).map(|_| old));
+        replaced.extend(new_field(key).map(|_| old));
     }
-    if given("args").and_then(Value::as_array).is_some_and(|args| !args.is_empty()) {
+    if new_field("args").and_then(Value::as_array).is_some_and(|args| !args.is_empty()) {
         replaced.push("cmd");
     }
     let is_host = |mode: &str| mode.eq_ignore_ascii_case("host");
     let network = in_container("/docker/network").and_then(Value::as_str);
     let interfaces = in_container("/networkInterfaces").and_then(Value::as_array);
     let has_interfaces = interfaces.is_some_and(|interfaces| !interfaces.is_empty());
-    let mut networks = given("networks").and_then(Value::as_array).into_iter().flatten();
+    let mut networks = new_field("networks").and_then(Value::as_array).into_iter().flatten();
     let leaves_host = network.is_some_and(|network| !is_host(network))
-        || given("ipAddress").is_some()
+        || new_field("ipAddress").is_some()
         || has_interfaces
         || networks
             .any(|network| network.get("mode").and_then(Value::as_str).is_none_or(|mode| !is_host(mode)));
@@ -90,8 +90,9 @@ fn merged(mut old: Fields, new: &Fields) -> Fields {
         replaced.push("portDefinitions");
     }
     replaced.iter().for_each(|key| drop(old.remove(*key)));
-    // A number without labels was set by the user. With labels it may have been copied from a response.
-    if given("instances").is_some()
+    // A new `instances` overrides the stored label for all agents. If the change has labels too, the number may have been
+    // copied from a response, and those labels decide.
+    if new_field("instances").is_some()
         && let Some(Value::Object(labels)) = old.get_mut("labels")
     {
         labels.remove(INSTANCES_LABEL);

@@ -12,11 +12,11 @@ impl Api {
     /// All gauges; those of the apps only on the leader.
     pub(super) fn gauges(&self) -> Vec<(&'static str, f64)> {
         let now = clock::now();
-        let mut all = vec![("marathon.uptime.gauge.seconds", now.since(self.started).as_secs_f64())];
+        let mut values = vec![("marathon.uptime.gauge.seconds", now.since(self.started).as_secs_f64())];
         if let LeadershipState::Leading(leader) = self.context.leadership.state() {
-            all.extend(gauges(&leader, &leader.event_loop.view(), now));
+            values.extend(gauges(&leader, &leader.event_loop.view(), now));
         }
-        all
+        values
     }
 }
 
@@ -26,7 +26,7 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
     let waiting = view.apps.values().filter_map(|app| app.missing);
     let waiting: usize = waiting.map(|(missing, _)| missing as usize).sum();
     let started = view.instances.values().filter(|instance| instance.has_started()).count();
-    let is_healthy = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
+    let count_with_health = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
     let looping = view.apps.values().filter(|app| app.is_crash_looping(now)).count();
     let restarts: usize = view.apps.values().map(|app| app.restarts.count as usize).sum();
     [
@@ -40,8 +40,8 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
         ("marathon.instances.restarts.gauge", count(restarts)),
         ("marathon.instances.running.gauge", count(started)),
         ("marathon.instances.staged.gauge", count(view.instances.len() - started)),
-        ("marathon.instances.healthy.gauge", count(is_healthy(true))),
-        ("marathon.instances.unhealthy.gauge", count(is_healthy(false))),
+        ("marathon.instances.healthy.gauge", count(count_with_health(true))),
+        ("marathon.instances.unhealthy.gauge", count(count_with_health(false))),
         ("marathon.leadership.duration.gauge.seconds", now.since(leader.since).as_secs_f64()),
         ("marathon.master.connected.gauge", if leader.event_loop.problem().is_none() { 1.0 } else { 0.0 }),
     ]

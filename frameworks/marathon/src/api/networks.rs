@@ -75,7 +75,7 @@ impl Api {
         lookups.retain(|lookup| request.require(Action::EditApp, &lookup.order.app).is_ok());
         Box::pin(request.pin_images(view, &lookups, &mut change)).await?;
         if !lookups.is_empty() {
-            // A new digest makes a change of what was none.
+            // A new digest can turn an unchanged definition into a changed one, which needs admission.
             self.admit(request, &mut change).await?;
         }
         Box::pin(self.check_stack_volumes(request, view, &change)).await?;

@@ -21,13 +21,13 @@ impl Parameters {
 
     /// All values of a name. Marathon: `name[]` is the same.
     pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let named = move |have: &str| have.strip_suffix("[]").unwrap_or(have) == name;
-        self.0.iter().filter(move |(have, _)| named(have)).map(|(_, value)| value.as_str())
+        let has_name = move |key: &str| key.strip_suffix("[]").unwrap_or(key) == name;
+        self.0.iter().filter(move |(key, _)| has_name(key)).map(|(_, value)| value.as_str())
     }
 
     /// The first value of a name, as in Marathon.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(have, _)| have == name).map(|(_, value)| value.as_str())
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// A boolean parameter. Python's clients write `True`.

@@ -97,8 +97,8 @@ impl ApiRequest {
             Request::CreateVolumes(creation) => self.require(EditApp, &creation.id.app),
             Request::AdoptVolumes(adoption) => {
                 // The volumes may have been restored to a third app before.
-                let whole = self.leader.event_loop.view();
-                let owners = whole
+                let unfiltered_view = self.leader.event_loop.view();
+                let owners = unfiltered_view
                     .reservations
                     .iter()
                     .filter(|(id, reservation)| reservation.record.label(id) == adoption.label);
@@ -138,8 +138,9 @@ impl ApiRequest {
         let mut changed = apps.chain(groups.map(|(id, _)| id)).peekable();
         if changed.peek().is_none() {
             // Even a no-op starts a deployment, and replaces others with `force`.
-            let mut named = change.whole_group.iter().chain(change.apps.keys()).chain(change.groups.keys());
-            return self.require(EditApp, named.next().unwrap_or(&PathId::root()));
+            let mut mentioned_ids =
+                change.whole_group.iter().chain(change.apps.keys()).chain(change.groups.keys());
+            return self.require(EditApp, mentioned_ids.next().unwrap_or(&PathId::root()));
         }
         changed.try_for_each(|id| self.require(EditApp, id))
     }
@@ -174,5 +175,5 @@ pub(super) fn visible(whole: Arc<View>, rights: &Rights) -> Arc<View> {
 pub(super) fn may_see_event<'a>(rights: &Rights, paths: impl Iterator<Item = &'a str>) -> bool {
     let mut paths = paths.peekable();
     rights.may_all(&[ViewApp])
-        || paths.peek().is_some() && paths.all(|path| rights.may(ViewApp, &Object::at(Path::of(path))))
+        || (paths.peek().is_some() && paths.all(|path| rights.may(ViewApp, &Object::at(Path::of(path)))))
 }

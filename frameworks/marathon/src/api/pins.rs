@@ -37,7 +37,8 @@ pub(super) fn inherit(view: &View, id: &PathId, spec: &mut Spec) {
     }
 }
 
-/// Takes the open names out of a change, and returns those that need an agent. `pull` asks for all tags again.
+/// Takes the unresolved image names out of a change, and returns those that an agent must resolve. `pull` resolves all
+/// tags again.
 pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Lookup>, Refusal> {
     let mut lookups = Vec::new();
     for (id, app) in &mut change.apps {
@@ -55,16 +56,19 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
             let replaces = target.restart || goal.is_none_or(|goal| !spec.repeats(&goal.spec));
             let has_name = |spec: &Spec| spec.images().any(|name| name == image.name);
             let is_scaled = goal.is_some_and(|goal| {
-                !replaces && goal.count != target.count
-                    || target.count == Count::Number(0) && has_name(&goal.spec)
+                let changes_only_count = !replaces && goal.count != target.count;
+                let suspends_with_same_image = target.count == Count::Number(0) && has_name(&goal.spec);
+                changes_only_count || suspends_with_same_image
             });
-            let force = (is_pull || image.force && !is_scaled) && is_tag(&image.name) && spec.pins_images();
+            let wants_latest = is_pull || (image.force && !is_scaled);
+            let force = wants_latest && is_tag(&image.name) && spec.pins_images();
             let current = if spec.lacks_digest(&image.name) {
                 None
             } else {
                 spec.pins.images.get(&image.name).cloned()
             };
-            if !force && (current.is_some() || !replaces || is_scaled) {
+            let needs_first_digest = current.is_none() && replaces && !is_scaled;
+            if !force && !needs_first_digest {
                 continue;
             }
             model::cluster_images::check_use(&image.name, &id.to_string())
@@ -120,7 +124,7 @@ pub fn volume_warning(view: &View, id: &PathId, spec: &Spec) -> Option<String> {
 fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
     let Some(docker) = spec.docker() else { return BTreeSet::new() };
     let stack = spec.labels.get(STACK_LABEL).map_or("", String::as_str);
-    // The translation of a Compose service has dealt with them.
+    // The translation of a Compose service has already handled the image's VOLUMEs.
     if docker
         .parameters
         .iter()

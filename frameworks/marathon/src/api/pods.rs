@@ -42,7 +42,7 @@ impl Api {
         body: &Value,
     ) -> Response {
         let view = request.view();
-        // It may have been deleted already.
+        // The pod may have been deleted already.
         let bare = || json!({"id": id, "version": accepted.version});
         let pod = view.pod(id).map_or_else(bare, |(_, goal)| view.pod_json(id, goal));
         let mut warnings = self.ignored(&view, &POD, body, std::slice::from_ref(id));

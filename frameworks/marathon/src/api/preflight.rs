@@ -92,7 +92,7 @@ impl AgentState {
         if self.is_deactivated {
             return Some(format!("its agent on {host} is deactivated or drained; reactivate it first"));
         }
-        // Such an agent still takes the tasks whose volumes it has.
+        // An agent that is low on disk still takes the tasks whose volumes it has.
         if is_low_on_disk {
             return None;
         }
@@ -127,7 +127,7 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
     let listed = answer["secrets"].as_array()?;
     spec.tasks().flat_map(|container| spec.secret_uses(container)).find_map(|secret_use| {
         let path: SecretPath = secret_use.source.parse().ok()?;
-        // First, so that the client learns nothing about the secrets of others.
+        // Access is checked before existence, so that the client learns nothing about the secrets of others.
         if let Err(why) = path.check_use(id.as_str()) {
             return Some(why.to_string());
         }
@@ -135,7 +135,7 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
         match find(&path).or_else(|| find(&path.in_top_level_of(id.as_str())?)) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
             None if answer["partial"] == true || planned.contains(&secret_use.source) => None,
-            // As the app names it: a member's plain name is in the team's path.
+            // Suggest the name as the app has it, since a member's plain name resolves to the team's path.
             None => {
                 let name = if path.folder() == "/" { secret_use.source.as_str() } else { path.as_str() };
                 Some(format!("there is no secret {path}; create it with `tepui secret set {name}`"))
@@ -324,7 +324,8 @@ impl Api {
         None
     }
 
-    /// Why an agent with volumes of an app can't run an instance of its new definition.
+    /// Why an agent with volumes of an app can't run an instance of its new definition. If the definition `grows`, the
+    /// additional resources are claimed in `room`, and checked against the quotas.
     async fn agent_obstacle(
         &self,
         view: &View,

@@ -58,7 +58,7 @@ pub(super) struct ApiRequest {
     pub leader: LeaderHandle,
     pub now: Moment,
     pub master: MasterClient,
-    /// About the images of apps. They become headers of the response.
+    /// Warnings about the images of apps. They become headers of the response.
     pub warnings: Arc<Mutex<BTreeSet<(PathId, String)>>>,
 }
 
@@ -137,7 +137,8 @@ impl Api {
         request.check_path(&route)?;
         let warnings = if request.is_dry_run() { Arc::default() } else { request.warnings.clone() };
         let response = self.handle_on_leader(request, route).await?;
-        let texts = warnings.lock().map(|all| all.iter().map(|(id, text)| format!("{id}: {text}")).collect());
+        let texts =
+            warnings.lock().map(|entries| entries.iter().map(|(id, text)| format!("{id}: {text}")).collect());
         Ok(with_warnings(response, texts.unwrap_or_default()))
     }
 }

@@ -16,7 +16,7 @@ use crate::logic::{PathId, Spec, View};
 
 /// The response is sent after this time even without a change.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// A request rests this many times as long as it worked, so that it can't keep a busy scheduler's thread.
+/// A long poll sleeps this many times as long as it computed, so that it can't monopolize a busy scheduler's thread.
 const REST_FACTOR: u32 = 2;
 
 struct Status {
@@ -48,26 +48,27 @@ impl ApiRequest {
 }
 
 fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
-    let is_own = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
+    let is_in_stack = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
     let stack_apps = changing
-        .filter(|id| view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_own(spec))));
+        .filter(|id| view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_in_stack(spec))));
     let unfinished: Vec<&str> = stack_apps.map(PathId::as_str).collect();
     let mut hasher = DefaultHasher::new();
     unfinished.hash(&mut hasher);
     let mut changes_in = MAX_WAIT;
     let mut apps = Vec::new();
     for (id, _, goal) in view.run_specs_below(&PathId::root()).take_while(|_| with_apps) {
-        if !is_own(&goal.spec) {
+        if !is_in_stack(&goal.spec) {
             continue;
         }
         let Some(mut app) = view.as_app_json(now, id, Embed { progress: true, ..Embed::SINGLE }) else {
             continue;
         };
         if let Value::Array(tasks) = &mut app["tasks"] {
-            // Idle reservations are no instances.
+            // Drop the entries of idle reservations, which aren't instances.
             tasks.retain(|task| task.get("stagedAt").is_some());
         }
+        // The countdown changes constantly, so the token covers only whether it is running.
         let watch = app["progress"]["watchMillis"].take().as_u64().unwrap_or_default();
         (app.to_string(), watch > 0).hash(&mut hasher);
         app["progress"]["watchMillis"] = watch.into();

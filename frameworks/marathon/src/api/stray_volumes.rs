@@ -21,7 +21,7 @@ impl Api {
     pub(super) async fn stray_volumes(&self, request: &ApiRequest) -> Vec<Problem> {
         let page = "/overview/reservations?q=disk&limit=1000";
         let listed: Reservations = self.context.master.get(page, MASTER_TIMEOUT).await.unwrap_or_default();
-        // Read afterwards, since a record exists before its volume does.
+        // The view is read after the master's list, since a record exists before its volume does.
         let view = request.leader.event_loop.view();
         let records: BTreeMap<String, _> = view
             .reservations

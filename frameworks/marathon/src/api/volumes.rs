@@ -83,7 +83,7 @@ impl Api {
         let state = self.fetch_agent(&id).await?.filter(|agent| !agent.is_deactivated);
         let state =
             state.ok_or_else(|| Refusal::rule("/agentId", "the agent is disconnected or deactivated"))?;
-        // The first offer has the other fields.
+        // The agent's other fields are filled in from its first offer.
         let agent = Agent::new(id, state.host.clone());
         Ok(Target { app, label, agent: Arc::new(agent), state, replaces, disks: body.disks })
     }

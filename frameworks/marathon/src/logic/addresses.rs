@@ -46,11 +46,11 @@ impl State {
     /// The first free address is chosen per network. If the offset had to be equal in all networks, two old instances
     /// could block every new one.
     pub(super) fn next_addresses(&self, spec: &Spec, count: u32) -> Option<BTreeMap<String, Ipv4Addr>> {
-        let next = |(name, first): (&str, Ipv4Addr)| {
+        let first_free = |(name, first): (&str, Ipv4Addr)| {
             let mut free = free_addresses(&self.held_addresses, name, first, count);
             Some((name.to_owned(), free.next()?))
         };
-        spec.chosen_addresses().map(next).collect()
+        spec.chosen_addresses().map(first_free).collect()
     }
 
     /// How many of an app's missing instances can be launched now. If addresses are missing, the app is reconciled

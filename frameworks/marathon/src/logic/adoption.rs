@@ -1,7 +1,7 @@
 //! Rebuilds the instance record of a survivor from what the master knows about its tasks. From then on updates, drains
 //! and the API treat it like any other instance.
 //!
-//! Its definition is lost, and the app's stands in for it. The health checks of that one may not fit, so each counts
+//! The survivor's definition is lost, so the app's stands in for it. The app's health checks may not fit, so each counts
 //! only once it has passed, or the agent has reported on it.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use super::tasks::tasks_and_agent;
 use super::{Effect, RecordChange};
 
 impl State {
-    /// `None` if the app has no active goal, or one with other containers or persistent volumes.
+    /// Creates a survivor's instance. `None` if the app has no active goal, or one with other containers or persistent volumes.
     pub(super) fn adopt(
         &mut self,
         now: Moment,
@@ -73,7 +73,7 @@ impl State {
         instance.is_leaving = self.moves.is_leaving(&survivor.agent);
         instance.save(id, out);
         self.instances.insert(id.clone(), instance);
-        // The instance of the backup that it has replaced is probably on the same agent.
+        // The survivor may have replaced an instance from the backup, probably on the same agent: request those statuses.
         let here = instances_of(&self.instances, &id.app)
             .filter(|(_, instance)| instance.record.agent.id == survivor.agent);
         let unconfirmed = here.filter(|(_, instance)| !instance.is_confirmed(self.session));

@@ -17,27 +17,27 @@ use super::unfit::Unfit;
 impl State {
     /// Remembers the size of agents. Apps that run on all agents are reconciled when there are new ones.
     pub(super) fn learn_agents<'a>(&mut self, now: Moment, offers: impl Iterator<Item = &'a Offer>) {
-        let (mut first, mut larger) = (BTreeMap::new(), Vec::new());
+        let (mut new_agents, mut grown_agents) = (BTreeMap::new(), Vec::new());
         for offer in offers {
             let (id, size) = (&offer.agent.id, AgentSize::of(&offer.resources));
             match self.last_offers.get(id) {
-                None => drop(first.insert(id, (offer, size))),
+                None => drop(new_agents.insert(id, (offer, size))),
                 Some(known) if known.size.covers(&size) => {}
-                Some(known) => larger.push((offer, known.size.or_larger(&size))),
+                Some(known) => grown_agents.push((offer, known.size.or_larger(&size))),
             }
         }
-        if first.is_empty() && larger.is_empty() {
+        if new_agents.is_empty() && grown_agents.is_empty() {
             return;
         }
-        if !first.is_empty() {
+        if !new_agents.is_empty() {
             // Offers don't include the resources that running instances use.
             for instance in self.instances.values() {
-                if let Some((_, size)) = first.get_mut(&instance.record.agent.id) {
+                if let Some((_, size)) = new_agents.get_mut(&instance.record.agent.id) {
                     size.add(&Amounts::used_by(&instance.spec, &instance.record.ports));
                 }
             }
         }
-        for (offer, size) in first.into_values().chain(larger) {
+        for (offer, size) in new_agents.into_values().chain(grown_agents) {
             let known = LastOffer { offer: offer.clone(), at: now, size: Arc::new(size) };
             self.last_offers.insert(offer.agent.id.clone(), known);
         }

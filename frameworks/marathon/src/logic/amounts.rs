@@ -145,10 +145,10 @@ impl AgentSize {
         accepted_roles: Option<&[&str]>,
         has_reserved: bool,
     ) -> Option<Mismatch> {
-        let (star, other) = accepted_roles
+        let (accepts_unreserved, accepts_reserved) = accepted_roles
             .map_or((true, true), |roles| (roles.contains(&"*"), roles.iter().any(|role| *role != "*")));
-        let mut amounts = if star { self.unreserved.clone() } else { Amounts::default() };
-        if other && has_reserved {
+        let mut amounts = if accepts_unreserved { self.unreserved.clone() } else { Amounts::default() };
+        if accepts_reserved && has_reserved {
             amounts.add(&self.reserved);
         }
         if amounts == Amounts::default() { Some(Mismatch::Role) } else { amounts.mismatch(spec) }

@@ -25,9 +25,9 @@ pub(super) fn awaited_backups(
     app: &PathId,
 ) -> Vec<String> {
     let mut awaited = Vec::new();
-    let mut known = Vec::new();
+    let mut known_uuids = Vec::new();
     for (id, reservation) in reservations_of(reservations, app) {
-        known.push(id.uuid.to_string());
+        known_uuids.push(id.uuid.to_string());
         if reservation.lost
             && reservation.released.is_none()
             && !reservation.replaced
@@ -41,15 +41,15 @@ pub(super) fn awaited_backups(
     let app_volumes = backed_up.range(prefix.clone()..).take_while(|(volume, _)| volume.starts_with(&prefix));
     for (volume, _) in app_volumes.filter(|(_, is_foreign)| **is_foreign) {
         let uuid = volume.rsplit('#').next().unwrap_or_default().to_owned();
-        if !known.contains(&uuid) {
-            known.push(uuid);
+        if !known_uuids.contains(&uuid) {
+            known_uuids.push(uuid);
             awaited.push(volume.clone());
         }
     }
     awaited
 }
 
-/// The constraints with their pins on this host.
+/// The definition's constraints, with each host pin changed to `host`.
 fn repin(spec: &Spec, host: &str) -> Vec<Constraint> {
     let follow = |constraint: &Constraint| match Vec::from_iter(constraint.items())[..] {
         [field, operator, value] if is_host_pin(field, operator, value) => {
@@ -71,12 +71,12 @@ impl State {
             return false;
         }
         let reservation_id = instance.record.reservation_id(id);
-        let is_held = |id: &ReservationId| self.reservations.get(id)?.record.find_hold(id, &map.context);
-        let named = self.volumes.resolve(&self.settings, &id.app, &instance.spec).mounts;
-        let mut copies = named
+        let find_hold = |id: &ReservationId| self.reservations.get(id)?.record.find_hold(id, &map.context);
+        let mounts = self.volumes.resolve(&self.settings, &id.app, &instance.spec).mounts;
+        let mut copies = mounts
             .keys()
             .flat_map(|path| map.copies(&for_replica(path, instance.record.replica.unwrap_or(1))));
-        reservation_id.as_ref().and_then(is_held).is_some()
+        reservation_id.as_ref().and_then(find_hold).is_some()
             || copies.any(|copy| map.context.held.contains_key(&copy.id))
     }
 
@@ -101,7 +101,7 @@ impl State {
         }
     }
 
-    /// Makes no new version, so a deployment that is under way goes on.
+    /// Points an app's host pins at `host`. No version is created, so a running deployment continues.
     fn move_pins(&mut self, id: &PathId, host: &str, out: &mut Vec<Effect>) {
         for (config, spec) in self.apps.get(id).map(|app| app.specs.clone()).unwrap_or_default() {
             let constraints = repin(&spec, host);
@@ -112,6 +112,8 @@ impl State {
         }
     }
 
+    /// Carries out a handover of persistent volumes in two phases: creates the new volumes before the arrival is final, and
+    /// then adopts them in place of the old ones.
     fn take_over(
         &mut self,
         now: Moment,
@@ -120,9 +122,9 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<(), RequestError> {
         let id = ReservationId::of_name(&handover.reservation).filter(|id| id.app.as_str() == handover.app);
-        // The app may be one of another Marathon.
+        // Ignore unknown apps, which may belong to another Marathon.
         let Some(id) = id.filter(|id| self.desired(&id.app).is_some()) else { return Ok(()) };
-        let Some(new) = self.reservations.get(&id).map(|known| known.record.clone()) else {
+        let Some(new_record) = self.reservations.get(&id).map(|known| known.record.clone()) else {
             if !arrival.is_final {
                 let agent =
                     Arc::new(Agent::new(AgentId::from(arrival.agent_id.as_str()), arrival.host.clone()));
@@ -130,8 +132,9 @@ impl State {
             }
             return Ok(());
         };
-        // Once it was adopted, a user may have gone back to other volumes.
-        if !arrival.is_final || new.stage == Stage::Used {
+        // Adopt only once, since a user may have switched back to other volumes afterwards.
+        let is_adopted = new_record.stage == Stage::Used;
+        if !arrival.is_final || is_adopted {
             return Ok(());
         }
         let is_replaced = |old: &ReservationId| {
@@ -140,10 +143,16 @@ impl State {
         };
         let replaces =
             reservations_of(&self.reservations, &id.app).map(|(old, _)| old.clone()).find(is_replaced);
-        let sizes = new.volumes.iter().map(|(name, volume)| (name.clone(), volume.size)).collect();
+        let sizes = new_record.volumes.iter().map(|(name, volume)| (name.clone(), volume.size)).collect();
         let app = id.app.clone();
-        let adoption =
-            Adoption { app: app.clone(), label: id, agent: new.agent, role: new.role, sizes, replaces };
+        let adoption = Adoption {
+            app: app.clone(),
+            label: id,
+            agent: new_record.agent,
+            role: new_record.role,
+            sizes,
+            replaces,
+        };
         self.adopt_volumes(now, adoption, out)?;
         self.move_pins(&app, &arrival.host, out);
         Ok(())

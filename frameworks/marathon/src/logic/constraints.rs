@@ -22,7 +22,7 @@ pub(super) struct Spread {
     wanted: Option<u32>,
     by_constraint: Vec<BTreeMap<String, u32>>,
     by_agent: BTreeMap<model::AgentId, u32>,
-    /// Those of `by_agent` that have an earlier config.
+    /// How many of the instances in `by_agent` have an earlier config.
     outdated: BTreeMap<model::AgentId, u32>,
 }
 

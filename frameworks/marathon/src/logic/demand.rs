@@ -101,23 +101,24 @@ impl State {
             || !self.apps_on_all_agents.is_empty()
             || self.released.iter().any(|id| !self.is_in_use(id))
             || is_searching;
-        let (demand, before) = (&mut self.offer_demand, out.len());
+        let (demand, first_new_effect) = (&mut self.offer_demand, out.len());
         if demand.answered {
             demand.agents_known_at = now;
         }
-        let again = if needs_offers || now >= suppress_from {
+        let retry_at = if needs_offers || now >= suppress_from {
             demand.requests.update(now, needs_offers, out)
         } else {
             Some(suppress_from)
         };
         demand.answered &= !demand.requests.is_suppressed();
-        let times = again.into_iter().chain(is_searching.then_some(suppress_from));
+        let times = retry_at.into_iter().chain(is_searching.then_some(suppress_from));
         self.timers.extend(times.map(|when| (when, Timer::OfferDemand)));
-        let has_revived = needs_offers && out.len() > before;
+        // Narrow the REVIVE to the roles that need offers.
+        let has_revived = needs_offers && out.len() > first_new_effect;
         if has_revived && now >= suppress_from && !self.roles.is_empty() {
             let (needed, idle) = self.roles_by_demand();
             if !needed.is_empty() && !idle.is_empty() {
-                out.truncate(before);
+                out.truncate(first_new_effect);
                 out.extend([Effect::SuppressRoles(idle), Effect::ReviveRoles(needed)]);
             }
         }

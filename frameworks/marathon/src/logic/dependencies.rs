@@ -91,6 +91,7 @@ impl State {
         Ok(())
     }
 
+    /// Refuses a change that creates a dependency cycle, by an iterative depth-first search from each changed app.
     pub(super) fn check_cycles(&self, goals: &Goals, groups: &Groups) -> Result<(), RequestError> {
         let after = After { state: self, goals, groups };
         let mut visits: BTreeMap<Node, Visit> = BTreeMap::new();

@@ -47,6 +47,7 @@ impl NewDeployment {
 }
 
 impl State {
+    /// Validates a change as a whole, and then starts a deployment for the apps whose goals differ.
     pub(super) fn change(
         &mut self,
         now: Moment,
@@ -126,14 +127,14 @@ impl State {
         }
         self.assign_role(app, &mut spec, current.as_ref().map(|goal| &*goal.spec), groups)?;
         self.assign_service_ports(&mut spec, current.as_ref().map(|goal| &*goal.spec), assigned)?;
-        if let Some(same) = current.filter(|current| !restart && *current.spec == spec) {
-            let version = if same.count == count { same.version } else { version };
-            return Ok(Goal { version, count, ..same });
+        if let Some(matching_goal) = current.filter(|current| !restart && *current.spec == spec) {
+            let version = if matching_goal.count == count { matching_goal.version } else { version };
+            return Ok(Goal { version, count, ..matching_goal });
         }
         // Instances with an earlier definition stay if the app returns to that.
         let mut earlier = self.rollout(app).into_iter().flat_map(Rollout::earlier_goals);
-        if let Some(same) = earlier.find(|goal| !restart && *goal.spec == spec) {
-            return Ok(Goal { version, count, ..same.clone() });
+        if let Some(matching_goal) = earlier.find(|goal| !restart && *goal.spec == spec) {
+            return Ok(Goal { version, count, ..matching_goal.clone() });
         }
         Ok(Goal { version, config: version, count, spec: SharedSpec::new(spec) })
     }
@@ -142,7 +143,7 @@ impl State {
     /// the same.
     fn differs(&self, app: &PathId, goal: Option<&Goal>) -> bool {
         let was_cancelled = || self.apps.get(app).is_some_and(|app| app.record.any_config);
-        self.desired(app) != goal || goal.is_some() && was_cancelled()
+        self.desired(app) != goal || (goal.is_some() && was_cancelled())
     }
 
     /// The goal that the API shows; `None` if there is no such app.
@@ -208,6 +209,7 @@ impl State {
                 }
                 self.mark_unfinished(&app);
             }
+            // A failing definition that is being replaced keeps its last failure in the version history.
             if let Some(state) = self
                 .apps
                 .get_mut(&app)
@@ -232,8 +234,8 @@ impl State {
                 }
                 None => (record.active.clone(), record.any_config, None),
             };
-            let own_limits = || record.desired.as_ref().map(|goal| Limits::of_labels(&goal.spec));
-            let limit = limits.or_else(own_limits).and_then(|limits| RolloutLimit::new(limits, now));
+            let label_limits = || record.desired.as_ref().map(|goal| Limits::of_labels(&goal.spec));
+            let limit = limits.or_else(label_limits).and_then(|limits| RolloutLimit::new(limits, now));
             let groups = std::mem::take(&mut groups);
             record.rollout =
                 Some(Rollout { deployment: id, version, previous, cancelled, replaced, limit, groups });

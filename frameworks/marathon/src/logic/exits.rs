@@ -17,7 +17,7 @@ use super::state::{InstanceState, State, instances_of};
 pub struct Exits {
     /// Whether each finished instance succeeded. The key keeps a repeated status from counting twice.
     finished: BTreeMap<Uuid, bool>,
-    /// Their numbers, which no other instance takes over.
+    /// The replica numbers of the finished instances, which no other instance takes over.
     pub(super) replicas: BTreeSet<u32>,
     /// The number of restarts, and the time of the first.
     attempts: u32,
@@ -53,14 +53,15 @@ impl State {
         let options = instance.spec.options();
         let record = &instance.record;
         let has_succeeded = state == TaskState::Finished;
-        // A kill, a lost agent and a failed launch are no exits of the program.
-        let has_exited = has_succeeded || state == TaskState::Failed && record.started.is_some();
+        // A kill, a lost agent and a failed launch don't count as exits of the program.
+        let has_exited = has_succeeded || (state == TaskState::Failed && record.started.is_some());
         let is_done = has_succeeded && options.restart.is_success_final;
-        if !has_exited || record.is_stopping() || !is_done && options.restart.max_attempts.is_none() {
+        let restarts_without_limit = !is_done && options.restart.max_attempts.is_none();
+        if !has_exited || record.is_stopping() || restarts_without_limit {
             return false;
         }
         let Some(app) = self.apps.get_mut(&id.app) else { return false };
-        // Otherwise a broken update would use up all places, and so stop the instances that still serve.
+        // Exits don't count during an update: a broken one would use up the app's count, and stop the serving instances.
         let is_replacing = instances_of(&self.instances, &id.app)
             .any(|(_, other)| !app.record.is_up_to_date(other.record.config) && !other.record.is_stopping());
         if is_replacing {

@@ -80,14 +80,14 @@ impl FailingAgents {
             return;
         }
         let (record, key) = (&instance.record, (id.app.clone(), instance.record.config));
-        let mut known = self.0.get(&record.agent.id).map_or_else(
+        let mut failing_agent = self.0.get(&record.agent.id).map_or_else(
             || FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None },
-            |known| FailingAgent::clone(known),
+            |failing_agent| FailingAgent::clone(failing_agent),
         );
-        let new = || FailedLaunches { first: now.instant, ..FailedLaunches::default() };
-        let failed = known.launches.entry(key).or_insert_with(new);
+        let first_failure = || FailedLaunches { first: now.instant, ..FailedLaunches::default() };
+        let failed = failing_agent.launches.entry(key).or_insert_with(first_failure);
         (failed.count, failed.last, failed.message) = (failed.count + 1, now.instant, message.to_owned());
-        self.0.insert(record.agent.id.clone(), known);
+        self.0.insert(record.agent.id.clone(), failing_agent);
     }
 
     /// Records that an instance started. Apps whose launches failed on the agent say nothing about whether it works for

@@ -76,8 +76,8 @@ impl CheckState {
         }
         self.failures += 1;
         let kills = check.max_consecutive_failures > 0;
-        let most = if kills { check.max_consecutive_failures } else { retries };
-        if self.failures >= most {
+        let failure_limit = if kills { check.max_consecutive_failures } else { retries };
+        if self.failures >= failure_limit {
             self.health = if kills { Health::Unhealthy } else { Health::Failing };
         }
     }
@@ -143,8 +143,8 @@ impl State {
                     .is_none_or(|check| !check.has_result() || check.is_alive() != healthy)
         };
         let container = instance.container_of(task);
-        let all = instance.spec.health_checks.iter().enumerate();
-        let task_checks = all.filter(|(_, check)| check.container.as_deref() == container);
+        let checks = instance.spec.health_checks.iter().enumerate();
+        let task_checks = checks.filter(|(_, check)| check.container.as_deref() == container);
         let by_agent = task_checks.filter(|(i, _)| instance.is_checked_by_agent(*i) && is_news(*i));
         for check in by_agent.map(|(i, _)| i).collect::<Vec<_>>() {
             let message = status.message.as_str();
@@ -193,10 +193,14 @@ impl InstanceState {
 
     /// The worst health of all checks.
     pub fn health(&self) -> Health {
-        let made =
+        let active_checks =
             self.spec.health_checks.iter().enumerate().filter(|(_, check)| self.is_check_active(check));
-        let known = |i| self.checks.get(i).map_or(Health::Unknown, |check: &CheckState| check.health);
-        made.filter(|(i, _)| !self.is_unproven(*i)).map(|(i, _)| known(i)).min().unwrap_or(Health::Healthy)
+        let health_at = |i| self.checks.get(i).map_or(Health::Unknown, |check: &CheckState| check.health);
+        active_checks
+            .filter(|(i, _)| !self.is_unproven(*i))
+            .map(|(i, _)| health_at(i))
+            .min()
+            .unwrap_or(Health::Healthy)
     }
 
     /// Whether all last checks passed. None without checks, or before their first results.
@@ -209,9 +213,9 @@ impl InstanceState {
 
     /// Whether all its checks have passed at some time, as far as this process knows.
     pub(super) fn was_healthy(&self) -> bool {
-        let mut made =
+        let mut active_checks =
             self.checks.iter().zip(&self.spec.health_checks).filter(|(_, check)| self.is_check_active(check));
-        self.record.healthy == Some(true) || made.all(|(state, _)| state.first_success.is_some())
+        self.record.healthy == Some(true) || active_checks.all(|(state, _)| state.first_success.is_some())
     }
 
     fn take_result(&mut self, now: Moment, check: usize, result: Result<(), String>) {

@@ -38,14 +38,14 @@ impl StoredState {
         let mut failed: BTreeSet<ConfigId> =
             app.versions.iter().filter(|past| past.failure.is_some()).map(|past| past.config).collect();
         if app.rollout.is_some() {
-            // It has yet to prove itself. Earlier versions with its definition still count.
+            // The config being rolled out isn't known to be good yet. Earlier versions with the same definition still count.
             failed.extend(app.desired.iter().map(|goal| goal.config));
         }
         let mut good: Vec<Spec> = Vec::new();
         let mut has_rollback_target = false;
         for past in app.versions.iter().filter(|past| !past.unfinished) {
             let Some(spec) = self.specs.get(&(id.clone(), past.config)) else { continue };
-            // Stops and restarts make versions, but no releases.
+            // Stops and restarts create versions, but don't count as releases.
             let release = spec.without_marks();
             if !has_rollback_target
                 && !spec.labels.contains_key(STOPPED_LABEL)

@@ -37,7 +37,7 @@ impl State {
         if let Some(author) = scaled_by {
             let goals = self.scaled_down(&instances, version);
             self.check_locks(goals.keys(), force)?;
-            // Stored first: otherwise the next leader would replace the instances.
+            // The lower count is stored before the kills: otherwise the next leader would replace the instances.
             deployment = Some(self.start_deployment(now, NewDeployment::of(version, goals, author), out));
         }
         for id in &instances {
@@ -88,7 +88,7 @@ impl State {
         self.kill_if_due(now, id, out);
     }
 
-    /// Whether an instance may have clients to wait for. Those of a Compose service need another instance to go to.
+    /// Whether an instance may have clients to wait for. A Compose service's clients need another instance to go to.
     fn needs_drain(&self, id: &InstanceId) -> bool {
         let Some(instance) = self.instances.get(id).filter(|instance| instance.is_serving()) else {
             return false;
@@ -100,7 +100,7 @@ impl State {
         let mut others =
             super::state::instances_of(&self.instances, &id.app).filter(|(other, _)| *other != id);
         instance.spec.options().drain_delay.is_some()
-            || stays && others.any(|(_, other)| other.record.stopping.is_none() && other.is_serving())
+            || (stays && others.any(|(_, other)| other.record.stopping.is_none() && other.is_serving()))
     }
 
     /// Sends a KILL to an instance whose drain time is over. Each later status sends another KILL, since the last one

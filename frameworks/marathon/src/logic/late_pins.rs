@@ -41,8 +41,8 @@ impl View {
         let mut specs: BTreeMap<_, _> =
             self.instances_of(id).map(|(_, instance)| (instance.record.config, &instance.spec)).collect();
         specs.extend(self.run_spec(id).map(|(_, goal)| (goal.config, &goal.spec)));
-        let all = specs.into_iter().map(|(config, spec)| (config.to_string(), spec.digests()));
-        all.filter(|(_, digests)| !digests.is_empty()).collect()
+        let by_config = specs.into_iter().map(|(config, spec)| (config.to_string(), spec.digests()));
+        by_config.filter(|(_, digests)| !digests.is_empty()).collect()
     }
 }
 
@@ -61,9 +61,10 @@ impl State {
             return;
         }
         let Some(goal) = self.desired(id).cloned() else { return };
-        if instances_of(&self.instances, id).any(|(_, instance)| {
+        let has_newer_survivor = instances_of(&self.instances, id).any(|(_, instance)| {
             instance.record.adopted && Some(instance.record.launched.time()) > facts.since
-        }) {
+        });
+        if has_newer_survivor {
             return;
         }
         for name in goal.spec.images() {

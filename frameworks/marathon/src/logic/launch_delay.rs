@@ -60,13 +60,14 @@ impl State {
         }
         let exact_match = self.apps.get(id).map(|app| (id, app));
         let waiting = exact_match.into_iter().chain(self.apps.range(id.below())).filter(|(app_id, app)| {
-            app.missing.is_some() || *app_id == id && app.record.exits.finished() > 0
+            let relaunches_finished = *app_id == id && app.record.exits.finished() > 0;
+            app.missing.is_some() || relaunches_finished
         });
         let waiting: Vec<PathId> = waiting.map(|(id, _)| id.clone()).collect();
         if waiting.is_empty() {
             return Err(RequestError::NotQueued(id.clone()));
         }
-        // The cause may be fixed, also on agents.
+        // The user may have fixed the cause on an agent, so failing agents are tried again, too.
         self.failing_agents = Default::default();
         for id in &waiting {
             if let Some(app) = self.apps.get_mut(id) {

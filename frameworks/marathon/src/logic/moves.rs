@@ -90,7 +90,7 @@ impl State {
             return;
         }
         for agent in self.moves.agents.difference(&agents) {
-            // Only a new offer shows whether it can be used again.
+            // Only a new offer shows whether the agent can be used again.
             self.last_offers.remove(agent);
             self.offer_demand.requests.increase();
         }
@@ -129,6 +129,7 @@ impl State {
         for i in &leaving {
             (views[*i].moving, views[*i].up_to_date) = (false, count != Count::All);
         }
+        // Resident instances stay with their volumes.
         if goal.spec.is_resident() {
             return;
         }
@@ -140,6 +141,7 @@ impl State {
         let is_starting = |(i, view): (usize, &InstanceView)| {
             !view.inactive && view.availability != Availability::Serving && !leaving.contains(&i)
         };
+        // An instance stops for a move only if no other one is being replaced or starting, and enough others serve.
         let is_steady = is_steady && !views.iter().enumerate().any(is_starting);
         let others = views.iter().enumerate().filter(|(i, _)| i != first);
         let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();

@@ -137,6 +137,7 @@ impl NamedVolumes {
         self.known.map.demand(id.as_str(), settings.role_of(spec), &named_volumes(spec), Terms::default())
     }
 
+    /// The named volumes that one replica needs, without the copies that its constraints or recorded hosts rule out.
     pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> Demand {
         let mut demand = self.resolve(settings, id, &goal.spec);
         demand.mounts =
@@ -149,8 +150,8 @@ impl NamedVolumes {
             Some(if goal.spec.has_replica_volumes() { 1 } else { hosts_needed(&goal.spec, count) });
         demand.terms.never_guesses = true;
         let map = &self.known.map;
-        let mut last = self.usable_last_hosts(id, &goal.spec, &demand);
-        last.retain(|path, hosts| {
+        let mut recorded_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
+        recorded_hosts.retain(|path, hosts| {
             let copies = map.copies(path);
             let may_be_there =
                 map.context.unlisted.is_some() || copies.iter().any(|copy| hosts.contains(&copy.host));
@@ -158,7 +159,7 @@ impl NamedVolumes {
         });
         map.exclude(&mut demand, |copy| {
             excludes(&goal.spec, &copy.host)
-                || last.get(&copy.path).is_some_and(|hosts| !hosts.contains(&copy.host))
+                || recorded_hosts.get(&copy.path).is_some_and(|hosts| !hosts.contains(&copy.host))
         });
         demand
     }
@@ -223,11 +224,11 @@ impl View {
         let mut agents: BTreeSet<AgentId> =
             running.map(|(_, instance)| instance.record.agent.id.clone()).collect();
         if !agents.is_empty() {
-            let next =
+            let new_goal =
                 Goal { spec: SharedSpec::new(target.spec.clone()), count: target.count, ..goal.clone() };
-            let only =
-                self.volumes.places_of(&self.settings, id, &next, 1).placement?.only.unwrap_or_default();
-            agents.retain(|agent| only.contains_key(agent.as_str()));
+            let allowed_agents =
+                self.volumes.places_of(&self.settings, id, &new_goal, 1).placement?.only.unwrap_or_default();
+            agents.retain(|agent| allowed_agents.contains_key(agent.as_str()));
         }
         Ok(agents)
     }

@@ -75,7 +75,7 @@ impl State {
 
     /// The orphans whose state is requested from the master again.
     pub(super) fn orphans_to_reconcile(&self) -> impl Iterator<Item = (TaskId, AgentId)> + '_ {
-        let all = self.orphans.values().flatten();
-        all.filter_map(|(task, orphan)| Some((task.clone(), orphan.agent.clone()?)))
+        let orphans = self.orphans.values().flatten();
+        orphans.filter_map(|(task, orphan)| Some((task.clone(), orphan.agent.clone()?)))
     }
 }

@@ -106,8 +106,8 @@ fn max_launches(spec: &Spec) -> usize {
     let texts = |map: &BTreeMap<String, String>| -> usize {
         map.iter().map(|(name, value)| name.len() + value.len()).sum()
     };
-    let variables = |all: &Environment| -> usize {
-        plain_variables(all).map(|(name, value)| name.len() + value.len()).sum()
+    let variables = |environment: &Environment| -> usize {
+        plain_variables(environment).map(|(name, value)| name.len() + value.len()).sum()
     };
     let secrets = |container: Option<&PodContainer>| spec.secret_uses(container).len() * SECRET_USE_SIZE;
     let command = spec.cmd.iter().chain(&spec.args).map(String::len).sum::<usize>();
@@ -137,14 +137,14 @@ pub(super) fn pick_resources(from: &Resources, spec: &Spec, ports: &[u16]) -> Op
     let scalars = [("cpus", spec.cpus), ("mem", spec.mem), ("disk", spec.disk), ("gpus", whole(spec.gpus))];
     let wanted: Resources =
         scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
-    let mut given = sdk::fit::pick(from, &wanted)?;
-    // One by one, since some may be reserved and others not.
+    let mut picked = sdk::fit::pick(from, &wanted)?;
+    // Ports are picked one by one, since some may be reserved and others not.
     for port in ports.iter().filter(|port| **port > 0).map(|port| u64::from(*port)) {
         let amount = Amount::Ranges(Ranges::one(port, port));
         let wanted = Resource { name: "ports".into(), amount, kind: Default::default() };
-        given.add(&sdk::fit::pick(from, &std::iter::once(wanted).collect())?);
+        picked.add(&sdk::fit::pick(from, &std::iter::once(wanted).collect())?);
     }
-    Some(given)
+    Some(picked)
 }
 
 /// An offer from which instances are being launched.
@@ -187,9 +187,9 @@ impl Candidate {
         let from = accepted.as_ref().unwrap_or(&self.offer.resources);
         let preferred = settings.random_ports.as_ref();
         let ports = ports::choose(spec, &published.avoid(spec, Amounts::of(from).ports), preferred, random)?;
-        let given = pick_resources(from, spec, &ports)?;
-        self.take(&given)?;
-        Some((given, ports))
+        let picked = pick_resources(from, spec, &ports)?;
+        self.take(&picked)?;
+        Some((picked, ports))
     }
 }
 
@@ -278,14 +278,14 @@ impl State {
                 (offer.free.cpus.max(cpus), offer.free.mem.max(mem))
             })
         };
-        let (mut launched, mut most) = (false, largest(&round.candidates));
+        let (mut launched, mut largest_free) = (false, largest(&round.candidates));
         for (app, launch) in &mut pending {
             // Skip apps that are too large for every offer. This takes only nanoseconds per app.
-            if round.candidates.is_empty() || launch.cpus > most.0 || launch.mem > most.1 {
+            if round.candidates.is_empty() || launch.cpus > largest_free.0 || launch.mem > largest_free.1 {
                 continue;
             }
             if self.place(now, app, launch, &mut round, out) {
-                (launched, most) = (true, largest(&round.candidates));
+                (launched, largest_free) = (true, largest(&round.candidates));
             }
             round.start = (round.start + MAX_CANDIDATES) % round.candidates.len();
         }
@@ -325,16 +325,16 @@ impl State {
         let failing = self.failing_agents.clone();
         let failures = |agent: &Agent| failing.failures(&agent.id, id, goal.config);
         let pulls = self.pulls.apps.get(id).cloned();
-        let lacked = |agent: &Agent| pulls.as_ref().map_or(0, |pulls| pulls.lacked_by(&agent.id));
+        let missing_images = |agent: &Agent| pulls.as_ref().map_or(0, |pulls| pulls.lacked_by(&agent.id));
         let rank = |spread: &Spread, offers: &[Candidate], i: usize| {
             let agent = &offers[i].offer.agent;
-            rank(spec, spread, offers, i, failures(agent), lacked(agent))
+            rank(spec, spread, offers, i, failures(agent), missing_images(agent))
         };
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let patience = self.patience(now, id, launch, round, &spread);
-        let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
+        let (settings, launch_limit, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
         let matches = |spread: &Spread, places: &VolumePlaces, candidate: &Candidate| {
-            candidate.launches.len() < most
+            candidate.launches.len() < launch_limit
                 && candidate.operations.len() < MAX_LAUNCHES
                 && !(candidate.has_gpus && avoids_gpus(&settings, spec))
                 && places.allows(&candidate.offer.agent)
@@ -350,7 +350,7 @@ impl State {
         let offers: &mut [Candidate] = &mut round.candidates;
         // Agents with the images are compared in addition to others, since they may have instances already.
         let matching = |has_images: bool| {
-            let kind = order.clone().filter(|i| (lacked(&offers[*i].offer.agent) == 0) == has_images);
+            let kind = order.clone().filter(|i| (missing_images(&offers[*i].offer.agent) == 0) == has_images);
             kind.filter(|i| matches(&spread, &places, &offers[*i])).take(limit).collect::<Vec<_>>()
         };
         let others = if pulls.is_some() { matching(false) } else { Vec::new() };
@@ -358,25 +358,25 @@ impl State {
             matching(true).into_iter().chain(others).map(|i| Reverse(rank(&spread, offers, i))).collect();
         let before = launch.count;
         while launch.count > 0
-            && let Some(Reverse(old)) = best.pop()
+            && let Some(Reverse(queued_rank)) = best.pop()
         {
-            let i = old.7;
+            let (.., i) = queued_rank;
             if !matches(&spread, &places, &offers[i]) {
                 continue;
             }
             let agent = &offers[i].offer.agent;
-            if patience.skips(spec, &spread, agent) || patience.awaits_holder && lacked(agent) > 0 {
+            if patience.skips(spec, &spread, agent) || (patience.awaits_holder && missing_images(agent) > 0) {
                 self.request_other_agents(spec);
                 continue;
             }
-            // Launches on other agents may have made its rank worse.
-            let new = rank(&spread, offers, i);
-            if new > old {
-                best.push(Reverse(new));
+            // Earlier launches may have worsened this offer's rank.
+            let current_rank = rank(&spread, offers, i);
+            if current_rank > queued_rank {
+                best.push(Reverse(current_rank));
                 continue;
             }
             let Some(addresses) = self.next_addresses(spec, launch.instances) else {
-                // An earlier app in this round took the last one.
+                // An earlier app in this round took the last address.
                 self.dirty.insert(id.clone());
                 break;
             };
@@ -390,8 +390,8 @@ impl State {
                 };
                 let replica = self.next_replica(id, &goal, &offers[i].offer.agent);
                 let instance = self.new_instance_id(id, replica);
-                let given = Allocation { resources, ports, addresses, reservation: None };
-                let launched = self.launch(now, instance, &goal, &offers[i].offer, given, out);
+                let allocation = Allocation { resources, ports, addresses, reservation: None };
+                let launched = self.launch(now, instance, &goal, &offers[i].offer, allocation, out);
                 offers[i].launches.push(launched);
             }
             spread.add(spec, &offers[i].offer.agent, true);
@@ -452,12 +452,12 @@ impl State {
         id: InstanceId,
         goal: &Goal,
         offer: &Offer,
-        given: Allocation,
+        allocation: Allocation,
         out: &mut Vec<Effect>,
     ) -> Launch {
         let (app, spec) = (&id.app, goal.spec.clone());
         let in_deployment = self.deployment_of(app).is_some() || self.moves.apps.contains(app);
-        let Allocation { resources, ports, addresses, reservation } = given;
+        let Allocation { resources, ports, addresses, reservation } = allocation;
         let record = Instance {
             config: goal.config,
             agent: offer.agent.clone(),
@@ -465,8 +465,8 @@ impl State {
             launched: Version::default().next(now.wall),
             started: None,
             healthy: None,
-            awaits_readiness: in_deployment && !spec.readiness_checks.is_empty()
-                || spec.is_gated_by_readiness() && spec.is_exposed(),
+            awaits_readiness: (in_deployment && !spec.readiness_checks.is_empty())
+                || (spec.is_gated_by_readiness() && spec.is_exposed()),
             stopping: None,
             finished: Vec::new(),
             chosen_addresses: addresses,

@@ -63,8 +63,8 @@ pub struct PlanGoal<'a> {
 
 impl PlanGoal<'_> {
     fn capacity_bounds(&self) -> (u32, u32) {
-        let (floor, most) = update_bounds(self.count, self.spec);
-        if self.in_place { (floor.min(self.count.saturating_sub(1)), self.count) } else { (floor, most) }
+        let (floor, ceiling) = update_bounds(self.count, self.spec);
+        if self.in_place { (floor.min(self.count.saturating_sub(1)), self.count) } else { (floor, ceiling) }
     }
 }
 
@@ -86,9 +86,9 @@ pub fn update_bounds(count: u32, spec: &Spec) -> (u32, u32) {
 /// The minimum number of serving instances and the maximum number of instances during a rolling update.
 pub fn capacity_bounds(count: u32, strategy: &UpgradeStrategy) -> (u32, u32) {
     let floor = strategy.minimum_health_capacity.of_rounded_up(count);
-    let most = count.saturating_add(strategy.maximum_over_capacity.of_rounded_down(count));
+    let ceiling = count.saturating_add(strategy.maximum_over_capacity.of_rounded_down(count));
     // Like the original Marathon, allow one instance above the floor. Otherwise nothing could be replaced.
-    (floor, most.max(floor.saturating_add(1)))
+    (floor, ceiling.max(floor.saturating_add(1)))
 }
 
 /// Counts instances by availability, without those being killed.
@@ -152,10 +152,11 @@ impl Budget {
 
 /// Compares an app's instances with its goal.
 pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
-    let (PlanGoal { count, spec, .. }, (floor, ceiling)) = (wanted, wanted.capacity_bounds());
+    let PlanGoal { count, spec, .. } = wanted;
+    let (floor, ceiling) = wanted.capacity_bounds();
     let replacing = instances.iter().any(|i| (!i.up_to_date || i.moving) && !i.inactive);
     let ceiling = if replacing { ceiling } else { count };
-    // The smallest value is kept longest among equals.
+    // Among equally available instances, the one with the smallest key is kept longest.
     let age = |i: usize| match spec.kill_selection {
         KillSelection::YoungestFirst => (instances[i].launched.millis(), i),
         KillSelection::OldestFirst => (-instances[i].launched.millis(), i),
@@ -175,9 +176,9 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let unhealthy = keep.iter().copied().filter(is_unhealthy);
     // Instances at the end of `surplus` are killed first.
     let mut kill: Vec<usize> = surplus.into_iter().rev().collect();
-    let rest = kill.len();
+    let surplus_count = kill.len();
     kill.extend(outdated.chain(unhealthy));
-    kill[rest..].sort_by_key(|i| Reverse(age(*i)));
+    kill[surplus_count..].sort_by_key(|i| Reverse(age(*i)));
     kill.sort_by_key(|i| instances[*i].availability);
 
     let mut budget = Budget::new(count, floor, instances);
@@ -192,7 +193,7 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let kept = number(keep.iter().filter(|i| !is_killed[**i]).count());
     let present = number(instances.iter().filter(|i| !i.inactive).count());
     let launch = count.saturating_sub(kept).min(ceiling.saturating_sub(present));
-    let is_gone = |i: &InstanceView| i.inactive || i.stopping && !i.reachable;
+    let is_gone = |i: &InstanceView| i.inactive || (i.stopping && !i.reachable);
     let serves_goal =
         |i: &InstanceView| i.up_to_date && !i.stopping && i.availability == Availability::Serving;
     // A deployment doesn't wait for instances that have no place to move to.

@@ -56,8 +56,9 @@ pub(super) fn fixed_ports(spec: &Spec) -> Ranges {
 
 /// Whether these free ports suffice for an instance.
 pub(super) fn fit(spec: &Spec, free: &Ranges) -> bool {
-    let (fixed, any) = (fixed_ports(spec), |port: &PortRequest| *port == PortRequest::Any);
-    let needed = number_of(&fixed) + spec.host_ports().filter(any).count() as u64;
+    let fixed = fixed_ports(spec);
+    let dynamic_count = spec.host_ports().filter(|request| *request == PortRequest::Any).count();
+    let needed = number_of(&fixed) + dynamic_count as u64;
     free.contains(&fixed) && (needed == 0 || number_of(free) >= needed)
 }
 
@@ -82,7 +83,7 @@ impl PublishedPorts {
         }
     }
 
-    /// The offered ports without these, if the rest suffices. Otherwise the launch fails, and its status says why.
+    /// The offered ports without the published ones, if the rest suffices. Otherwise the launch fails, and its status says why.
     pub(super) fn avoid(&self, spec: &Spec, offered: Ranges) -> Ranges {
         let mut rest = offered.clone();
         self.0.values().for_each(|ports| rest.subtract(ports));

@@ -101,7 +101,7 @@ impl ImagePull {
         let mut has_changed = false;
         for mut status in response.agents {
             if status.is_unauthorized && self.image.may_fetch_credentials {
-                // Only a launch can tell.
+                // The credentials may be among the fetched files, so only a launch can tell whether the pull works.
                 status.state = PullState::Unsupported;
             }
             let Some(on) = self.agents.get_mut(status.id.as_str()) else { continue };
@@ -189,7 +189,7 @@ impl State {
                 if !pull.image.force && is_tag(&pull.image.name) && old.contains(&pull.image) {
                     continue;
                 }
-                let on = agents.entry(record.agent.id.clone()).or_insert_with(|| {
+                let agent_pull = agents.entry(record.agent.id.clone()).or_insert_with(|| {
                     let new = || OnAgent {
                         agent: record.agent.clone(),
                         status: AgentPull::default(),
@@ -197,11 +197,11 @@ impl State {
                     };
                     pull.agents.remove(&record.agent.id).unwrap_or_else(new)
                 });
-                view.awaits_image |= view.availability != Availability::Down && pull.is_awaited(on);
+                view.awaits_image |= view.availability != Availability::Down && pull.is_awaited(agent_pull);
             }
-            let left = std::mem::replace(&mut pull.agents, agents).into_iter();
-            let pulled = left.filter(|(_, on)| on.status.state == PullState::Present);
-            pulls.vacated.extend(pulled.map(|(id, on)| (id, on.agent)));
+            let dropped = std::mem::replace(&mut pull.agents, agents).into_iter();
+            let pulled = dropped.filter(|(_, agent_pull)| agent_pull.status.state == PullState::Present);
+            pulls.vacated.extend(pulled.map(|(id, agent_pull)| (id, agent_pull.agent)));
         }
     }
 

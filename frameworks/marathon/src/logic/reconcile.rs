@@ -64,17 +64,20 @@ impl State {
         let until = app.backoff.until;
         let wakeup = wakeup.into_iter().chain(Some(until).filter(|until| *until > now)).min();
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
-        let possible = self.limit_to_places(id, spec, count, plan.launch);
-        let possible = self.limit_to_gaps(now, id, possible);
-        let possible = self.limit_to_replicas(id, goal, possible);
-        let may_launch = possible > 0 && until <= now && !self.cluster_ends;
-        let mut possible = if may_launch { possible } else { 0 };
+        let launch_count = self.limit_to_places(id, spec, count, plan.launch);
+        let launch_count = self.limit_to_gaps(now, id, launch_count);
+        let launch_count = self.limit_to_replicas(id, goal, launch_count);
+        let may_launch = launch_count > 0 && until <= now && !self.cluster_ends;
+        let mut launch_count = if may_launch { launch_count } else { 0 };
         match goal.filter(|goal| goal.spec.is_resident()) {
-            Some(goal) => possible = self.plan_reservations(id, goal, count, possible, out),
+            Some(goal) => launch_count = self.plan_reservations(id, goal, count, launch_count, out),
             None => drop(self.reserved_launches.remove(id)),
         }
-        let launch =
-            if possible > 0 { goal.map(|goal| PendingLaunch::new(goal, possible, count)) } else { None };
+        let launch = if launch_count > 0 {
+            goal.map(|goal| PendingLaunch::new(goal, launch_count, count))
+        } else {
+            None
+        };
         self.set_pending(id, launch);
 
         let since = app.missing.map_or(now, |(_, since)| since);
@@ -91,7 +94,7 @@ impl State {
             self.offer_demand.requests.increase();
         }
         self.remove_unused_specs(id, &app, out);
-        // Last, since it may roll the app back. Instances that fail together count as one failure.
+        // Counted last, since a failure may roll the app back. Instances that fail together count as one failure.
         if failed_start.is_some_and(|config| app.record.is_up_to_date(config)) {
             self.count_failure(now, id, out);
         }
@@ -126,13 +129,13 @@ impl State {
                 && let Some(end) =
                     trial.as_mut().and_then(|trial| trial.end(instance)).filter(|end| *end > now)
             {
-                // If its start was reported late, it may have passed its trial long ago.
+                // If the start was reported late, the instance may have passed its trial long ago.
                 availability =
                     if instance.health_unobserved { Availability::Unknown } else { Availability::Starting };
                 wakeup = wakeup.into_iter().chain(Some(end)).min();
             }
             let record = &instance.record;
-            let next = groups.len() + 1;
+            let next_group = groups.len() + 1;
             let value = group_value(spec, &record.agent);
             let up_to_date = app.record.is_up_to_date(record.config);
             views.push(InstanceView {
@@ -143,9 +146,9 @@ impl State {
                 stopping: record.is_stopping(),
                 reachable: is_reachable,
                 // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.
-                inactive: is_overdue || !is_reachable && (on_all_agents || self.is_wiped(id, record)),
+                inactive: is_overdue || (!is_reachable && (on_all_agents || self.is_wiped(id, record))),
                 launched: record.launched,
-                group: value.map_or(0, |value| *groups.entry(value).or_insert(next)),
+                group: value.map_or(0, |value| *groups.entry(value).or_insert(next_group)),
             });
             ids.push(id.clone());
         }

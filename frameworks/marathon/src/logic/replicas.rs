@@ -79,7 +79,7 @@ impl State {
         // The count of a restored backup may be outdated.
         let is_restored = self.is_as_restored(id);
         let surplus = instances_of(&self.instances, id).filter(|(_, instance)| {
-            let stays = instance.record.is_stopping() || instance.record.adopted && is_restored;
+            let stays = instance.record.is_stopping() || (instance.record.adopted && is_restored);
             instance.record.replica > Some(count) && instance.spec.has_replica_volumes() && !stays
         });
         for instance in surplus.map(|(id, _)| id.clone()).collect::<Vec<_>>() {

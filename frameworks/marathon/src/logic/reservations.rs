@@ -267,8 +267,8 @@ impl State {
     }
 
     pub(super) fn release_reservations(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
-        let all: Vec<_> = reservations_of(&self.reservations, app).map(|(id, _)| id.clone()).collect();
-        all.iter().for_each(|id| self.release_reservation(now, id, out));
+        let ids: Vec<_> = reservations_of(&self.reservations, app).map(|(id, _)| id.clone()).collect();
+        ids.iter().for_each(|id| self.release_reservation(now, id, out));
     }
 
     pub(super) fn forget_reservation(&mut self, id: &ReservationId, out: &mut Vec<Effect>) {
@@ -279,8 +279,8 @@ impl State {
 
     /// The reservation that an instance has, or had last.
     pub(super) fn reservation_of(&self, instance: &InstanceId) -> Option<ReservationId> {
-        let mut all = reservations_of(&self.reservations, &instance.app);
-        all.find(|(_, reservation)| reservation.instance == instance.uuid).map(|(id, _)| id.clone())
+        let mut reservations = reservations_of(&self.reservations, &instance.app);
+        reservations.find(|(_, reservation)| reservation.instance == instance.uuid).map(|(id, _)| id.clone())
     }
 
     /// Kills instances and destroys their volumes, on a user's request. They may have terminated already.
@@ -305,8 +305,8 @@ impl State {
     /// replaced.
     pub(super) fn check_reservations(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         self.mark_replaced(app, out);
-        let all = self.reservations.clone();
-        for (id, reservation) in reservations_of(&all, app) {
+        let snapshot = self.reservations.clone();
+        for (id, reservation) in reservations_of(&snapshot, app) {
             if (reservation.released.is_some() || reservation.replaced)
                 && self.instance_on(id, reservation).is_some_and(|instance| !instance.record.is_stopping())
             {
@@ -318,7 +318,8 @@ impl State {
                     self.timers.insert((deadline, Timer::ReconcileApp(app.clone())));
                     continue;
                 }
-                if all.get(id).is_some_and(|known| known.is_inherited) {
+                // An inherited record may come from a backup and have data after all, so it is marked lost and not released.
+                if snapshot.get(id).is_some_and(|known| known.is_inherited) {
                     self.update_reservation(id, out, |record| {
                         (record.stage, record.lost) = (Stage::Created, true);
                     });
@@ -335,8 +336,8 @@ impl State {
     /// Marks the lost reservations whose places other instances have taken. Without the mark, the app would return to
     /// stale data when their host rejoins.
     pub(super) fn mark_replaced(&mut self, app: &PathId, out: &mut Vec<Effect>) {
-        let all = self.reservations.clone();
-        let active = reservations_of(&all, app).filter(|(_, reservation)| {
+        let snapshot = self.reservations.clone();
+        let active = reservations_of(&snapshot, app).filter(|(_, reservation)| {
             reservation.released.is_none() && !reservation.suspended && !reservation.replaced
         });
         let (mut lost, present): (Vec<_>, Vec<_>) = active.partition(|(_, reservation)| reservation.lost);
@@ -345,6 +346,7 @@ impl State {
         }
         let count = self.apps.get(app).and_then(|app| app.record.active.as_ref()?.count.number());
         let Some(count) = count else { return };
+        // Before its first launch a reservation has its own id as `instance`.
         let launched = present.iter().filter(|(id, reservation)| reservation.instance != id.uuid).count();
         let surplus = if launched == 0 { 0 } else { (launched + lost.len()).saturating_sub(count as usize) };
         lost.sort_by_key(|(_, reservation)| (reservation.stage, reservation.created));
@@ -384,8 +386,8 @@ impl State {
             .map_or(0, |_| awaited_backups(&context.backed_up, &self.reservations, app).len());
         let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let new = launches.saturating_sub(number(reservations.len()));
-        let new = new.min(count.saturating_sub(number(active.len() + awaited)));
+        let new_count = launches.saturating_sub(number(reservations.len()));
+        let new_count = new_count.min(count.saturating_sub(number(active.len() + awaited)));
         let before = self.reserved_launches.remove(app);
         if launches > 0 && !reservations.is_empty() {
             if before.is_none_or(|before| !before.reservations.is_superset(&reservations)) {
@@ -395,17 +397,18 @@ impl State {
                 ReservedLaunches { goal: goal.clone(), reservations, count: launches, instances: count };
             self.reserved_launches.insert(app.clone(), waiting);
         }
-        new
+        new_count
     }
 
     /// Suspends and resumes reservations until `count` of them aren't suspended. Otherwise an instance could come back
     /// with the data of one that was scaled away. Those with data and older ones are preferred.
     fn suspend_surplus(&mut self, app: &PathId, spec: &Spec, count: usize, out: &mut Vec<Effect>) {
-        let all = self.reservations.clone();
+        let snapshot = self.reservations.clone();
         let mut usable: Vec<_> =
-            reservations_of(&all, app).filter(|(_, reservation)| reservation.is_usable(spec)).collect();
+            reservations_of(&snapshot, app).filter(|(_, reservation)| reservation.is_usable(spec)).collect();
         let is_stopping =
             |id, reservation| self.instance_on(id, reservation).map(|instance| instance.record.is_stopping());
+        // Best first: those with an instance that stays, unsuspended ones, idle ones, those with data, older ones.
         usable.sort_by_key(|(id, reservation)| {
             let stopping = is_stopping(id, reservation);
             (
@@ -430,15 +433,15 @@ impl State {
     /// reservation's agent, see [`State::reserved_agents_to_reconcile`].
     pub(super) fn on_resident_status(&mut self, status: &Status, out: &mut Vec<Effect>) -> bool {
         let Some(task) = InstanceId::of_task(status.task.as_str()) else { return false };
-        let is_question = self.reservations.contains(&task);
+        let is_probe = self.reservations.contains(&task);
         let instance_reservation = || self.instances.get(&task)?.record.reservation_id(&task);
-        let Some(id) = is_question.then(|| task.clone()).or_else(instance_reservation) else { return false };
+        let Some(id) = is_probe.then(|| task.clone()).or_else(instance_reservation) else { return false };
         self.update_reservation(&id, out, |record| match status.state {
-            TaskState::Running | TaskState::Finished if !is_question => record.stage = Stage::Used,
+            TaskState::Running | TaskState::Finished if !is_probe => record.stage = Stage::Used,
             TaskState::GoneByOperator => record.lost |= status.agent.as_ref() == Some(&record.agent.id),
             _ => {}
         });
-        is_question
+        is_probe
     }
 
     /// Frees the reservation of an instance that has terminated.

@@ -144,9 +144,9 @@ impl State {
         for id in due {
             let Some(known) = self.reservations.get(&id).cloned() else { continue };
             let record = &known.record;
-            // Its host may have rejoined as a new agent.
+            // The reservation's host may have rejoined as a new agent.
             let elsewhere =
-                || offers.iter().map(|candidate| &candidate.reserved).find(|all| all.contains_key(&id));
+                || offers.iter().map(|candidate| &candidate.reserved).find(|held| held.contains_key(&id));
             let on_agent = by_place.get(&(&record.agent.id, &record.role)).copied();
             let Some(offered) = on_agent.or_else(elsewhere) else { continue };
             let offered = offered.get(&id);
@@ -158,7 +158,7 @@ impl State {
                     self.forget_reservation(&id, out);
                 }
             } else if record.stage == Stage::Created
-                && !offered.is_some_and(|all| has_volumes(&id, record, all))
+                && !offered.is_some_and(|held| has_volumes(&id, record, held))
             {
                 // The master failed before the agent had the operations.
                 self.update_reservation(&id, out, |record| record.lost = true);
@@ -264,6 +264,7 @@ impl State {
                     self.send_release(now, id, offered, offer);
                 }
                 Some(_) => {}
+                // The reservation was released, or has neither a record nor volumes.
                 None => self.send_release(now, id, offered, offer),
             }
         }
@@ -309,19 +310,21 @@ impl State {
         if waiting.count == 0 || !waiting.reservations.contains(id) || offer.is_full(&waiting.goal.spec) {
             return None;
         }
-        let (goal, addresses) =
-            (waiting.goal.clone(), self.next_addresses(&waiting.goal.spec, waiting.instances)?);
+        let goal = waiting.goal.clone();
+        let addresses = self.next_addresses(&waiting.goal.spec, waiting.instances)?;
         if self.grow_volumes(now, id, &goal.spec, &offered, offer) {
             return None;
         }
         let volumes = offered.filter(|resource| resource.volume_id().is_some());
         let mut surplus = offered.filter(|resource| resource.volume_id().is_none());
         offered.add(&offer.offer.resources.unreserved());
-        let with = |ports: Vec<u16>| Some((pick_resources(&offered, &goal.spec, &ports)?, ports));
-        let same = are_requested(&goal.spec, &record.ports).then(|| record.ports.clone()).and_then(with);
+        let pick_with_ports = |ports: Vec<u16>| Some((pick_resources(&offered, &goal.spec, &ports)?, ports));
+        let with_old_ports =
+            are_requested(&goal.spec, &record.ports).then(|| record.ports.clone()).and_then(pick_with_ports);
         let (free, preferred) = (Amounts::of(&offered).ports, self.settings.random_ports.as_ref());
-        let others = || with(ports::choose(&goal.spec, &free, preferred, &mut self.random)?);
-        let picked = same.or_else(others);
+        let with_new_ports =
+            || pick_with_ports(ports::choose(&goal.spec, &free, preferred, &mut self.random)?);
+        let picked = with_old_ports.or_else(with_new_ports);
         self.reservations.get_mut(id)?.lacks_room = picked.is_none();
         let (mut resources, ports) = picked?;
         let lacking = resources.unreserved();
@@ -339,13 +342,13 @@ impl State {
         self.reservations.get_mut(id)?.growth = None;
         resources.add(&volumes);
         let instance = self.new_instance_id(&id.app, None);
-        // Stored first: an instance must not have a record that its reservation doesn't name.
+        // The reservation is stored before the instance, so that it names every instance that has a record.
         self.update_reservation(id, out, |record| {
             (record.instance, record.config, record.ports) = (instance.uuid, goal.config, ports.clone());
             record.set_sizes(&volume_sizes(&volumes));
         });
-        let given = Allocation { resources, ports, addresses, reservation: Some(id.uuid) };
-        let launch = self.launch(now, instance, &goal, &offer.offer, given, out);
+        let allocation = Allocation { resources, ports, addresses, reservation: Some(id.uuid) };
+        let launch = self.launch(now, instance, &goal, &offer.offer, allocation, out);
         offer.launches.push(launch);
         self.reserved_launches.get_mut(&id.app)?.count -= 1;
         Some(())

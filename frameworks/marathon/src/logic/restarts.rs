@@ -110,8 +110,10 @@ impl State {
         let record = &instance.record;
         let names = instance.spec.tasks().map(|container| container.map(|container| container.name.as_str()));
         let tasks: Vec<String> = names.map(|name| id.task_id_of(name).as_str().to_owned()).collect();
+        let is_recorded = app.ended.iter().any(|ended| ended.tasks == tasks);
         // An instance that was stopped before it ran has no output.
-        if app.ended.iter().any(|ended| ended.tasks == tasks) || !is_failure && record.started.is_none() {
+        let was_stopped_before_start = !is_failure && record.started.is_none();
+        if is_recorded || was_stopped_before_start {
             return;
         }
         if is_failure && app.record.is_up_to_date(record.config) {
@@ -137,7 +139,7 @@ impl State {
         if let Some(app) = self
             .apps
             .get_mut(&id.app)
-            .filter(|app| is_last && app.is_suspended() || app.record.exits.finished() > 0)
+            .filter(|app| (is_last && app.is_suspended()) || app.record.exits.finished() > 0)
             && let Some(last) = app.ended.first()
         {
             app.record.last_instance = Some(Box::new((**last).clone()));

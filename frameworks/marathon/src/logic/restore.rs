@@ -54,14 +54,14 @@ impl View {
         instance: Option<&InstanceId>,
     ) -> Result<Option<ReservationId>, RequestError> {
         let Some((_, goal)) = self.run_spec(app) else { return Ok(None) };
-        let mut all = self.reservations_of(app);
+        let mut reservations = self.reservations_of(app);
         if let Some(instance) = instance {
-            let found = all.find(|(id, reservation)| reservation.instance_id(id) == *instance);
+            let found = reservations.find(|(id, reservation)| reservation.instance_id(id) == *instance);
             let missing =
                 || refusal(format!("{app} has no instance {} with volumes", self.shown_id(instance)));
             return found.map(|(id, _)| Some(id.clone())).ok_or_else(missing);
         }
-        let active: Vec<_> = all
+        let active: Vec<_> = reservations
             .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
             .collect();
         match active[..] {
@@ -142,13 +142,13 @@ impl State {
                     "the volumes are being destroyed; restore them from the trash".to_owned(),
                 ));
             }
-            Some(known) if self.is_in_use(&previous) || !known.suspended && !known.lost => {
+            Some(known) if self.is_in_use(&previous) || (!known.suspended && !known.lost) => {
                 return Err(refusal(format!("{} uses the volumes", previous.app)));
             }
             _ if previous != id && self.reservations.contains(&id) => {
                 return Err(refusal(format!("the reservation {} exists already", id.name())));
             }
-            // First, so that no crash leaves two records of one reservation.
+            // The old record is removed first, so that no crash leaves two records of one reservation.
             Some(_) if previous != id => self.forget_reservation(&previous, out),
             _ => {}
         }

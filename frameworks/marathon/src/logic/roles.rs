@@ -97,7 +97,7 @@ impl State {
     pub(super) fn use_role(&mut self, role: &str, out: &mut Vec<Effect>) {
         if role != self.settings.role && self.roles.insert(role.to_owned()) {
             out.push(Effect::UseRoles(self.all_roles().cloned().collect()));
-            // That ends the suppression of all roles.
+            // Changing the roles ends the suppression of offers for all of them.
             self.offer_demand.requests.increase();
         }
     }

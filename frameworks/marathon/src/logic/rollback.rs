@@ -105,8 +105,9 @@ impl State {
         let failures = progress.failures.entry(app.clone()).or_default();
         *failures += 1;
         let failures = *failures;
-        if let Some(limit) =
-            self.limit_of(app).filter(|limit| limit.failures.is_some_and(|most| failures > most))
+        if let Some(limit) = self
+            .limit_of(app)
+            .filter(|limit| limit.failures.is_some_and(|max_failures| failures > max_failures))
         {
             let reason = format!("{failures} launches of {app} failed");
             self.give_up(now, app, limit, &reason, out);
@@ -129,7 +130,7 @@ impl State {
             .filter(|old| is_running && old.config != config && old.count != Count::Number(0))
     }
 
-    /// Swarm: only the failed service returns. The others go on, since a database may have upgraded its files.
+    /// Swarm: only the failed service is rolled back. The others continue, since a database may have upgraded its files.
     fn roll_back_service(&mut self, now: Moment, id: &PathId, reason: &str, out: &mut Vec<Effect>) {
         let Some(earlier) = self.goal_before_update(id).cloned() else { return };
         let version = self.last_version.next(now.wall);
@@ -164,6 +165,7 @@ impl State {
         self.rollout(app).is_some_and(|rollout| rollout.previous.is_some())
     }
 
+    /// Aborts the deployment of the `failed` app: rolls it back if `limit` says so and that is possible, or else cancels it.
     fn give_up(
         &mut self,
         now: Moment,
@@ -178,8 +180,8 @@ impl State {
         }
         // New apps have no earlier goal. They stay, with their last failures.
         let mut apps = self.deployments.get(&id).into_iter().flat_map(|deployment| deployment.apps.iter());
-        let returns = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));
-        if !returns || self.roll_back(now, id, Author::automatic(), reason, out).is_err() {
+        let can_roll_back = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));
+        if !can_roll_back || self.roll_back(now, id, Author::automatic(), reason, out).is_err() {
             // The deployment may have ended meanwhile.
             let _ = self.cancel(now, id, reason, out);
         }

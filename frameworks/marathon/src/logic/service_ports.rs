@@ -13,8 +13,9 @@ use super::state::{Goal, State};
 fn ingress_ports(spec: &Spec) -> impl Iterator<Item = u16> {
     let tasks = spec.pod.iter().flat_map(|pod| &pod.containers).map(|container| &container.labels);
     let labelled = tasks.chain([&spec.labels]).filter(|labels| labels::has_any(labels));
-    let named = labelled.flat_map(|labels| labels::read(labels, "*").tcp).map(|exposure| exposure.listen);
-    spec.service_ports().chain(named)
+    let label_ports =
+        labelled.flat_map(|labels| labels::read(labels, "*").tcp).map(|exposure| exposure.listen);
+    spec.service_ports().chain(label_ports)
 }
 
 impl State {
@@ -26,14 +27,15 @@ impl State {
         current: Option<&Spec>,
         assigned: &mut BTreeSet<u16>,
     ) -> Result<(), RequestError> {
-        let named: BTreeSet<u16> = spec.service_ports().collect();
+        let requested: BTreeSet<u16> = spec.service_ports().collect();
         let range = self.settings.service_ports.clone();
-        let had = current.into_iter().flat_map(Spec::service_ports);
-        let mut had = had.filter(|port| range.contains(port) && !named.contains(port));
+        let previous_ports = current.into_iter().flat_map(Spec::service_ports);
+        let mut previous_ports =
+            previous_ports.filter(|port| range.contains(port) && !requested.contains(port));
         for port in spec.service_ports_mut().filter(|port| **port == 0) {
-            *port = match had.next() {
+            *port = match previous_ports.next() {
                 Some(port) => port,
-                None => self.free_service_port(&named, assigned).ok_or(RequestError::NoServicePort)?,
+                None => self.free_service_port(&requested, assigned).ok_or(RequestError::NoServicePort)?,
             };
             assigned.insert(*port);
         }
@@ -41,12 +43,12 @@ impl State {
     }
 
     /// The next free port after the last one, so that a freed port doesn't soon belong to another app.
-    fn free_service_port(&mut self, named: &BTreeSet<u16>, assigned: &BTreeSet<u16>) -> Option<u16> {
+    fn free_service_port(&mut self, requested: &BTreeSet<u16>, assigned: &BTreeSet<u16>) -> Option<u16> {
         let range = self.settings.service_ports.clone();
         let last = self.last_service_port;
         let order = (last.saturating_add(1)..=*range.end()).chain(*range.start()..=last);
         let is_free = |port: &u16| {
-            !self.service_ports.contains_key(port) && !named.contains(port) && !assigned.contains(port)
+            !self.service_ports.contains_key(port) && !requested.contains(port) && !assigned.contains(port)
         };
         let port = order.filter(|port| range.contains(port)).find(is_free)?;
         self.last_service_port = port;

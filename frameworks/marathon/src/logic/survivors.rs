@@ -52,20 +52,20 @@ impl Hold {
 pub(super) struct Survivors {
     pub tasks: CowMap<PathId, BTreeMap<TaskId, Survivor>>,
     pub holds: CowMap<PathId, Hold>,
-    /// Until then more of them are expected. Set by the first subscription.
+    /// More survivors are expected until this time. Set by the first subscription.
     expected_until: Option<Instant>,
 }
 
 impl Survivors {
     pub(super) fn load(tasks: BTreeMap<TaskId, AgentId>, holds: BTreeMap<PathId, Hold>) -> Survivors {
         let holds = holds.into_iter().map(|(app, hold)| (app, Arc::new(hold))).collect();
-        let mut all = Survivors { holds, ..Survivors::default() };
+        let mut survivors = Survivors { holds, ..Survivors::default() };
         for (task, agent) in tasks {
             if let Some(id) = InstanceId::of_task(task.as_str()) {
-                all.insert(&id.app, task, Survivor { agent, facts: None, networks: Vec::new() });
+                survivors.insert(&id.app, task, Survivor { agent, facts: None, networks: Vec::new() });
             }
         }
-        all
+        survivors
     }
 
     fn insert(&mut self, app: &PathId, task: TaskId, survivor: Survivor) {
@@ -140,11 +140,12 @@ impl State {
         let survivor =
             Survivor { agent, facts: status.facts.clone().or(before), networks: status.networks.clone() };
         self.survivors.insert(&id.app, task.clone(), survivor);
-        // The offer of its agent may arrive before the app is reconciled.
+        // Withdraw pending launches now: an offer of the survivor's agent may arrive before the app is reconciled.
         self.set_pending(&id.app, None);
         true
     }
 
+    /// Holds the restored apps that mount a volume on which a survivor of `user` runs.
     fn hold_former_users(&mut self, volume: &str, user: &PathId, out: &mut Vec<Effect>) {
         let has_mounted = |app: &PathId| {
             self.is_as_restored(app)
@@ -154,7 +155,7 @@ impl State {
                         && self.volume_paths(app, &goal.spec).contains(volume)
                 })
         };
-        // The apps of the backup share it on purpose.
+        // If `user` mounts the volume in the backup, too, the apps share it on purpose.
         if has_mounted(user) {
             return;
         }
@@ -271,8 +272,8 @@ impl State {
     }
 
     pub(super) fn survivors_to_reconcile(&self) -> impl Iterator<Item = (TaskId, AgentId)> + '_ {
-        let all = self.survivors.tasks.values().flat_map(|tasks| tasks.iter());
-        all.map(|(task, survivor)| (task.clone(), survivor.agent.clone()))
+        let survivors = self.survivors.tasks.values().flat_map(|tasks| tasks.iter());
+        survivors.map(|(task, survivor)| (task.clone(), survivor.agent.clone()))
     }
 
     /// Requests the state of all tasks while instances of the backup are unconfirmed. This must precede the request

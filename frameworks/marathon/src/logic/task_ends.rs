@@ -30,12 +30,12 @@ impl State {
         out: &mut Vec<Effect>,
     ) {
         let Some(instance) = self.instances.get(id).cloned() else { return };
-        let is_over = instance.tasks.iter().all(|task| task.has_ended());
-        // Stored before the instance is removed, or the next leader might launch it again.
-        let is_final = (is_over || status.state != TaskState::Finished)
+        let have_all_ended = instance.tasks.iter().all(|task| task.has_ended());
+        // The exit is stored before the instance is removed, or the next leader might launch it again.
+        let is_final = (have_all_ended || status.state != TaskState::Finished)
             && !status.is_interrupted
             && self.record_exit(now, id, &instance, status.state, out);
-        if is_over {
+        if have_all_ended {
             self.instances.remove(id);
             self.release_addresses(id, &instance.record);
             self.on_resident_end(now, id, &instance.record);
@@ -50,12 +50,12 @@ impl State {
             }
             return;
         }
-        // The agent killed it because its health check failed.
+        // The agent killed the task because its health check failed.
         let is_unhealthy = status.state == TaskState::Killed && status.healthy == Some(false);
         let end = TaskEnd { task, state: status.state, message: status.message.clone(), is_unhealthy };
         let is_for_volume = status.state == TaskState::Killed && self.uses_held_volume(id, &instance);
         if instance.record.is_stopping() || is_for_volume {
-            if is_over {
+            if have_all_ended {
                 self.note_end(now, id, &instance, &end, false);
                 self.store_last_instance(id, out);
             }
@@ -66,7 +66,7 @@ impl State {
             && instance.tasks[task].confirmed_session == 0
             && self.precedes_restore(id)
         {
-            if !is_over {
+            if !have_all_ended {
                 self.stop(now, id, out);
             }
             return;
@@ -87,10 +87,11 @@ impl State {
         let app = self.apps.get(&id.app);
         let is_current = app.is_some_and(|app| app.record.is_up_to_date(instance.record.config));
         let has_quit = is_final && status.state == TaskState::Finished && instance.spec.is_server();
-        if is_current && (has_quit || is_unhealthy && !instance.was_healthy()) {
+        let was_never_healthy = is_unhealthy && !instance.was_healthy();
+        if is_current && (has_quit || was_never_healthy) {
             self.count_failure(now, &id.app, out);
         }
-        if !is_over {
+        if !have_all_ended {
             self.stop(now, id, out);
         }
     }
@@ -108,7 +109,7 @@ impl State {
     ) {
         let TaskEnd { task, state, .. } = end;
         // A command that succeeded or a task that was killed is no evidence against the agent.
-        if counts && state != TaskState::Finished || state == TaskState::Dropped {
+        if (counts && state != TaskState::Finished) || state == TaskState::Dropped {
             self.failing_agents.on_failure(now, id, instance, &end.message);
         }
         let Some(app) = self.apps.get_mut(&id.app) else { return };
@@ -127,11 +128,11 @@ impl State {
             at: now,
         });
         let is_current = app.record.is_up_to_date(config);
-        let is_new = counts
+        let is_new_failure = counts
             && is_current
             && app.backoff.on_failure(now, instance.launched_at, started, &instance.spec);
         self.note_end(now, id, instance, &end, counts || end.is_unhealthy);
-        if is_new {
+        if is_new_failure {
             self.count_failure(now, &id.app, out);
         }
     }

@@ -114,11 +114,11 @@ impl State {
         self.last_offers = CowMap::new();
         self.dirty.extend(self.apps.keys().cloned());
         let is_launching = |instance: &InstanceState| instance.phase == Phase::Launching;
-        let changes = |(id, instance): (&InstanceId, &Arc<InstanceState>)| {
+        let id_if_affected = |(id, instance): (&InstanceId, &Arc<InstanceState>)| {
             let unobserved = is_launching(instance) && !instance.health_unobserved;
             (unobserved || instance.last_kill.is_some()).then(|| id.clone())
         };
-        for id in self.instances.iter().filter_map(changes).collect::<Vec<_>>() {
+        for id in self.instances.iter().filter_map(id_if_affected).collect::<Vec<_>>() {
             if let Some(instance) = self.instances.get_mut(&id) {
                 instance.health_unobserved |= is_launching(instance);
                 // A KILL of an earlier session may have been lost.
@@ -172,9 +172,9 @@ impl State {
         self.give_up_launches(now, out);
         self.search_survivors(out);
         self.update_leaving(now);
-        // A master that was elected after an agent was lost doesn't know whose tasks ran there when it removes the
-        // agent.
         self.failing_agents.forget_old(now);
+        // Unreachable instances are polled, too: a master that was elected after an agent was lost doesn't know whose tasks
+        // ran there when it removes the agent.
         let awaits_status = |instance: &InstanceState| {
             !instance.is_confirmed(self.session)
                 || instance.phase != Phase::Running
@@ -235,6 +235,7 @@ impl State {
         }
     }
 
+    /// Applies a status to one task of an instance, updates the instance's phase, and publishes any visible change.
     fn update_task(
         &mut self,
         now: Moment,
@@ -250,7 +251,8 @@ impl State {
         if known.has_ended() {
             return;
         }
-        let shown = (instance.shown(known.state), instance.shown_state());
+        let task_state_before = instance.shown(known.state);
+        let instance_state_before = instance.shown_state();
         let state = match status.state {
             // Otherwise load balancers would use the instance again.
             TaskState::Running if instance.record.is_stopping() => TaskState::Killing,
@@ -266,13 +268,14 @@ impl State {
         };
         instance.tasks[task] = InstanceTask { state, confirmed_session };
         instance.last_status = now.instant;
-        // The master sends a status of its own when it is new or the agent has returned. It may lack the report then.
+        // The master generates a status itself after a failover or when the agent has returned. It may have lost the
+        // readiness report then, so that is sent again.
         if status.acknowledge.is_empty() {
             instance.reported_readiness = None;
         }
         // A new leader receives the state of all tasks. Only those that differ from their records are published.
-        let mut is_news = instance.shown(state) != shown.0;
-        let is_changed = instance.shown_state() != shown.1;
+        let mut is_news = instance.shown(state) != task_state_before;
+        let is_changed = instance.shown_state() != instance_state_before;
         if !status.networks.is_empty() && status.networks != instance.networks {
             instance.networks.clone_from(&status.networks);
             is_news |= !instance.spec.is_on_host_network();
@@ -325,10 +328,10 @@ impl State {
     }
 }
 
-/// When something happened that a record has dated to the millisecond.
+/// Converts a record's timestamp, which has millisecond precision, to the monotonic clock.
 pub(super) fn instant_of(now: Moment, date: Version) -> Instant {
-    let today = Version::default().next(now.wall);
-    now.instant - today.time().since(date.time())
+    let current_time = Version::default().next(now.wall);
+    now.instant - current_time.time().since(date.time())
 }
 
 pub(super) fn last_version(app: &App) -> Version {

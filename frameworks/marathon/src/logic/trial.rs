@@ -40,7 +40,7 @@ impl<'a> Trial<'a> {
         app: &'a AppState,
     ) -> Option<Trial<'a>> {
         let rollout = app.record.rollout.as_ref()?;
-        // A new leader doesn't know yet which of them still run.
+        // All instances that have ever started count: a new leader doesn't know yet which of them still run.
         let started = instances_of(instances, id).filter(|(_, instance)| instance.has_started());
         let oldest = started.min_by_key(|(_, instance)| instance.record.launched);
         Some(Trial {

@@ -29,7 +29,7 @@ pub(super) fn container(
     let docker = if container.r#type == ContainerType::Docker { container.docker.as_ref() } else { None };
     let docker = docker.map(|docker| {
         let network = spec.networks.first().map(|network| network.mode).unwrap_or_default();
-        // Here a mapping can't name its network. With several networks each has its own mappings.
+        // Docker's port mappings can't name a network. With several networks each has its own mappings.
         let has_mappings = network != NetworkMode::Host && spec.networks.len() == 1;
         let port_mappings =
             ports.iter().filter(|port| port.on_host && has_mappings).flat_map(mappings).collect();
@@ -56,7 +56,8 @@ pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch,
     }
     // Servers such as RabbitMQ find their data by the host name, so scaling doesn't rename a replica that has some.
     let has_data = container.volumes.iter().any(|volume| volume.mode() == v1::volume::Mode::Rw);
-    if (replica > 1 || launch.has_peers && !has_data) && container.hostname() == service {
+    let needs_suffix = replica > 1 || (launch.has_peers && !has_data);
+    if needs_suffix && container.hostname() == service {
         let suffix = format!("-{replica}");
         container.hostname =
             Some(service.chars().take(MAX_HOSTNAME - suffix.len()).chain(suffix.chars()).collect());
@@ -84,7 +85,7 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
         let is_dynamic = request == PortRequest::Any;
         // Marathon: in a bridge network, `hostPort` defaults to 0.
         let is_backend = [PUBLISH_LABEL, INGRESS_ONLY_LABEL].iter().any(|key| port.labels.contains_key(*key));
-        if port.is_hidden || is_dynamic && is_backend {
+        if port.is_hidden || (is_dynamic && is_backend) {
             internal.push(port.number.to_string());
             let published = port.labels.get(PUBLISH_LABEL).and_then(|text| Publication::parse(text));
             local.extend(published.and_then(|published| published.address).map(|_| port.number.to_string()));
@@ -94,10 +95,13 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
             firewalled.push(port.number.to_string());
         }
     }
-    let all =
+    let port_lists =
         [(INTERNAL_PORTS_LABEL, internal), (FIREWALLED_PORTS_LABEL, firewalled), (LOCAL_PORTS_LABEL, local)]
             .into_iter();
-    all.filter(|(_, ports)| !ports.is_empty()).map(|(key, ports)| (key.to_owned(), ports.join(","))).collect()
+    port_lists
+        .filter(|(_, ports)| !ports.is_empty())
+        .map(|(key, ports)| (key.to_owned(), ports.join(",")))
+        .collect()
 }
 
 /// The mappings of a port: one for each protocol. Endpoints of pods may also name protocols that use TCP, such as
@@ -131,14 +135,14 @@ pub(super) fn networks(
         NetworkMode::Bridge => !is_docker,
         NetworkMode::Container => true,
     });
-    let is_for = |names: &[String], network: &Network| {
+    let applies_to = |names: &[String], network: &Network| {
         names.is_empty() || network.name.as_ref().is_some_and(|name| names.contains(name))
     };
     // A host port is forwarded to only one network, even if the port applies to several.
     let is_first = |names: &[String], network: &Network| {
         networks
             .iter()
-            .find(|candidate| is_for(names, candidate))
+            .find(|candidate| applies_to(names, candidate))
             .is_some_and(|first| first.name == network.name)
     };
     let network = |network: &Network| {
@@ -150,12 +154,12 @@ pub(super) fn networks(
             protocol: Some(Protocol::IPv4.into()),
             ip_address: Some(address.to_string()),
         });
-        // The label has the address of the app's first instance.
+        // The address label is dropped, since it has the address of the app's first instance.
         let others = network.labels.iter().filter(|(key, _)| is_bridge || *key != IP_ADDRESS);
         let usual = network
             .replica_addresses()
             .zip(launch.instance.replica)
-            .and_then(|(all, number)| all.of_replica(number));
+            .and_then(|(addresses, number)| addresses.of_replica(number));
         let usual = usual.map(|address| (USUAL_ADDRESS.to_owned(), address.to_string()));
         v1::NetworkInfo {
             name: if is_bridge { Some(BRIDGE_NAME.to_owned()) } else { network.name.clone() },

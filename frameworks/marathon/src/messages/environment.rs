@@ -38,11 +38,11 @@ impl Port<'_> {
 
 /// The ports of an instance, one for each port definition, mapping or endpoint.
 pub(super) fn ports(launch: &Launch) -> Vec<Port<'_>> {
-    let (spec, given) = (&*launch.spec, &launch.instance.ports);
-    let given = |i: usize| given.get(i).copied().unwrap_or_default();
+    let spec = &*launch.spec;
+    let host_port_at = |i: usize| launch.instance.ports.get(i).copied().unwrap_or_default();
     let definitions = spec.port_definitions.iter().flatten().enumerate().map(|(i, definition)| Port {
-        number: given(i),
-        container: given(i),
+        number: host_port_at(i),
+        container: host_port_at(i),
         requested: definition.port,
         on_host: true,
         is_hidden: false,
@@ -52,10 +52,10 @@ pub(super) fn ports(launch: &Launch) -> Vec<Port<'_>> {
         networks: &[],
     });
     let mappings = spec.port_mappings().iter().enumerate().map(|(i, mapping)| {
-        let container = container_port(&launch.id, i, mapping.container_port, given(i));
-        let on_host = given(i) > 0;
+        let container = container_port(&launch.id, i, mapping.container_port, host_port_at(i));
+        let on_host = host_port_at(i) > 0;
         Port {
-            number: if on_host { given(i) } else { container },
+            number: if on_host { host_port_at(i) } else { container },
             container,
             requested: mapping.container_port,
             on_host,
@@ -67,26 +67,31 @@ pub(super) fn ports(launch: &Launch) -> Vec<Port<'_>> {
         }
     });
     let endpoints = spec.pod.iter().flat_map(Pod::endpoints).enumerate();
-    let endpoints = endpoints.map(|(i, endpoint)| endpoint_port(launch, i, endpoint, given(i)));
+    let endpoints = endpoints.map(|(i, endpoint)| endpoint_port(launch, i, endpoint, host_port_at(i)));
     definitions.chain(mappings).chain(endpoints).collect()
 }
 
-/// The port of a pod's endpoint. In the host's network it has no other port than that of the host.
-fn endpoint_port<'a>(launch: &Launch, i: usize, endpoint: &'a Endpoint, given: u16) -> Port<'a> {
+/// The port of a pod's endpoint. `assigned_host_port` is 0 if it has none. In the host's network, the container port is
+/// the host port.
+fn endpoint_port<'a>(launch: &Launch, i: usize, endpoint: &'a Endpoint, assigned_host_port: u16) -> Port<'a> {
     let requested = endpoint.container_port.unwrap_or_default();
     let is_mapped = !launch.spec.is_on_host_network();
-    let container = if is_mapped { container_port(&launch.id, i, requested, given) } else { given };
-    let on_host = given > 0;
-    let named = endpoint.protocol.iter().map(String::as_str);
+    let container = if is_mapped {
+        container_port(&launch.id, i, requested, assigned_host_port)
+    } else {
+        assigned_host_port
+    };
+    let on_host = assigned_host_port > 0;
+    let protocols = endpoint.protocol.iter().map(String::as_str);
     Port {
-        number: if on_host { given } else { container },
+        number: if on_host { assigned_host_port } else { container },
         container,
         requested,
         on_host,
         is_hidden: endpoint.host_port.is_none(),
         name: Some(&endpoint.name),
-        // Mesos: a port without a protocol is one of TCP.
-        protocols: if endpoint.protocol.is_empty() { vec!["tcp"] } else { named.collect() },
+        // Mesos: the protocol defaults to TCP.
+        protocols: if endpoint.protocol.is_empty() { vec!["tcp"] } else { protocols.collect() },
         labels: &endpoint.labels,
         networks: &endpoint.network_names,
     }
@@ -108,8 +113,8 @@ fn container_port(id: &InstanceId, i: usize, requested: u16, host_port: u16) -> 
 /// `docker run` options.
 pub(super) fn variables(launch: &Launch, more: Vec<(String, String)>) -> BTreeMap<String, String> {
     let Launch { id, instance, spec, settings, enforces_role, .. } = launch;
-    let mut all: BTreeMap<String, String> = BTreeMap::new();
-    let mut set = |name: &str, value: String| drop(all.insert(name.to_owned(), value));
+    let mut environment: BTreeMap<String, String> = BTreeMap::new();
+    let mut set = |name: &str, value: String| drop(environment.insert(name.to_owned(), value));
     set("MESOS_TASK_ID", id.to_string());
     set("MARATHON_APP_ID", id.app.to_string());
     set("MARATHON_APP_VERSION", instance.config.to_string());
@@ -121,26 +126,26 @@ pub(super) fn variables(launch: &Launch, more: Vec<(String, String)>) -> BTreeMa
         set("MARATHON_APP_DOCKER_IMAGE", docker.image.clone());
     }
     set("MARATHON_APP_ENFORCE_GROUP_ROLE", if *enforces_role { "TRUE" } else { "FALSE" }.to_owned());
-    all.extend(label_variables(&spec.labels));
+    environment.extend(label_variables(&spec.labels));
     if has_port_variables(&spec.labels) {
         let host = ("HOST".to_owned(), instance.agent.host.clone());
         let placed = port_variables(&ports(launch)).into_iter().chain([host]);
         let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
-        all.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
+        environment.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
     }
-    all.extend(more);
-    all.extend(plain_variables(&spec.env));
-    all
+    environment.extend(more);
+    environment.extend(plain_variables(&spec.env));
+    environment
 }
 
-/// All variables of a task of a pod. Marathon: here its own take precedence over the user's.
+/// All variables of a task of a pod. Marathon: in pods, the built-in variables take precedence over the user's.
 pub(super) fn container_variables(
     launch: &Launch,
     container: &PodContainer,
     ports: &[Port<'_>],
 ) -> BTreeMap<String, String> {
     let Launch { id, instance, spec, settings, enforces_role, .. } = launch;
-    let mut all: BTreeMap<_, _> =
+    let mut environment: BTreeMap<_, _> =
         plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect();
     let resources = &container.resources;
     let container_variables = [
@@ -155,16 +160,17 @@ pub(super) fn container_variables(
         ("MARATHON_CONTAINER_RESOURCE_DISK", decimal(resources.disk)),
         ("MARATHON_CONTAINER_RESOURCE_GPUS", resources.gpus.unwrap_or_default().to_string()),
     ];
-    all.extend(container_variables.map(|(name, value)| (name.to_owned(), value)));
+    environment.extend(container_variables.map(|(name, value)| (name.to_owned(), value)));
     if has_port_variables(&spec.labels) {
-        all.insert("HOST".to_owned(), instance.agent.host.clone());
+        environment.insert("HOST".to_owned(), instance.agent.host.clone());
     }
     let mut labels = spec.labels.clone();
     labels.extend(container.labels.clone());
-    all.extend(label_variables(&labels));
+    environment.extend(label_variables(&labels));
     let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
-    all.extend(endpoint_variables(ports).map(|(name, port)| (format!("{prefix}{name}"), port.to_string())));
-    all
+    environment
+        .extend(endpoint_variables(ports).map(|(name, port)| (format!("{prefix}{name}"), port.to_string())));
+    environment
 }
 
 /// The ports of all endpoints of a pod: the one to listen on, that of the host, and that in the pod's network.
@@ -173,8 +179,8 @@ fn endpoint_variables(ports: &[Port<'_>]) -> impl Iterator<Item = (String, u16)>
         let name = port.name.map(|name| variable_name(name)).unwrap_or_default();
         let in_container = [("ENDPOINT", port.container), ("EP_CONTAINER", port.container)];
         let on_host = port.host_port().map(|number| ("EP_HOST", number));
-        let all: Vec<(&str, u16)> = in_container.into_iter().chain(on_host).collect();
-        all.into_iter().map(move |(kind, port)| (format!("{kind}_{name}"), port))
+        let kinds: Vec<(&str, u16)> = in_container.into_iter().chain(on_host).collect();
+        kinds.into_iter().map(move |(kind, port)| (format!("{kind}_{name}"), port))
     })
 }
 
@@ -192,12 +198,13 @@ fn label_variables(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let length = |text: &str| text.encode_utf16().count();
     let is_short =
         |(key, value): &(&String, &String)| length(key) < MAX_LABEL_KEY && length(value) < MAX_LABEL_VALUE;
-    let named: BTreeMap<String, &String> =
+    let by_name: BTreeMap<String, &String> =
         labels.iter().filter(is_short).map(|(key, value)| (variable_name(key), value)).collect();
-    let names: Vec<&str> = named.keys().map(String::as_str).collect();
-    let all = ("MARATHON_APP_LABELS".to_owned(), names.join(" "));
-    let each = named.iter().map(|(name, value)| (format!("MARATHON_APP_LABEL_{name}"), String::clone(value)));
-    std::iter::once(all).chain(each).collect()
+    let names: Vec<&str> = by_name.keys().map(String::as_str).collect();
+    let name_list = ("MARATHON_APP_LABELS".to_owned(), names.join(" "));
+    let values =
+        by_name.iter().map(|(name, value)| (format!("MARATHON_APP_LABEL_{name}"), String::clone(value)));
+    std::iter::once(name_list).chain(values).collect()
 }
 
 fn variable_name(text: &str) -> String {
@@ -216,17 +223,17 @@ fn port_variables(ports: &[Port<'_>]) -> Vec<(String, String)> {
     if ports.is_empty() {
         return Vec::new();
     }
-    let mut all = Vec::new();
+    let mut variables = Vec::new();
     for (i, port) in ports.iter().enumerate() {
         let number = port.shown().to_string();
         let requested = if port.requested == 0 { port.shown() } else { port.requested };
-        all.push((format!("PORT{i}"), number.clone()));
-        all.push((format!("PORT_{requested}"), number.clone()));
+        variables.push((format!("PORT{i}"), number.clone()));
+        variables.push((format!("PORT_{requested}"), number.clone()));
         if let Some(name) = port.name {
             let name = name.to_uppercase();
             // Marathon keeps dashes, but shells can't read such variables.
-            all.push((format!("PORT_{}", name.replace('-', "_")), number.clone()));
-            all.push((format!("PORT_{name}"), number));
+            variables.push((format!("PORT_{}", name.replace('-', "_")), number.clone()));
+            variables.push((format!("PORT_{name}"), number));
         }
     }
     // Marathon: host ports come first, then ports that were chosen in the container. Container ports that the app
@@ -234,7 +241,7 @@ fn port_variables(ports: &[Port<'_>]) -> Vec<(String, String)> {
     let chosen = ports.iter().filter(|port| port.host_port().is_none() && port.requested == 0);
     let on_host = ports.iter().filter(|port| port.host_port().is_some());
     let listed: Vec<String> = on_host.chain(chosen).map(|port| port.shown().to_string()).collect();
-    all.extend(listed.first().map(|first| ("PORT".to_owned(), first.clone())));
-    all.push(("PORTS".to_owned(), listed.join(",")));
-    all
+    variables.extend(listed.first().map(|first| ("PORT".to_owned(), first.clone())));
+    variables.push(("PORTS".to_owned(), listed.join(",")));
+    variables
 }

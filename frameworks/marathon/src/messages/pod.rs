@@ -26,12 +26,13 @@ const VOLUMES: &str = "volumes";
 
 pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let Launch { id, instance, spec, .. } = launch;
-    let (ports, mut rest) = (ports(launch), launch.resources.clone());
+    let ports = ports(launch);
+    let mut rest = launch.resources.clone();
     let mut resources = take(&mut rest, &pod.executor_resources);
     let task = |(i, container): (usize, &PodContainer)| {
-        let given = take(&mut rest, &container.resources);
+        let container_resources = take(&mut rest, &container.resources);
         let description = describe(launch, pod, container, &ports, pod.endpoints_of(i));
-        let mut task = description.into_task_info(&(&instance.agent.id).into(), &given);
+        let mut task = description.into_task_info(&(&instance.agent.id).into(), &container_resources);
         spec.secret_uses(Some(container)).iter().for_each(|secret| secret.add_to(&mut task));
         task
     };
@@ -44,14 +45,14 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
         network_infos,
         ..v1::ContainerInfo::default()
     });
-    let mut own_labels = spec.labels.clone();
-    own_labels.extend(super::container::port_labels(launch));
+    let mut executor_labels = spec.labels.clone();
+    executor_labels.extend(super::container::port_labels(launch));
     let executor = v1::ExecutorInfo {
         r#type: Some(v1::executor_info::Type::Default.into()),
         executor_id: v1::ExecutorId { value: id.executor_id() },
         container,
         resources: resources.to_wire(),
-        labels: labels(&own_labels),
+        labels: labels(&executor_labels),
         ..v1::ExecutorInfo::default()
     };
     LaunchInfo { executor: Some(executor), tasks }

@@ -79,14 +79,14 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
 
 /// Discovery information, by which Mesos-DNS and load balancers find these ports of the instance.
 pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInfo {
-    let first = launch.spec.networks.iter().find_map(|network| network.name.as_ref());
+    let first_network = launch.spec.networks.iter().find_map(|network| network.name.as_ref());
     let containers = launch.spec.pod.iter().flat_map(|pod| &pod.containers);
     let mut keys = launch.spec.labels.keys().chain(containers.flat_map(|container| container.labels.keys()));
     // Traefik's labels name ports by their number in the container.
     let names_container_ports = keys.any(|key| key.starts_with("traefik."));
     let port = |port: &Port<'_>, protocol: &str| {
         // Marathon's clients need the network to find the address.
-        let network = port.networks.first().or(first);
+        let network = port.networks.first().or(first_network);
         let mut port_labels = port.labels.clone();
         let scope = if port.on_host { "host" } else { "container" };
         port_labels.insert("network-scope".to_owned(), scope.to_owned());
@@ -131,8 +131,9 @@ pub(super) fn health_check(check: &HealthCheck, ports: &[Port<'_>]) -> v1::Healt
     let failures =
         if check.max_consecutive_failures == 0 { u32::MAX } else { check.max_consecutive_failures };
     // Marathon's own checks start without a delay, so the delay of delegated checks is capped.
-    let is_own = !check.protocol.is_run_by_agent();
-    let delay = if is_own { check.delay_seconds.min(check.interval_seconds) } else { check.delay_seconds };
+    let is_delegated = !check.protocol.is_run_by_agent();
+    let delay =
+        if is_delegated { check.delay_seconds.min(check.interval_seconds) } else { check.delay_seconds };
     let mut info = v1::HealthCheck {
         delay_seconds: Some(delay as f64),
         interval_seconds: Some(check.interval_seconds as f64),

@@ -106,7 +106,7 @@ impl ClaimClient {
 
     async fn sync(&self) -> Result<(), String> {
         let mut known = self.declared.lock().await;
-        // It stays empty if this call fails or is cancelled, since it is then unknown what the master has.
+        // The cache stays empty if this call fails or is cancelled, since it is then unknown what the master has.
         let before = known.take();
         let Some(framework) = self.framework() else { return Ok(()) };
         let mut declared = match before {

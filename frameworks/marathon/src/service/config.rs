@@ -39,9 +39,9 @@ impl Flags {
     /// Names all unsupported flags at once.
     pub fn refuse_unsupported(&self) -> Result<(), BadFlag> {
         let why = "plugins are not supported; leave the flag out";
-        let all =
+        let results =
             [self.plugin_dir.refuse(why), self.plugin_conf.refuse(why), self.service().refuse_key_store()];
-        model::flags::refuse_all(all.into_iter().filter_map(Result::err))
+        model::flags::refuse_all(results.into_iter().filter_map(Result::err))
     }
 }
 
@@ -133,10 +133,10 @@ fn accepted_roles(flags: &Flags, scheduler_role: &str) -> Result<Option<Vec<Stri
 }
 
 /// A duration that apps can override by the label of the same name.
-fn delay(flag: &Setting<Duration>, most: Duration) -> Result<Duration, BadFlag> {
+fn delay(flag: &Setting<Duration>, max: Duration) -> Result<Duration, BadFlag> {
     let delay = duration_flag(flag, Duration::from_secs(1))?;
-    if delay > most {
-        return Err(flag.invalid(format!("expected at most {}", format_duration(most))));
+    if delay > max {
+        return Err(flag.invalid(format!("expected at most {}", format_duration(max))));
     }
     Ok(delay)
 }

@@ -31,6 +31,7 @@ pub(crate) async fn resolve(master: &MasterClient, order: &PullOrder, prefer_sto
 pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> TermEnd {
     let mut views = event_loop.views();
     let mut tried: BTreeMap<_, Instant> = BTreeMap::new();
+    // Wakes on each new view or after the retry pause, until the event loop closes the channel.
     while !matches!(timeout(RETRY_PAUSE, views.changed()).await, Ok(Err(_))) {
         tried.retain(|_, at| at.elapsed() < RETRY_PAUSE);
         let orders = event_loop.view().missing_digests();

@@ -26,7 +26,7 @@ const MAX_PARALLEL_REQUESTS: usize = 4;
 /// Polls until the term ends.
 pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> TermEnd {
     let mut views = event_loop.views();
-    let (mut least, mut last_begun) = (FIRST_PAUSE, 0);
+    let (mut min_pause, mut last_begun) = (FIRST_PAUSE, 0);
     loop {
         let began = Instant::now();
         let view = event_loop.view();
@@ -34,7 +34,7 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
         let begun = view.pulls_begun();
         let has_pulls = view.has_pulls();
         drop(view);
-        least = if begun == last_begun { (2 * least).min(MIN_PAUSE) } else { FIRST_PAUSE };
+        min_pause = if begun == last_begun { (2 * min_pause).min(MIN_PAUSE) } else { FIRST_PAUSE };
         last_begun = begun;
         let mut requests = JoinSet::new();
         for order in orders {
@@ -50,7 +50,7 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
             });
         }
         while requests.join_next().await.is_some() {}
-        let pause = if has_pulls { (4 * began.elapsed()).clamp(least, MAX_PAUSE) } else { IDLE_PAUSE };
+        let pause = if has_pulls { (4 * began.elapsed()).clamp(min_pause, MAX_PAUSE) } else { IDLE_PAUSE };
         // A new app doesn't wait for the pause: the holders of its images should be known before offers arrive.
         if let Ok(Err(_)) = timeout(pause, views.wait_for(|view| view.pulls_begun() != begun)).await {
             return TermEnd::Lost("the event loop has stopped".to_owned());

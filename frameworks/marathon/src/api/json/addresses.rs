@@ -28,15 +28,15 @@ pub fn addresses(
     known: &VirtualAddresses,
 ) -> Value {
     let tasks = spec.named_tasks();
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     for task in &tasks {
         let routes = labels::read(&task.labels, "*").http;
         for (host, path) in host_names(&task.labels) {
-            all.push(host_name(scheme(&routes, host, path), host, path, gateway));
+            entries.push(host_name(scheme(&routes, host, path), host, path, gateway));
         }
     }
-    all.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, known)));
-    json!({ "addresses": all })
+    entries.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, known)));
+    json!({ "addresses": entries })
 }
 
 /// The DNS names that resolve to an app's instances, beginning with the one that has its path.
@@ -77,15 +77,15 @@ fn with_port(host: &str, port: u16) -> String {
 
 /// The host names in labels for marathon-lb and traefik, each with a path.
 fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
-    let mut all = Vec::new();
+    let mut names = Vec::new();
     for (key, value) in labels {
         if let Some(index) = key.strip_prefix("HAPROXY_").and_then(|rest| rest.strip_suffix("_VHOST")) {
             let paths = labels.get(&format!("HAPROXY_{index}_PATH")).map(String::as_str).unwrap_or_default();
             let paths: Vec<&str> = paths.split_whitespace().filter(|path| path.starts_with('/')).collect();
             for host in value.split(',').map(str::trim) {
-                all.extend(paths.iter().map(|path| (host, *path)));
+                names.extend(paths.iter().map(|path| (host, *path)));
                 if paths.is_empty() {
-                    all.push((host, "/"));
+                    names.push((host, "/"));
                 }
             }
         } else if key.starts_with("traefik.") && key.ends_with(".rule") {
@@ -93,14 +93,15 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
             let lists = value.split("Host").skip(1).filter_map(|rest| rest.strip_prefix(['(', ':']));
             let lists = lists.filter_map(|rest| rest.split([')', ';']).next());
             let hosts = lists.flat_map(|list| list.split(','));
-            all.extend(hosts.map(|host| (host.trim_matches(|c: char| " `'\"".contains(c)), "/")));
+            names.extend(hosts.map(|host| (host.trim_matches(|c: char| " `'\"".contains(c)), "/")));
         }
     }
-    let is_plain =
-        |text: &str, more: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
-    // These become parts of links and commands.
-    all.retain(|(host, path)| !host.is_empty() && is_plain(host, "-.*") && is_plain(path, "/-._~%"));
-    all
+    let is_plain = |text: &str, extra_chars: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
+    };
+    // Hosts and paths become parts of links and commands, so only safe characters are allowed.
+    names.retain(|(host, path)| !host.is_empty() && is_plain(host, "-.*") && is_plain(path, "/-._~%"));
+    names
 }
 
 /// `https` if the gateway redirects plain requests for this address.
@@ -117,7 +118,7 @@ fn scheme(routes: &[Exposure], host: &str, path: &str) -> &'static str {
     if matching.is_empty() || matching.iter().any(is_plain) { "http" } else { "https" }
 }
 
-/// Of a `gateway` only the HTTP port is known.
+/// The JSON of a host name, with a URL or a command that reaches it. Only the HTTP port of `gateway` is known.
 fn host_name(scheme: &str, host: &str, path: &str, gateway: Option<SocketAddr>) -> Value {
     let address = format!("{host}{}", path.trim_end_matches('/'));
     // Browsers and curl resolve this name to 127.0.0.1.

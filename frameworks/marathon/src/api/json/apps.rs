@@ -176,6 +176,8 @@ impl View {
     }
 
     fn app_status(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal, embed: Embed) -> AppStatus {
+        let shows_progress = embed.progress
+            || (embed.exits && (app.record.exits.finished() > 0 || app.record.rolled_back.is_some()));
         let failure = if embed.last_task_failure { app.last_failure.as_ref() } else { None };
         let deployments = app.record.rollout.iter().map(|rollout| json!({"id": rollout.deployment}));
         AppStatus {
@@ -185,9 +187,7 @@ impl View {
             tasks: embed.tasks.then(|| self.tasks_json(now, id)),
             last_task_failure: failure.map(|failure| last_task_failure(id, failure)),
             task_stats: embed.task_stats.then(|| self.task_stats(now, id, goal)),
-            progress: (embed.progress
-                || embed.exits && (app.record.exits.finished() > 0 || app.record.rolled_back.is_some()))
-            .then(|| json!(self.progress(now, id))),
+            progress: shows_progress.then(|| json!(self.progress(now, id))),
             resolved_images: embed.images.then(|| goal.spec.pins.images.clone()),
             readiness_check_results: embed.readiness.then(|| self.readiness_results(id, app)),
         }
@@ -204,9 +204,9 @@ impl View {
     }
 
     pub(super) fn readiness_results(&self, id: &PathId, app: &AppState) -> Vec<Value> {
-        let waiting = app.record.rollout.is_some();
+        let has_rollout = app.record.rollout.is_some();
         let results = self.instances_of(id).filter_map(|(id, instance)| {
-            if !waiting || !instance.has_started() {
+            if !has_rollout || !instance.has_started() {
                 return None;
             }
             let check = instance.spec.readiness_checks.first()?;
@@ -222,7 +222,7 @@ impl View {
     }
 }
 
-/// Appends the fields of an object to another one.
+/// Merges the JSON object that `write` appends into the one at the end of `text`, by replacing `}{` with a comma.
 fn append_fields(text: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     text.pop();
     let start = text.len();

@@ -49,7 +49,7 @@ fn changes(old: (&Spec, Count), new: (&Spec, Count)) -> Vec<FieldChange> {
     };
     let mut changes = field_changes(&fields(old), &fields(new));
     let (before, after) = (old.0.digests(), new.0.digests());
-    // Another name has another digest, of course.
+    // Digests are compared only for image names that both definitions have.
     for name in new.0.pins.images.keys().filter(|name| old.0.images().any(|other| other == *name)) {
         let (old, new) = (json!(before.get(name)), json!(after.get(name)));
         if old != new {

@@ -162,10 +162,10 @@ impl View {
         };
         let mut reasons: BTreeMap<&str, (usize, [f64; 2])> = BTreeMap::new();
         for (last, why) in &unfit {
-            let (agents, most) = reasons.entry(why.name()).or_default();
+            let (agents, largest) = reasons.entry(why.name()).or_default();
             let [cpus, mem] = amounts(last);
             *agents += 1;
-            *most = [most[0].max(cpus), most[1].max(mem)];
+            *largest = [largest[0].max(cpus), largest[1].max(mem)];
         }
         let reasons = reasons.iter().map(|(reason, (agents, [cpus, mem]))| {
             json!({"reason": reason, "agents": agents, "most_cpus": cpus, "most_mem": mem})

@@ -66,7 +66,7 @@ fn queued_app(view: &View, app: &QueuedApp<'_>) -> Value {
     } else {
         ("app", view.goal_json(app.id, app.goal))
     };
-    let mut all = json!({
+    let mut item = json!({
         key: definition,
         "count": app.count,
         "delay": {"timeLeftSeconds": app.delay.as_secs(), "overdue": app.delay.is_zero()},
@@ -75,9 +75,9 @@ fn queued_app(view: &View, app: &QueuedApp<'_>) -> Value {
     });
     // Older clients fail on the key.
     if let Some(role) = &app.goal.spec.role {
-        all["role"] = json!(role);
+        item["role"] = json!(role);
     }
-    all
+    item
 }
 
 fn summary(unused: &UnusedOffers) -> Value {
@@ -143,7 +143,8 @@ fn attribute(text: &str) -> (&'static str, Value) {
         let (begin, end) = range.split_once('-')?;
         Some((begin.trim().parse::<u64>().ok()?, end.trim().parse::<u64>().ok()?))
     };
-    let ranges = inside('[', ']').and_then(|all| all.split(',').map(read_range).collect::<Option<Vec<_>>>());
+    let ranges =
+        inside('[', ']').and_then(|list| list.split(',').map(read_range).collect::<Option<Vec<_>>>());
     if let Some(ranges) = ranges {
         return ("ranges", ranges.into_iter().map(range).collect());
     }

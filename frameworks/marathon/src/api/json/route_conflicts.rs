@@ -30,6 +30,7 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
         return;
     }
     let age = Reverse(app.record.versions.last().map(|past| past.version));
+    // The greatest rank wins: the larger weight, then the older app, then the smaller id.
     let mut winners: BTreeMap<_, _> =
         app_weights.into_iter().map(|(place, weight)| (place, (weight, age, Reverse(id)))).collect();
     let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
@@ -62,6 +63,7 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
     }
 }
 
+/// The weight with which an app claims each host and path at the gateway.
 fn weights(spec: &Spec) -> BTreeMap<Place, i64> {
     let mut weights = BTreeMap::new();
     for exposure in spec.named_tasks().iter().flat_map(|task| labels::read(&task.labels, GROUP).http) {

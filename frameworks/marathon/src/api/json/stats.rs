@@ -9,9 +9,9 @@ use crate::logic::{Goal, InstanceState, PathId, View};
 impl View {
     pub(super) fn task_stats(&self, now: Moment, id: &PathId, goal: &Goal) -> Value {
         let instances = self.instances_of(id).map(|(_, instance)| &**instance);
-        let all: Vec<&InstanceState> = instances.filter(|instance| instance.is_shown(now)).collect();
+        let shown: Vec<&InstanceState> = instances.filter(|instance| instance.is_shown(now)).collect();
         let part = |key: &str, belongs: &dyn Fn(&InstanceState) -> bool| {
-            let part: Vec<&InstanceState> = all.iter().copied().filter(|i| belongs(i)).collect();
+            let part: Vec<&InstanceState> = shown.iter().copied().filter(|i| belongs(i)).collect();
             (!part.is_empty()).then(|| (key.to_owned(), json!({"stats": stats(now, &part)})))
         };
         let parts = [
@@ -26,7 +26,7 @@ impl View {
 
 fn stats(now: Moment, instances: &[&InstanceState]) -> Value {
     let counts = TaskCounts::of(instances.iter().copied());
-    let mut all = json!({"counts": {
+    let mut summary = json!({"counts": {
         "staged": counts.tasks_staged,
         "running": counts.tasks_running,
         "healthy": counts.tasks_healthy,
@@ -39,7 +39,7 @@ fn stats(now: Moment, instances: &[&InstanceState]) -> Value {
     if let Some(median) = ages.get(ages.len() / 2) {
         let seconds = |millis: i64| Milli::from_millis(millis).as_f64();
         let average = ages.iter().sum::<i64>() / i64::try_from(ages.len()).unwrap_or(i64::MAX);
-        all["lifeTime"] = json!({"averageSeconds": seconds(average), "medianSeconds": seconds(*median)});
+        summary["lifeTime"] = json!({"averageSeconds": seconds(average), "medianSeconds": seconds(*median)});
     }
-    all
+    summary
 }

@@ -106,9 +106,9 @@ pub(super) fn host_ports(ports: &[u16]) -> Vec<u16> {
     ports.iter().copied().filter(|port| *port > 0).collect()
 }
 
-pub(super) fn addresses<'a>(all: impl Iterator<Item = &'a String>) -> Value {
+pub(super) fn addresses<'a>(ips: impl Iterator<Item = &'a String>) -> Value {
     let protocol = |address: &String| if address.contains(':') { "IPv6" } else { "IPv4" };
-    all.map(|address| json!({"ipAddress": address, "protocol": protocol(address)})).collect()
+    ips.map(|address| json!({"ipAddress": address, "protocol": protocol(address)})).collect()
 }
 
 fn health_result(id: &InstanceId, check: &CheckState) -> Value {

@@ -19,9 +19,10 @@ pub(super) fn health(app: &Field<'_>, spec: &Spec) -> Vec<HealthCheck> {
     if checks.iter().filter(|check| matches!(check.protocol, MesosHttp | MesosHttps | MesosTcp)).count() > 1 {
         app.refuse(ONE_MESOS_CHECK);
     }
-    let is_moved = |check: &HealthCheck| !check.protocol.is_run_by_agent() && spec.is_checked_by_agent(check);
-    let by_agent = checks.iter().filter(|check| spec.is_checked_by_agent(check)).count();
-    if by_agent > 1 && checks.iter().any(is_moved) {
+    let is_delegated_to_agent =
+        |check: &HealthCheck| !check.protocol.is_run_by_agent() && spec.is_checked_by_agent(check);
+    let agent_check_count = checks.iter().filter(|check| spec.is_checked_by_agent(check)).count();
+    if agent_check_count > 1 && checks.iter().any(is_delegated_to_agent) {
         let why = "the agent checks ports in an overlay network, and runs only one check per app: remove the others, or \
                    give their ports a hostPort";
         app.refuse_because(ONE_MESOS_CHECK, why);
@@ -93,15 +94,15 @@ pub(super) fn timing(item: &Field<'_>) -> HealthCheck {
 
 fn check_protocol(item: &Field<'_>, check: &HealthCheck, spec: &Spec) {
     let is_command = check.protocol == HealthProtocol::Command;
-    // Marathon answers these with status 500.
-    if is_command != check.command.is_some() || is_command && check.path.is_some() {
+    // Marathon answers these combinations with status 500.
+    if is_command != check.command.is_some() || (is_command && check.path.is_some()) {
         item.refuse(
             "a check must have either the protocol COMMAND and a command, or another protocol and no command",
         );
     }
     let is_docker = spec.container.as_ref().is_some_and(|c| c.r#type == ContainerType::Docker);
-    let is_possible = is_docker && matches!(check.protocol, MesosHttp | MesosHttps | MesosTcp);
-    if check.ip_protocol == Some(IpProtocol::V6) && !is_possible {
+    let supports_ipv6 = is_docker && matches!(check.protocol, MesosHttp | MesosHttps | MesosTcp);
+    if check.ip_protocol == Some(IpProtocol::V6) && !supports_ipv6 {
         item.refuse("IPv6 can only be used for container type DOCKER and Mesos http/https/tcp health checks");
     }
 }

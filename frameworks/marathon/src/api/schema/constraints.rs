@@ -12,8 +12,8 @@ pub(super) fn read(field: &Field<'_>) -> Vec<Constraint> {
 
 fn read_one(field: &Field<'_>) -> Option<Constraint> {
     // A `null` value counts as missing.
-    let given = field.list()?.into_iter().enumerate().filter(|(i, item)| *i != 2 || !item.is_null());
-    let items: Vec<String> = given.filter_map(|(_, item)| item.loose_text()).collect();
+    let present_items = field.list()?.into_iter().enumerate().filter(|(i, item)| *i != 2 || !item.is_null());
+    let items: Vec<String> = present_items.filter_map(|(_, item)| item.loose_text()).collect();
     if items.len() > 1 && items[0].is_empty() {
         field.refuse_because("illegal constraint specification", "the field's name is empty");
         return None;

@@ -124,10 +124,10 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         let why = "an image volume can have only containerPath, image and mode";
         field.refuse_given(&["hostPath", "persistent", "external"], why);
     }
+    let is_bind_mount =
+        persistent.is_none() && !field.get("external").is_given() && !field.get("image").is_given();
     let host_path =
-        (persistent.is_none() && !field.get("external").is_given() && !field.get("image").is_given())
-            .then(|| needed("hostPath", "the path on the host is needed").filled_text())
-            .flatten();
+        if is_bind_mount { needed("hostPath", "the path on the host is needed").filled_text() } else { None };
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
     let volume = Volume {
         container_path: container_path?,

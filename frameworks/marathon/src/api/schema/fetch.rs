@@ -11,21 +11,22 @@ const MAX_URI_LENGTH: usize = 1024;
 
 pub(super) fn read(app: &Field<'_>) -> Vec<Fetch> {
     let (fetch, uris) = (app.get("fetch"), app.get("uris").items());
-    let old = uris.iter().filter_map(|item| {
+    let from_uris = uris.iter().filter_map(|item| {
         let uri = read_uri(item)?;
         let name = uri.split(['?', '#']).next().unwrap_or_default();
         let extract = ARCHIVES.iter().any(|end| name.ends_with(end));
         Some(Fetch { uri, extract, executable: false, cache: false, dest_path: None })
     });
-    let (new, old): (Vec<Fetch>, Vec<Fetch>) = (read_list(&fetch), old.collect());
+    let (from_fetch, from_uris): (Vec<Fetch>, Vec<Fetch>) = (read_list(&fetch), from_uris.collect());
     if fetch.items().is_empty() {
-        return old;
+        return from_uris;
     }
-    // Responses have both, and clients send them back.
-    if !uris.is_empty() && !new.iter().map(|file| &file.uri).eq(old.iter().map(|file| &file.uri)) {
+    // Responses have both `uris` and `fetch`, and clients send them back, so only a difference is an error.
+    if !uris.is_empty() && !from_fetch.iter().map(|file| &file.uri).eq(from_uris.iter().map(|file| &file.uri))
+    {
         app.refuse_at("/uris", "may not be set in conjunction with fetch");
     }
-    new
+    from_fetch
 }
 
 /// Reads files in the current form, which pods have, too.

@@ -35,15 +35,15 @@ pub fn read_group(
     path: Option<&PathId>,
     cluster: &Cluster,
 ) -> Result<GroupDefinition, Refusal> {
-    let around = path.cloned().unwrap_or_else(PathId::root);
-    Ok(json::validate(group, |field| read_outer(field, &around, cluster))?)
+    let base_path = path.cloned().unwrap_or_else(PathId::root);
+    Ok(json::validate(group, |field| read_outer(field, &base_path, cluster))?)
 }
 
-fn read_outer(field: &Field<'_>, around: &PathId, cluster: &Cluster) -> GroupDefinition {
+fn read_outer(field: &Field<'_>, base_path: &PathId, cluster: &Cluster) -> GroupDefinition {
     field.expect_object();
     let id = field.get("id");
     // Without an id the path of the URL is checked instead.
-    let id = rules::path(&id, around, &id.text().unwrap_or_default());
+    let id = rules::path(&id, base_path, &id.text().unwrap_or_default());
     let definition = read(field, id, cluster);
     for name in ["version", "scaleBy"] {
         let others = ["version", "scaleBy", "apps", "groups", "pods", "dependencies", "enforceRole"];

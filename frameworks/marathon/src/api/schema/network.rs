@@ -65,22 +65,22 @@ fn names_network(app: &Field<'_>) -> bool {
 }
 
 fn read_networks(app: &Field<'_>, cluster: &Cluster) -> Vec<Network> {
-    let (given, address) = (app.get("networks").objects(), app.get("ipAddress"));
+    let (listed, address) = (app.get("networks").objects(), app.get("ipAddress"));
     let network = app.get("container").get("docker").get("network");
     let interfaces = interfaces::list(app);
-    if !given.is_empty() && network.is_given() {
+    if !listed.is_empty() && network.is_given() {
         app.refuse("must not specify both container.docker.network and networks");
     }
-    if !given.is_empty() && address.is_given() {
+    if !listed.is_empty() && address.is_given() {
         app.refuse("must not specify both networks and ipAddress");
     }
-    if interfaces.is_some() && (!given.is_empty() || address.is_given() || is_other_than_user(&network)) {
+    if interfaces.is_some() && (!listed.is_empty() || address.is_given() || is_other_than_user(&network)) {
         app.refuse("must not specify both container.networkInterfaces and another network");
     }
     let networks = match &interfaces {
         Some(interfaces) => interfaces::read(interfaces, cluster),
-        None if given.is_empty() => vec![old_network(app, &network, &address, cluster)],
-        None => given.iter().map(|item| read_network(item, cluster)).collect(),
+        None if listed.is_empty() => vec![old_network(app, &network, &address, cluster)],
+        None => listed.iter().map(|item| read_network(item, cluster)).collect(),
     };
     check(app, &networks);
     networks
@@ -207,16 +207,16 @@ fn check_address(app: &Field<'_>, address: &Field<'_>) {
 
 fn check(app: &Field<'_>, networks: &[Network]) {
     let field = app.get("networks");
-    let of = |mode: NetworkMode| networks.iter().filter(move |network| network.mode == mode);
-    if of(NetworkMode::Host).any(|host| host.name.is_some() || !host.labels.is_empty()) {
+    let with_mode = |mode: NetworkMode| networks.iter().filter(move |network| network.mode == mode);
+    if with_mode(NetworkMode::Host).any(|host| host.name.is_some() || !host.labels.is_empty()) {
         field.refuse("Host networks may not have names or labels");
     }
-    if of(NetworkMode::Bridge).any(|bridge| bridge.name.is_some()) {
+    if with_mode(NetworkMode::Bridge).any(|bridge| bridge.name.is_some()) {
         field.refuse("Bridge networks may not have names");
     }
-    let containers = of(NetworkMode::Container).count();
+    let containers = with_mode(NetworkMode::Container).count();
     let names: BTreeSet<Option<&str>> =
-        of(NetworkMode::Container).map(|network| network.name.as_deref()).collect();
+        with_mode(NetworkMode::Container).map(|network| network.name.as_deref()).collect();
     if names.len() < containers {
         field.refuse("Duplicate networks are not allowed");
     }

@@ -94,7 +94,9 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let count = scaling.get("instances");
     let instances = instances(pod, &count, &mut spec.labels);
     check_length(&pod.get("id"), &id, &spec);
-    if [spec.cpus, spec.mem, spec.disk].iter().any(|sum| Milli::from_f64(sum.as_f64()).is_none()) {
+    let is_total_too_large =
+        [spec.cpus, spec.mem, spec.disk].iter().any(|sum| Milli::from_f64(sum.as_f64()).is_none());
+    if is_total_too_large {
         pod.get("containers").invalid("error.max", "the containers' total resources are too large");
     }
     rules::check_labels(pod, &spec);
@@ -124,8 +126,8 @@ fn check_length(field: &Field<'_>, id: &PathId, spec: &Spec) {
     }
 }
 
-fn object<'a>(of: &Field<'a>, name: &str) -> Field<'a> {
-    let field = of.get(name);
+fn object<'a>(parent: &Field<'a>, name: &str) -> Field<'a> {
+    let field = parent.get(name);
     field.expect_object();
     field
 }
@@ -156,13 +158,13 @@ fn parts(field: &Field<'_>, context: &PodContext<'_>) -> (Pod, Vec<HealthCheck>)
 
 /// Marathon: no part may be smaller than its default.
 fn executor_resources(field: &Field<'_>) -> PodResources {
-    let part = |name, least| {
+    let part = |name, minimum| {
         let field = field.get(name);
-        let given = amount(&field, least);
-        if given < least {
-            field.invalid("error.min", &format!("must be at least {least}"));
+        let requested = amount(&field, minimum);
+        if requested < minimum {
+            field.invalid("error.min", &format!("must be at least {minimum}"));
         }
-        given
+        requested
     };
     let PodResources { cpus, mem, disk, gpus } = Pod::EXECUTOR;
     PodResources { cpus: part("cpus", cpus), mem: part("mem", mem), disk: part("disk", disk), gpus }
@@ -213,9 +215,9 @@ fn check_volumes(field: &Field<'_>, pod: &Pod) {
 }
 
 fn check_unique(field: &Field<'_>, pod: &Pod) {
-    let has_duplicates = |all: Vec<String>| {
-        let mut known = BTreeSet::new();
-        all.into_iter().any(|value| !known.insert(value))
+    let has_duplicates = |values: Vec<String>| {
+        let mut seen = BTreeSet::new();
+        values.into_iter().any(|value| !seen.insert(value))
     };
     if has_duplicates(pod.containers.iter().map(|container| container.name.clone()).collect()) {
         field.get("containers").refuse("container names must be unique");

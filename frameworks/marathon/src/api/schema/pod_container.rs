@@ -38,10 +38,10 @@ pub(super) fn name(field: &Field<'_>) -> String {
 }
 
 pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer {
-    let given_name = field.get("name");
+    let name_field = field.get("name");
     let resources = read_resources(field);
     let container = PodContainer {
-        name: name(&given_name),
+        name: name(&name_field),
         exec: read_exec(&field.get("exec")),
         resource_limits: ResourceLimits::read(field, resources.cpus, resources.mem),
         resources,
@@ -54,9 +54,9 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
         labels: field.get("labels").map(),
         lifecycle: read_lifecycle(&field.get("lifecycle")),
     };
-    // Otherwise its task ids would look like those of an app.
+    // A container named like a UUID would have task ids that look like those of an app.
     if container.name.parse::<Uuid>().is_ok() {
-        given_name.refuse("must not be a UUID");
+        name_field.refuse("must not be a UUID");
     }
     if !field.get("exec").is_given() && !field.get("image").is_given() {
         field.refuse("a container needs a command (exec) or an image that has one");
@@ -141,11 +141,15 @@ fn read_lifecycle(field: &Field<'_>) -> Option<Lifecycle> {
 fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
     let on_host = context.has(NetworkMode::Host);
     let has_address = context.has(NetworkMode::Container);
-    let given: Option<u16> = field.get("hostPort").whole();
+    let requested_port: Option<u16> = field.get("hostPort").whole();
     let endpoint = Endpoint {
         name: name(&field.get("name")),
         container_port: field.get("containerPort").whole().or(context.is_network_implied.then_some(0)),
-        host_port: if has_address && !context.is_network_implied { given } else { given.or(Some(0)) },
+        host_port: if has_address && !context.is_network_implied {
+            requested_port
+        } else {
+            requested_port.or(Some(0))
+        },
         protocol: field.get("protocol").texts().unwrap_or_default(),
         labels: field.get("labels").map(),
         network_names: field.get("networkNames").texts().unwrap_or_default(),
@@ -207,10 +211,10 @@ pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port:
     check.path = http.get("path").filled_text();
     let endpoint = if http.is_given() { http.get("endpoint") } else { tcp.get("endpoint") };
     let wanted = endpoint.required("the name of an endpoint is needed").text()?;
-    let Some(place) = container.endpoints.iter().position(|endpoint| endpoint.name == wanted) else {
+    let Some(index) = container.endpoints.iter().position(|endpoint| endpoint.name == wanted) else {
         endpoint.refuse("contained in the container endpoints");
         return None;
     };
-    check.port_index = Some(first_port + u32::try_from(place).unwrap_or_default());
+    check.port_index = Some(first_port + u32::try_from(index).unwrap_or_default());
     Some(check)
 }

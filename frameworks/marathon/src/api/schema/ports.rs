@@ -41,13 +41,13 @@ pub(super) fn definitions(app: &Field<'_>) -> Vec<PortDefinition> {
     };
     let definitions: Vec<PortDefinition> = match (field.list_of_objects(), ports) {
         (Some(items), ports) => {
-            let all: Vec<PortDefinition> = items.iter().map(definition).collect();
-            // Responses have both, and clients send them back.
-            let differs = |ports: &Vec<u16>| !ports.is_empty() && !all.iter().map(|d| &d.port).eq(ports);
+            let listed: Vec<PortDefinition> = items.iter().map(definition).collect();
+            // Responses have both `ports` and `portDefinitions`, and clients send them back, so only a difference is an error.
+            let differs = |ports: &Vec<u16>| !ports.is_empty() && !listed.iter().map(|d| &d.port).eq(ports);
             if ports.as_ref().is_some_and(differs) {
                 app.refuse_because("cannot specify both ports and port definitions", "they differ");
             }
-            all
+            listed
         }
         (None, Some(ports)) => {
             ports.into_iter().map(|port| PortDefinition { port, ..PortDefinition::default() }).collect()
@@ -78,7 +78,7 @@ pub(super) fn has_mappings(app: &Field<'_>) -> bool {
     let discovered = app.get("ipAddress").get("discovery").get("ports");
     let places = [container.get("portMappings"), container.get("docker").get("portMappings"), discovered];
     places.iter().any(|place| !place.items().is_empty())
-        || places.iter().any(Field::is_given) && !has_definitions(app)
+        || (places.iter().any(Field::is_given) && !has_definitions(app))
 }
 
 /// The port definitions of an app in its team's network. Each has the same number on the host and in the container, so

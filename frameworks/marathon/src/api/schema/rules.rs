@@ -71,12 +71,12 @@ fn check_command(app: &Field<'_>, spec: &Spec) {
     let has_image = spec.docker().is_some();
     // Errors of the container are reported where it is read.
     let has_bad_container = app.get("container").is_given() && spec.container.is_none();
-    let fine = match (&spec.cmd, spec.args.is_empty()) {
+    let is_runnable = match (&spec.cmd, spec.args.is_empty()) {
         (Some(_), has_no_args) => has_no_args,
         (None, false) => true,
         (None, true) => has_image || has_bad_container,
     };
-    if !fine {
+    if !is_runnable {
         app.refuse("AppDefinition must either contain one of 'cmd' or 'args', and/or a 'container'.");
     }
 }
@@ -126,7 +126,7 @@ fn check_single_instance(app: &Field<'_>, spec: &Spec, instances: Count) {
 
 /// Marathon: an app has the role of the scheduler, or that of its top-level group. `field` has the accepted roles.
 pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec: &Spec, cluster: &Cluster) {
-    // The admission checks the roles there, and only those of definitions that change.
+    // If a policy sets the role, admission checks the roles instead, and only for definitions that change.
     if cluster.policy_at(id).is_some_and(|policy| policy.role.is_some()) {
         if spec.accepted_resource_roles.as_ref().is_some_and(Vec::is_empty) {
             field.refuse("must not be empty");
@@ -134,23 +134,23 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
         return;
     }
     let group = id.top();
-    let mut known = vec![cluster.role.as_str()];
-    known.extend(group.as_ref().map(|group| &group.as_str()[1..]));
+    let mut allowed = vec![cluster.role.as_str()];
+    allowed.extend(group.as_ref().map(|group| &group.as_str()[1..]));
     if spec.is_resident() {
-        known.push(RESIDENT_ROLE);
+        allowed.push(RESIDENT_ROLE);
     }
-    if let Some(role) = spec.role.as_ref().filter(|role| !known.contains(&role.as_str())) {
-        let rule = format!("got {}, expected one of: [{}]", shortened(role), known.join(", "));
+    if let Some(role) = spec.role.as_ref().filter(|role| !allowed.contains(&role.as_str())) {
+        let rule = format!("got {}, expected one of: [{}]", shortened(role), allowed.join(", "));
         let why = format!("the role of the scheduler is {} (--mesos_role)", cluster.role);
         app.below("/role").refuse_because(&rule, &why);
     }
     let Some(accepted) = &spec.accepted_resource_roles else { return };
     // An app without a role may get that of its group.
-    let app_roles = spec.role.as_ref().map_or(known, |role| vec![role.as_str()]);
+    let app_roles = spec.role.as_ref().map_or(allowed, |role| vec![role.as_str()]);
     if accepted.is_empty() {
         field.refuse("must not be empty");
     } else if accepted.iter().any(|role| role != "*" && !app_roles.contains(&role.as_str())) {
-        let known = if app_roles[0] == "*" { "*".to_owned() } else { format!("* and {}", app_roles[0]) };
-        field.refuse(&format!("acceptedResourceRoles can only contain {known}"));
+        let allowed = if app_roles[0] == "*" { "*".to_owned() } else { format!("* and {}", app_roles[0]) };
+        field.refuse(&format!("acceptedResourceRoles can only contain {allowed}"));
     }
 }

@@ -47,12 +47,12 @@ fn users<'a>(definition: &Field<'a>) -> Vec<Field<'a>> {
             .chain([container.get("docker").get("pullConfig")])
             .collect();
     }
-    let mut all: Vec<_> =
+    let mut fields: Vec<_> =
         values(definition.get("environment")).chain(definition.get("volumes").items()).collect();
     for container in containers.items() {
-        all.extend(values(container.get("environment")).chain([container.get("image").get("pullConfig")]));
+        fields.extend(values(container.get("environment")).chain([container.get("image").get("pullConfig")]));
     }
-    all
+    fields
 }
 
 /// Reads `{"secret": NAME}`, if the field is given.

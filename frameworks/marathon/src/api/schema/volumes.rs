@@ -29,7 +29,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<PersistentVolume> {
     if volume.max_size.is_some() && volume.r#type != DiskType::Mount {
         field.refuse("Only mount volumes can have maxSize");
     }
-    if volume.max_size.is_some_and(|most| most <= volume.size) {
+    if volume.max_size.is_some_and(|max_size| max_size <= volume.size) {
         field.refuse("Max size must be larger than size");
     }
     if !volume.constraints.is_empty() && volume.r#type == DiskType::Root {
@@ -96,17 +96,17 @@ pub(super) fn check_resident(
             .volumes
             .refuse(&format!("the name of a persistent volume is too long, together with the {kind}'s id"));
     }
-    let over = spec.upgrade_strategy.maximum_over_capacity;
-    if over != Share::NONE {
-        let rule = format!("got {:?}, expected 0.0", over.as_f64());
+    let over_capacity = spec.upgrade_strategy.maximum_over_capacity;
+    if over_capacity != Share::NONE {
+        let rule = format!("got {:?}, expected 0.0", over_capacity.as_f64());
         fields
             .upgrade
             .below("/maximumOverCapacity")
             .refuse_because(&rule, "two instances can't share persistent volumes");
     }
     if spec.unreachable_strategy != UnreachableStrategy::Disabled {
-        let of = if spec.is_pod() { "pods with persistent volumes" } else { "resident tasks" };
-        app.refuse(&format!("unreachableStrategy must be disabled for {of}"));
+        let subject = if spec.is_pod() { "pods with persistent volumes" } else { "resident tasks" };
+        app.refuse(&format!("unreachableStrategy must be disabled for {subject}"));
     }
     if spec.accepted_resource_roles.iter().flatten().any(|role| role != "*") {
         fields

@@ -81,15 +81,15 @@ impl Spec {
     /// All claims of the app with this id, including its DNS names.
     pub(crate) fn claims(&self, id: &PathId, framework: &str) -> BTreeSet<Claim> {
         let name = id.task_name();
-        let mut all = self.label_claims(framework).into_all();
-        all.extend(claims::of_dns_names(framework, &name, Some(&name)));
+        let mut claimed = self.label_claims(framework).into_all();
+        claimed.extend(claims::of_dns_names(framework, &name, Some(&name)));
         for task in self.tasks() {
             let aliases = task.map_or(&self.labels, |container| &container.labels).get(ALIASES_LABEL);
-            all.extend(
+            claimed.extend(
                 aliases.into_iter().flat_map(|aliases| claims::of_aliases(framework, id.as_str(), aliases)),
             );
         }
-        all
+        claimed
     }
 }
 

@@ -58,9 +58,9 @@ impl Constraint {
         let number = |name, text: &str| {
             text.trim().parse::<u32>().map_err(|_| BadConstraint::Number(name, text.to_owned()))
         };
-        let given = |name| value.filter(|text| !text.is_empty()).ok_or(BadConstraint::Missing(name));
+        let required_value = |name| value.filter(|text| !text.is_empty()).ok_or(BadConstraint::Missing(name));
         let name = operator.to_ascii_uppercase();
-        // Marathon up to 1.4 accepted an empty one.
+        // Marathon up to 1.4 accepted an empty value for UNIQUE.
         let value = value.filter(|text| name != "UNIQUE" || !text.is_empty());
         let operator = match name.as_str() {
             "UNIQUE" if value.is_some() => return Err(BadConstraint::Surplus),
@@ -70,10 +70,10 @@ impl Constraint {
                 let groups = value.filter(|text| !text.is_empty());
                 Operator::GroupBy(groups.map(|text| number("GROUP_BY", text)).transpose()?)
             }
-            "LIKE" => given("LIKE").map(|_| Operator::Like)?,
-            "UNLIKE" => given("UNLIKE").map(|_| Operator::Unlike)?,
-            "MAX_PER" => Operator::MaxPer(number("MAX_PER", given("MAX_PER")?)?),
-            "IS" => given("IS").map(|_| Operator::Is)?,
+            "LIKE" => required_value("LIKE").map(|_| Operator::Like)?,
+            "UNLIKE" => required_value("UNLIKE").map(|_| Operator::Unlike)?,
+            "MAX_PER" => Operator::MaxPer(number("MAX_PER", required_value("MAX_PER")?)?),
+            "IS" => required_value("IS").map(|_| Operator::Is)?,
             _ => return Err(BadConstraint::Operator(operator.to_owned())),
         };
         let text = value.unwrap_or_default();

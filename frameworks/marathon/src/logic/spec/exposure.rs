@@ -45,8 +45,8 @@ impl Spec {
             return fixed.into_iter().collect();
         }
         let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, definition)| {
-            let is_served =
-                self.require_ports && definition.port > 0 || exposes(&self.labels, &definition.labels, index);
+            let is_served = (self.require_ports && definition.port > 0)
+                || exposes(&self.labels, &definition.labels, index);
             (is_served && definition.protocol.contains("tcp")).then_some(0)
         });
         let mappings = self.port_mappings().iter().enumerate().map(|(index, mapping)| {
@@ -59,9 +59,9 @@ impl Spec {
                 endpoint.protocol.is_empty() || endpoint.protocol.iter().any(|protocol| protocol != "udp");
             is_tcp.then_some(endpoint.container_port.unwrap_or(0))
         });
-        let all = definitions.chain(mappings).chain(endpoints).enumerate();
+        let candidates = definitions.chain(mappings).chain(endpoints).enumerate();
         // 0 stands for the host port.
-        let numbers = all.filter_map(|(index, port)| match port? {
+        let numbers = candidates.filter_map(|(index, port)| match port? {
             0 => host_ports.get(index).copied().filter(|port| *port > 0),
             port => Some(port),
         });
@@ -74,7 +74,7 @@ impl Spec {
         if !self.is_exposed() || self.health_checks.iter().any(|check| self.is_checked_by_agent(check)) {
             return None;
         }
-        // Behind a bridge, `port` is one of the host, which has another number in the container.
+        // Behind a bridge, a check's `port` is a host port, which has another number in the container.
         let is_possible = |check: &HealthCheck| check.port.is_none() || self.is_on_host_network();
         self.health_checks.iter().position(is_possible)
     }
@@ -94,11 +94,12 @@ pub(crate) fn exposes(
 
 /// marathon-lb: a group label alone exposes a port at its service port, unless the app configures specific ports.
 fn is_in_gateway_group(task: &BTreeMap<String, String>, index: usize) -> bool {
-    let has_own = |name: &str| task.contains_key(&format!("HAPROXY_{index}_{name}"));
-    let names_some =
+    let has_port_label = |name: &str| task.contains_key(&format!("HAPROXY_{index}_{name}"));
+    let configures_a_port =
         |key: &String| key.starts_with("HAPROXY_") && (key.ends_with("_VHOST") || key.ends_with("_PORT"));
-    has_own("GROUP")
-        || task.contains_key("HAPROXY_GROUP") && (has_own("MODE") || !task.keys().any(names_some))
+    has_port_label("GROUP")
+        || (task.contains_key("HAPROXY_GROUP")
+            && (has_port_label("MODE") || !task.keys().any(configures_a_port)))
 }
 
 /// DC/OS: the port behind `/service/NAME/` at the gateway, by its index.
@@ -115,8 +116,8 @@ fn names_port(key: &str, index: usize) -> bool {
         .strip_prefix("HAPROXY_")
         .and_then(|rest| ["_VHOST", "_PORT"].iter().find_map(|end| rest.strip_suffix(end)));
     let vip = key.split_at_checked(8).filter(|(start, _)| start.eq_ignore_ascii_case("vip_port"));
-    gateway.or(vip.map(|(_, rest)| rest)).is_some_and(is_index)
-        || key.starts_with("traefik.") && key.ends_with(".rule")
+    let is_traefik_rule = key.starts_with("traefik.") && key.ends_with(".rule");
+    gateway.or(vip.map(|(_, rest)| rest)).is_some_and(is_index) || is_traefik_rule
 }
 
 #[cfg(test)]

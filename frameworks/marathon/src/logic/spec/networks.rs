@@ -46,9 +46,9 @@ impl Spec {
 
     /// The names of networks with the address that the app chooses there for its first instance.
     pub fn chosen_addresses(&self) -> impl Iterator<Item = (&str, Ipv4Addr)> {
-        let named = self.networks.iter().filter(|network| network.mode == NetworkMode::Container);
-        named.filter_map(|network| {
-            // It was validated when the app was accepted.
+        let overlays = self.networks.iter().filter(|network| network.mode == NetworkMode::Container);
+        overlays.filter_map(|network| {
+            // The address was validated when the app was accepted.
             Some((network.name.as_deref()?, network.address_text()?.parse().ok()?))
         })
     }
@@ -73,7 +73,7 @@ impl Spec {
     pub fn is_checked_by_agent(&self, check: &HealthCheck) -> bool {
         let is_on_host =
             || check.port.is_none() && self.is_port_on_host(check.port_index.unwrap_or_default() as usize);
-        check.protocol.is_run_by_agent() || self.has_overlay_networks() && !is_on_host()
+        check.protocol.is_run_by_agent() || (self.has_overlay_networks() && !is_on_host())
     }
 }
 

@@ -165,12 +165,12 @@ fn on_failure(text: &str) -> Result<OnFailure, String> {
 }
 
 /// Parses a number of seconds, or a duration such as `5mins`.
-fn time(text: &str, most: Duration) -> Result<Duration, String> {
+fn time(text: &str, max: Duration) -> Result<Duration, String> {
     let time = match text.trim().parse::<u32>() {
         Ok(seconds) => Duration::from_secs(seconds.into()),
         Err(_) => parse_duration(text)?,
     };
-    if time > most { Err(format!("'{text}' is more than {}", format_duration(most))) } else { Ok(time) }
+    if time > max { Err(format!("'{text}' is more than {}", format_duration(max))) } else { Ok(time) }
 }
 
 #[cfg(test)]

@@ -59,10 +59,12 @@ impl Spec {
             Some(container) => container.image.as_ref().and_then(|image| image.pull_config.as_ref()),
             None => self.docker().and_then(|docker| docker.pull_config.as_ref()),
         };
-        let all = variables.chain(files).chain(pull.map(|pull| (&pull.secret, SecretTarget::PullConfig)));
-        all.filter_map(|(name, target)| {
-            Some(SecretUse { source: self.secrets.get(name)?.source.clone(), target })
-        })
-        .collect()
+        let references =
+            variables.chain(files).chain(pull.map(|pull| (&pull.secret, SecretTarget::PullConfig)));
+        references
+            .filter_map(|(name, target)| {
+                Some(SecretUse { source: self.secrets.get(name)?.source.clone(), target })
+            })
+            .collect()
     }
 }

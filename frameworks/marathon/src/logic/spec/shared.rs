@@ -34,8 +34,8 @@ impl SharedSpec {
     pub(crate) fn gateway_claims(&self) -> &[Claim] {
         self.0.gateway_claims.get_or_init(|| {
             let tasks = self.named_tasks().into_iter().map(|task| TaskClaims::at_gateway(&task.labels));
-            let all = tasks.fold(TaskClaims::default(), TaskClaims::merge).into_all();
-            all.into_iter().filter(|claim| claim.kind() != Kind::Host).collect()
+            let claims = tasks.fold(TaskClaims::default(), TaskClaims::merge).into_all();
+            claims.into_iter().filter(|claim| claim.kind() != Kind::Host).collect()
         })
     }
 

@@ -34,7 +34,7 @@ pub fn problem_kind(state: &str) -> Option<ProblemKind> {
     }
 }
 
-/// The problem of an app that isn't restarted. A success is one only if clients expect the app to serve.
+/// The problem of an app that isn't restarted. A successful exit is a problem only if clients expect the app to serve.
 fn exit_problem(id: &PathId, app: &AppState, spec: &Spec) -> Option<Problem> {
     (spec.is_server() || app.record.exits.failed() > 0).then(|| {
         let last = app.ended_instances().next().and_then(|ended| ended.message.lines().next());
@@ -102,7 +102,7 @@ impl View {
             "unhealthy"
         } else if waiting > 0 && !delay.is_zero() {
             "delayed"
-        } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
+        } else if lost > 0 || (waiting > 0 && now.since(since) > OFFER_DELAY) {
             "waiting"
         } else if exits.failed() > 0 {
             "failed"

@@ -182,8 +182,8 @@ impl View {
             let failed = instance.checks.iter().find(|check| check.has_result() && !check.is_alive());
             failed.and_then(|check| check.last_failure_cause.clone()).unwrap_or_default()
         };
-        let sick = self.instances_of(id).filter(|(_, instance)| instance.is_alive() == Some(false));
-        let rows = sick.take(MAX_INSTANCES).map(|(_, instance)| row(instance, cause(instance)));
+        let failing = self.instances_of(id).filter(|(_, instance)| instance.is_alive() == Some(false));
+        let rows = failing.take(MAX_INSTANCES).map(|(_, instance)| row(instance, cause(instance)));
         with_table(Explanation::new(what), ["Instance", "Last failure"], rows).with_remedy(logs(id))
     }
 
@@ -334,9 +334,10 @@ impl View {
     fn held_back_by(&self, id: &PathId, app: &AppState) -> Option<String> {
         let deployment = self.deployments.get(&app.record.rollout.as_ref()?.deployment)?;
         let mut steps = deployment.plan.steps.iter().skip(deployment.current_step);
-        let now: Vec<&str> = steps.next()?.iter().map(|action| action.app.as_str()).collect();
-        let is_later = !now.contains(&id.as_str()) && steps.flatten().any(|action| action.app == *id);
-        is_later.then(|| now.join(", "))
+        let current_apps: Vec<&str> = steps.next()?.iter().map(|action| action.app.as_str()).collect();
+        let is_later =
+            !current_apps.contains(&id.as_str()) && steps.flatten().any(|action| action.app == *id);
+        is_later.then(|| current_apps.join(", "))
     }
 }
 
@@ -392,10 +393,10 @@ fn row(instance: &InstanceState, reason: String) -> ExplanationRow {
 
 fn unmet(constraint: &Constraint, last: &LastOffer) -> String {
     let field = constraint.field.as_str();
-    let its_value = match last.offer.agent.value(field) {
+    let agent_value = match last.offer.agent.value(field) {
         _ if field.starts_with('@') || field == "hostname" => String::new(),
         None => format!("; it has no attribute {field}"),
         Some(value) => format!("; its {field} is {value}"),
     };
-    format!("it doesn't meet the constraint {constraint}{its_value}")
+    format!("it doesn't meet the constraint {constraint}{agent_value}")
 }

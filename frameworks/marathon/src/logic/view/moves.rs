@@ -16,8 +16,8 @@ const STUCK: &str = "stuck";
 
 impl View {
     pub fn moves(&self, now: Moment, agent: &AgentId) -> AgentMoves {
-        let there = self.instances.iter().filter(|(_, instance)| instance.record.agent.id == *agent);
-        let instances = there.map(|(id, instance)| {
+        let on_agent = self.instances.iter().filter(|(_, instance)| instance.record.agent.id == *agent);
+        let instances = on_agent.map(|(id, instance)| {
             let (state, reason) = self.move_of(now, id, instance);
             InstanceMove { app: id.app.to_string(), task: self.shown_id(id), state: state.to_owned(), reason }
         });

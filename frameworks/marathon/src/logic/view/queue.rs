@@ -87,18 +87,23 @@ impl View {
         let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
-        let why = |offer: &Offer| {
-            let is_avoided =
-                || (!places.is_bound() && avoided.has(&offer.agent.id, id)).then_some(Mismatch::LaunchesFail);
-            // The unreserved resources of an offer to another role of this scheduler are offered to this one next.
+        let offer_mismatch = |offer: &Offer| {
+            let is_avoided = !places.is_bound() && avoided.has(&offer.agent.id, id);
+            // If the offer was for another role of this scheduler, the app's role gets its unreserved resources next, so
+            // those are checked.
             let role = self.settings.role_of(&goal.spec);
-            let next =
-                || Offer { role: role.clone(), resources: offer.resources.unreserved(), ..offer.clone() };
-            let next = (offer.role != *role).then(next).filter(|next| !next.resources.is_empty());
-            mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer))
-                .or_else(is_avoided)
+            let expected_offer = (offer.role != *role)
+                .then(|| Offer {
+                    role: role.clone(),
+                    resources: offer.resources.unreserved(),
+                    ..offer.clone()
+                })
+                .filter(|expected| !expected.resources.is_empty());
+            let checked_offer = expected_offer.as_ref().unwrap_or(offer);
+            mismatch(now, &self.settings, &goal.spec, &spread, checked_offer)
+                .or(is_avoided.then_some(Mismatch::LaunchesFail))
         };
-        let unfit = |last: &LastOffer| {
+        let unfit_reason = |last: &LastOffer| {
             let agent = &last.offer.agent;
             if !places.allows(agent) {
                 let is_full = places
@@ -107,9 +112,10 @@ impl View {
                     .is_ok_and(|placement| placement.is_disk_full(agent.id.as_str()));
                 return Some(if is_full { Unfit::DiskFull } else { Unfit::LacksVolumes });
             }
-            last.kept_for_gpus(&self.settings, &goal.spec).or_else(|| why(&last.offer).map(Unfit::Mismatch))
+            last.kept_for_gpus(&self.settings, &goal.spec)
+                .or_else(|| offer_mismatch(&last.offer).map(Unfit::Mismatch))
         };
-        self.last_offers.values().map(|last| (&**last, unfit(last))).collect()
+        self.last_offers.values().map(|last| (&**last, unfit_reason(last))).collect()
     }
 
     /// The offers for an app that only waits for its reservations.

@@ -148,7 +148,7 @@ impl View {
     pub fn replaced_volumes(&self, app: &PathId) -> Vec<VolumeRef> {
         let mut volumes = Vec::new();
         for (id, reservation) in self.reservations_of(app) {
-            // The volumes that a restore has just created have the mark as well.
+            // Volumes that a restore has just created are marked as replaced, too, but have never had an instance.
             if reservation.replaced && (reservation.stage == Stage::Used || reservation.instance != id.uuid) {
                 let names = reservation.volumes.keys().map(|name| reservation.label(id).volume_id(name));
                 volumes.extend(names.map(|name| VolumeRef { role: reservation.role.clone(), name }));
@@ -225,14 +225,14 @@ impl View {
                     .is_some_and(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended)
         });
         let lost = lost.map(|(id, instance)| (id.clone(), &instance.record.agent, Absence::Unreachable));
-        let all: Vec<_> = awaited.chain(lost).collect();
-        let (instance, _, gravest) = all.iter().max_by_key(|(_, _, why)| *why)?;
+        let absences: Vec<_> = awaited.chain(lost).collect();
+        let (instance, _, gravest) = absences.iter().max_by_key(|(_, _, why)| *why)?;
         let remedy = gravest.remedy(app, &self.shown_id(instance));
-        let rows = all.iter().take(MAX_INSTANCES).map(|(id, agent, why)| {
+        let rows = absences.iter().take(MAX_INSTANCES).map(|(id, agent, why)| {
             agent_row(agent, agent.host.clone(), format!("{}: {}", self.shown_id(id), why.reason()))
         });
         let what = instances(
-            u32::try_from(all.len()).unwrap_or(u32::MAX),
+            u32::try_from(absences.len()).unwrap_or(u32::MAX),
             "waits for the agent that has its volumes",
             "wait for the agents that have their volumes",
         );

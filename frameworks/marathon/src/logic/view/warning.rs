@@ -20,7 +20,7 @@ impl View {
         self.find_obstacle(now, id, true)
     }
 
-    /// The same, without the obstacles to a later update.
+    /// Like [`View::placement_warning`], without the obstacles to a later update.
     pub fn start_obstacle(&self, now: Moment, id: &PathId) -> Option<String> {
         self.find_obstacle(now, id, false)
     }

@@ -71,8 +71,8 @@ pub(super) async fn run(
         if !has_changed {
             continue;
         }
-        let now = view.borrow_and_update().clone();
-        for (id, instance) in now.instances.iter() {
+        let snapshot = view.borrow_and_update().clone();
+        for (id, instance) in snapshot.instances.iter() {
             for check in needed_checks(instance) {
                 let key = (id.clone(), check);
                 if checked.insert(key.clone()) {
@@ -178,14 +178,14 @@ fn health_check(instance: &InstanceState, check: &HealthCheck) -> Check {
         HealthProtocol::Tcp => Scheme::Tcp,
         _ => Scheme::Http,
     };
-    let at = match check.port {
-        // Marathon: also behind a bridge.
+    let target = match check.port {
+        // Marathon: `port` is a port of the host, even in a bridge network.
         Some(port) => Ok((instance.record.agent.host.clone(), port)),
         None => address(instance, check.port_index.unwrap_or_default() as usize),
     };
     let path = check.path.clone().unwrap_or_else(|| "/".to_owned());
     Check {
-        probe: at.map(|(host, port)| Probe { scheme, host, port, path, keeps_body: false }),
+        probe: target.map(|(host, port)| Probe { scheme, host, port, path, keeps_body: false }),
         interval: seconds(check.interval_seconds),
         timeout: seconds(check.timeout_seconds),
         ready_statuses: None,
@@ -194,7 +194,7 @@ fn health_check(instance: &InstanceState, check: &HealthCheck) -> Check {
 
 fn readiness_check(instance: &InstanceState, check: &ReadinessCheck) -> Check {
     let index = instance.spec.port_names().position(|name| name == Some(&check.port_name));
-    let at = index.ok_or_else(|| format!("there is no port '{}'", check.port_name));
+    let port_index = index.ok_or_else(|| format!("there is no port '{}'", check.port_name));
     let scheme = if check.protocol == HealthProtocol::Https { Scheme::Https } else { Scheme::Http };
     let probe = |(host, port)| Probe {
         scheme,
@@ -204,7 +204,7 @@ fn readiness_check(instance: &InstanceState, check: &ReadinessCheck) -> Check {
         keeps_body: check.preserve_last_response,
     };
     Check {
-        probe: at.and_then(|index| address(instance, index)).map(probe),
+        probe: port_index.and_then(|index| address(instance, index)).map(probe),
         interval: seconds(check.interval_seconds),
         timeout: seconds(check.timeout_seconds),
         ready_statuses: Some(check.http_status_codes_for_ready.clone()),
