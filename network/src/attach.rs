@@ -25,7 +25,7 @@ use crate::ports::PortMapping;
 use crate::request::{Mode, Request};
 use crate::services::Member;
 
-/// For messages.
+/// Context of errors while attaching a container.
 const CONNECT: &str = "Can't connect the task to its networks";
 
 /// The network of a container that can start now.
@@ -280,13 +280,13 @@ impl Networks {
         let mut resolv_conf = None;
         let connected = plan.interfaces.into_iter().try_for_each(|planned| {
             let is_first = connection.interfaces.is_empty();
-            let new = self.connect_interface(container, &namespace, planned, is_first)?;
-            connection.interfaces.push(new.interface);
-            ports.extend(new.ports.filter(|(_, ports)| !ports.is_empty()));
-            resolv_conf = resolv_conf.take().or(new.resolv_conf);
+            let added = self.connect_interface(container, &namespace, planned, is_first)?;
+            connection.interfaces.push(added.interface);
+            ports.extend(added.ports.filter(|(_, ports)| !ports.is_empty()));
+            resolv_conf = resolv_conf.take().or(added.resolv_conf);
             Ok::<(), Error>(())
         });
-        // Also after an error, so that the container can be detached.
+        // Record the interfaces even after an error, so that the container can be detached.
         self.connections.all().insert(container.clone(), connection.clone());
         connected?;
         if ports.len() > 1 {
@@ -311,7 +311,7 @@ impl Networks {
             resolv_conf.or_else(|| Some(self.bridge.resolv_conf_for(interfaces.first()?, plan.is_docker)));
         let network = Network::Attached(AttachedNetwork {
             namespace: Some(namespace.path()),
-            // The host name has only the first one.
+            // The container's host name resolves to its first address only.
             addresses: interfaces
                 .iter()
                 .flat_map(|interface| &interface.addresses)
@@ -338,8 +338,8 @@ impl Networks {
         let PlannedInterface { name, ports, .. } = planned;
         let device = OverlayInterface { name: name.clone(), address, is_default_route, ports: ports.clone() };
         let connected = self.overlay.connect(container, namespace, &network, device);
-        let outer = connected.context(format_args!("network '{}'", network.name))?;
-        // Under the same number they lead into the namespace of the network, which maps them to the container.
+        let outer_address = connected.context(format_args!("network '{}'", network.name))?;
+        // The host forwards each port unchanged to the overlay's namespace, which maps it to the container's port.
         let outer_ports =
             ports.iter().map(|port| PortMapping { container_port: port.host_port, ..*port }).collect();
         let interface = Interface {
@@ -350,7 +350,7 @@ impl Networks {
             ports,
             vni: Some(network.vni),
         };
-        Ok(Connected { interface, ports: Some((outer, outer_ports)), resolv_conf: None })
+        Ok(Connected { interface, ports: Some((outer_address, outer_ports)), resolv_conf: None })
     }
 
     fn connect_cni(
@@ -424,9 +424,9 @@ impl Networks {
         listener: Option<TcpListener>,
     ) -> NamespaceGuard {
         let socket = listener.and_then(|listener| {
-            let (held, ended) = oneshot::channel();
+            let (end_sender, ended) = oneshot::channel();
             let socket = ExecutorSocket { container: container.clone(), listener, ended };
-            self.sockets.get()?.send(socket).ok().map(|()| held)
+            self.sockets.get()?.send(socket).ok().map(|()| end_sender)
         });
         NamespaceGuard { namespace, _socket: socket }
     }

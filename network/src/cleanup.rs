@@ -14,11 +14,13 @@ use crate::{firewall, nat, port_filter};
 /// forwarding that they have turned on. Agents and containers must have stopped; network namespaces end with them.
 pub fn clean_host() -> Result<(), Error> {
     let socket = route_socket()?;
-    let is_own = |name: &&String| {
+    let is_tepui_device = |name: &&String| {
         name.strip_prefix(DEVICES)
             .is_some_and(|rest| rest.len() == 8 && u32::from_str_radix(rest, 16).is_ok())
     };
-    for device in forwarding::names().map_err(Error::of("list the network devices"))?.iter().filter(is_own) {
+    for device in
+        forwarding::names().map_err(Error::of("list the network devices"))?.iter().filter(is_tepui_device)
+    {
         links::remove(&socket, device).map_err(Error::of("remove a network device"))?;
     }
     // Before the rules that keep the host from routing are removed.

@@ -73,27 +73,27 @@ impl FenceTable {
 }
 
 fn write(filter: &Netlink, fence: &HostFence) -> Result<(), Errno> {
-    let mut all = Transaction::new(IPV4, TABLE);
-    all.create_table();
-    all.set(HOSTS, &[Part::Ipv4Address], &[]);
-    all.update_set(HOSTS, &Default::default(), &fence.hosts, |host| host.octets());
-    all.chain("removed");
+    let mut transaction = Transaction::new(IPV4, TABLE);
+    transaction.create_table();
+    transaction.set(HOSTS, &[Part::Ipv4Address], &[]);
+    transaction.update_set(HOSTS, &Default::default(), &fence.hosts, |host| host.octets());
+    transaction.chain("removed");
     for port in fence.open_ports.iter().copied().chain([SSH_PORT]) {
-        all.rule("removed", |rule| rule.sent_to_port(Protocol::Tcp, port).end(Verdict::Accept));
-        all.rule("removed", |rule| rule.sent_from_port(Protocol::Tcp, port).end(Verdict::Accept));
+        transaction.rule("removed", |rule| rule.sent_to_port(Protocol::Tcp, port).end(Verdict::Accept));
+        transaction.rule("removed", |rule| rule.sent_from_port(Protocol::Tcp, port).end(Verdict::Accept));
     }
-    all.rule("removed", |rule| rule.sent_to_any(HOSTS).reset());
-    // Those resets seem to come from the removed host.
+    transaction.rule("removed", |rule| rule.sent_to_any(HOSTS).reset());
+    // Let the resets of the rule above pass: their source address is that of the removed host.
     for flags in [TCP_RST, TCP_RST | TCP_ACK] {
-        all.rule("removed", |rule| rule.has_tcp_flags(flags).end(Verdict::Accept));
+        transaction.rule("removed", |rule| rule.has_tcp_flags(flags).end(Verdict::Accept));
     }
-    all.rule("removed", |rule| rule.count().end(Verdict::Drop));
+    transaction.rule("removed", |rule| rule.count().end(Verdict::Drop));
     for (chain, hook) in [("input", Hook::Input), ("forward", Hook::Forward), ("output", Hook::Output)] {
-        all.base_chain(chain, "filter", hook, PRIORITY);
-        all.rule(chain, |rule| rule.sent_by_any(HOSTS).end(Verdict::Jump("removed")));
-        all.rule(chain, |rule| rule.sent_to_any(HOSTS).end(Verdict::Jump("removed")));
+        transaction.base_chain(chain, "filter", hook, PRIORITY);
+        transaction.rule(chain, |rule| rule.sent_by_any(HOSTS).end(Verdict::Jump("removed")));
+        transaction.rule(chain, |rule| rule.sent_to_any(HOSTS).end(Verdict::Jump("removed")));
     }
-    all.commit(filter)
+    transaction.commit(filter)
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ impl NetworkCheck {
             }
         }
         let legacy_tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names");
-        let now = Circumstances {
+        let circumstances = Circumstances {
             denials: Netlink::netfilter()
                 .and_then(|filter| firewall::forward_denials(&filter))
                 .unwrap_or_default(),
@@ -75,8 +75,8 @@ impl NetworkCheck {
             has_legacy_rules: legacy_tables.is_ok_and(|names| names.contains("filter")),
             has_dns,
         };
-        if self.passed.as_ref() != Some(&now) {
-            let found = run_trial(networks, &now).unwrap_or_else(|error| {
+        if self.passed.as_ref() != Some(&circumstances) {
+            let trial_problems = run_trial(networks, &circumstances).unwrap_or_else(|error| {
                 let cause = format!("containers can't have their own network: {}", error_chain(&error));
                 vec![critical(
                     ProblemKind::ContainerNetworkFailed,
@@ -84,8 +84,8 @@ impl NetworkCheck {
                     "fix that; the check repeats by itself",
                 )]
             });
-            self.passed = found.is_empty().then_some(now);
-            problems.extend(found);
+            self.passed = trial_problems.is_empty().then_some(circumstances);
+            problems.extend(trial_problems);
         }
         problems
     }
@@ -104,24 +104,25 @@ impl NetworkCheck {
                 "give --ip an IPv4 address",
             )];
         };
-        let is_other = |address: &Ipv4Addr| !serving::address::is_own((*address).into());
-        let peers = networks.overlay.peers().into_iter().filter(is_other);
+        let is_remote = |address: &Ipv4Addr| !serving::address::is_own((*address).into());
+        let peers = networks.overlay.peers().into_iter().filter(is_remote);
         let vxlan: Vec<_> = peers.map(|peer| NeededPorts::vxlan(settings.vxlan_port, Some(peer))).collect();
         let servers: Vec<_> =
-            settings.servers.ipv4().iter().map(|server| *server.ip()).filter(is_other).collect();
+            settings.servers.ipv4().iter().map(|server| *server.ip()).filter(is_remote).collect();
         // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
         let has_others = !vxlan.is_empty() || !servers.is_empty();
         let from_any = has_others.then(|| NeededPorts::vxlan(settings.vxlan_port, None));
-        let mut overlay = firewall::blocked_ports(Some(local_address), from_any.as_slice());
-        if overlay.is_empty() {
-            overlay = firewall::blocked_ports(Some(local_address), &vxlan);
+        let mut overlay_obstacles = firewall::blocked_ports(Some(local_address), from_any.as_slice());
+        if overlay_obstacles.is_empty() {
+            overlay_obstacles = firewall::blocked_ports(Some(local_address), &vxlan);
         }
-        let tasks = servers.iter().filter_map(|server| {
+        let task_obstacles = servers.iter().filter_map(|server| {
             let (first, last) = self.task_ports?;
             let effect = "ingress can't reach tasks on the host's network";
             Some(NeededPorts { protocol: Protocol::Tcp, first, last, client: Some(*server), effect })
         });
-        let mut tasks = firewall::blocked_ports(Some(local_address), &tasks.collect::<Vec<_>>());
+        let mut task_obstacles =
+            firewall::blocked_ports(Some(local_address), &task_obstacles.collect::<Vec<_>>());
         let backends = networks.ports.backends().into_iter().flat_map(|(protocol, port)| {
             let effect = "they can't reach the instance behind it (`tepui ps` shows which)";
             servers.iter().map(move |server| NeededPorts {
@@ -132,21 +133,23 @@ impl NetworkCheck {
                 effect,
             })
         });
-        // The command for the whole range opens these, too.
-        if tasks.is_empty() {
-            tasks = firewall::denied_ports(local_address, &backends.collect::<Vec<_>>());
+        // Check single backends only if the task port range is open: the remedy for the range opens them, too.
+        if task_obstacles.is_empty() {
+            task_obstacles = firewall::denied_ports(local_address, &backends.collect::<Vec<_>>());
         }
-        let warning = |kind: ProblemKind, found: &Obstacle| {
-            Problem::warning(kind, Subject::this_host(), &found.cause, found.remedy())
+        let warning = |kind: ProblemKind, obstacle: &Obstacle| {
+            Problem::warning(kind, Subject::this_host(), &obstacle.cause, obstacle.remedy())
         };
-        let overlay = overlay.iter().map(|found| {
+        let overlay_obstacles = overlay_obstacles.iter().map(|obstacle| {
             if vxlan.is_empty() {
-                warning(ProblemKind::FirewallBlocksOverlay, found)
+                warning(ProblemKind::FirewallBlocksOverlay, obstacle)
             } else {
-                critical(ProblemKind::FirewallBlocksOverlay, &found.cause, &found.remedy())
+                critical(ProblemKind::FirewallBlocksOverlay, &obstacle.cause, &obstacle.remedy())
             }
         });
-        overlay.chain(tasks.iter().map(|found| warning(ProblemKind::FirewallBlocksTasks, found))).collect()
+        overlay_obstacles
+            .chain(task_obstacles.iter().map(|obstacle| warning(ProblemKind::FirewallBlocksTasks, obstacle)))
+            .collect()
     }
 }
 
@@ -244,7 +247,7 @@ impl Drop for Member<'_> {
     }
 }
 
-fn run_trial(networks: &Networks, now: &Circumstances) -> Result<Vec<Problem>, Error> {
+fn run_trial(networks: &Networks, circumstances: &Circumstances) -> Result<Vec<Problem>, Error> {
     let mut servers = networks.config.settings.servers.ipv4().into_iter().map(SocketAddr::V4);
     let server = servers.find(|server| !serving::address::is_own(server.ip()) && is_reachable(*server));
     let is_shut_down = locking::lock(&networks.is_shut_down);
@@ -254,22 +257,23 @@ fn run_trial(networks: &Networks, now: &Circumstances) -> Result<Vec<Problem>, E
     let client = Member::connect(networks, TRIAL_IDS[0])?;
     let peer = Member::connect(networks, TRIAL_IDS[1])?;
     let mut problems = Vec::new();
-    if now.has_dns {
-        problems.extend(try_dns(&client, now)?);
+    if circumstances.has_dns {
+        problems.extend(try_dns(&client, circumstances)?);
     }
     let neighbour = SocketAddr::from((peer.veth.address, 80));
     let _listener =
         peer.run(|| TcpListener::bind(neighbour))?.context("can't listen in a network namespace")?;
-    let missed = match server {
+    let unreachable = match server {
         _ if !client.run(|| is_reachable(neighbour))? => "another container".to_owned(),
         Some(server) if !client.run(|| is_reachable(server))? && is_reachable(server) => server.to_string(),
         _ => return Ok(problems),
     };
-    problems.extend(explain_forwarding(&format!("a test container can't reach {missed}"), now));
+    problems
+        .extend(explain_forwarding(&format!("a test container can't reach {unreachable}"), circumstances));
     Ok(problems)
 }
 
-fn try_dns(client: &Member<'_>, now: &Circumstances) -> Result<Option<Problem>, Error> {
+fn try_dns(client: &Member<'_>, circumstances: &Circumstances) -> Result<Option<Problem>, Error> {
     let gateway = client.veth.gateway;
     if let Err(error) = client.networks.bridge.serve_dns(gateway) {
         let remedy = "stop the program that uses that port (`ss -lntup` shows it)";
@@ -280,8 +284,8 @@ fn try_dns(client: &Member<'_>, now: &Circumstances) -> Result<Option<Problem>, 
         return Ok(None);
     }
     let listener = *redirect::listener(gateway).ip();
-    let remedy = match now.obstacles.first() {
-        _ if now.has_legacy_rules => {
+    let remedy = match circumstances.obstacles.first() {
+        _ if circumstances.has_legacy_rules => {
             format!("run `iptables-legacy -I INPUT -i {DEVICES}+ -d {listener} -j ACCEPT`")
         }
         Some(obstacle) => obstacle.remedy(),
@@ -291,19 +295,19 @@ fn try_dns(client: &Member<'_>, now: &Circumstances) -> Result<Option<Problem>, 
     Ok(Some(critical(ProblemKind::ContainerDnsFailed, cause, &remedy)))
 }
 
-fn explain_forwarding(symptom: &str, now: &Circumstances) -> Vec<Problem> {
-    if !now.obstacles.is_empty() {
-        let problem = |found: &Obstacle| {
+fn explain_forwarding(symptom: &str, circumstances: &Circumstances) -> Vec<Problem> {
+    if !circumstances.obstacles.is_empty() {
+        let problem = |obstacle: &Obstacle| {
             critical(
                 ProblemKind::FirewallBlocksContainers,
-                format!("{symptom}: {}", found.cause),
-                &found.remedy(),
+                format!("{symptom}: {}", obstacle.cause),
+                &obstacle.remedy(),
             )
         };
-        return now.obstacles.iter().map(problem).collect();
+        return circumstances.obstacles.iter().map(problem).collect();
     }
     let cause = format!("{symptom}, probably because of a firewall");
-    if now.has_legacy_rules {
+    if circumstances.has_legacy_rules {
         let [from, to] =
             ["-i", "-o"].map(|way| format!("iptables-legacy -I FORWARD {way} {DEVICES}+ -j ACCEPT"));
         return vec![critical(ProblemKind::FirewallBlocksContainers, cause, &format!("run `{from}; {to}`"))];

@@ -24,74 +24,75 @@ pub(crate) const TABLES: &str = "tepui-";
 
 /// Creates the table without containers, replacing an existing one.
 pub(crate) fn create(filter: &Netlink, name: &str) -> Result<(), Errno> {
-    let mut all = Transaction::new(INET, name);
-    fill(&mut all);
-    all.commit(filter)
+    let mut transaction = Transaction::new(INET, name);
+    fill(&mut transaction);
+    transaction.commit(filter)
 }
 
 /// Creates the table of a namespace whose containers are on one bridge. As they respond to each other directly, a
 /// connection among them through a mapped port must come from the gateway. The same holds for all connections to mapped
 /// ports of containers whose default route leads through another network: the set `masked4`.
 pub(crate) fn create_for_bridge(filter: &Netlink, name: &str) -> Result<(), Errno> {
-    let mut all = Transaction::new(INET, name);
-    fill(&mut all);
-    all.set("masked4", &[Part::Ipv4Address], &[]);
-    all.rule("leaving", |rule| rule.sent_by_container().sent_to_container().translated().masquerade());
-    all.rule("leaving", |rule| rule.translated().sent_to_any("masked4").masquerade());
-    all.commit(filter)
+    let mut transaction = Transaction::new(INET, name);
+    fill(&mut transaction);
+    transaction.set("masked4", &[Part::Ipv4Address], &[]);
+    transaction
+        .rule("leaving", |rule| rule.sent_by_container().sent_to_container().translated().masquerade());
+    transaction.rule("leaving", |rule| rule.translated().sent_to_any("masked4").masquerade());
+    transaction.commit(filter)
 }
 
-fn fill(all: &mut Transaction<'_>) {
-    all.create_table();
-    all.set("ports4", &[Part::Protocol, Part::Port], &[Part::Ipv4Address, Part::Port]);
-    all.set("ports6", &[Part::Protocol, Part::Port], &[Part::Ipv6Address, Part::Port]);
-    all.set("selves4", &[Part::Ipv4Address; 2], &[]);
-    all.set("selves6", &[Part::Ipv6Address; 2], &[]);
-    drop_forbidden(all);
-    map_ports(all);
-    masquerade(all);
-    forward(all);
+fn fill(transaction: &mut Transaction<'_>) {
+    transaction.create_table();
+    transaction.set("ports4", &[Part::Protocol, Part::Port], &[Part::Ipv4Address, Part::Port]);
+    transaction.set("ports6", &[Part::Protocol, Part::Port], &[Part::Ipv6Address, Part::Port]);
+    transaction.set("selves4", &[Part::Ipv4Address; 2], &[]);
+    transaction.set("selves6", &[Part::Ipv6Address; 2], &[]);
+    drop_forbidden(transaction);
+    map_ports(transaction);
+    masquerade(transaction);
+    forward(transaction);
 }
 
 /// Drops packets that containers must not send.
-fn drop_forbidden(all: &mut Transaction<'_>) {
-    all.base_chain("guard", "filter", Hook::Prerouting, -300);
+fn drop_forbidden(transaction: &mut Transaction<'_>) {
+    transaction.base_chain("guard", "filter", Hook::Prerouting, -300);
     // `route_localnet` would let them reach servers on the host's 127.0.0.1.
-    all.rule("guard", |rule| rule.sent_by_container().sent_to_loopback().end(Verdict::Drop));
-    all.rule("guard", |rule| rule.sent_by_container().forged().end(Verdict::Drop));
+    transaction.rule("guard", |rule| rule.sent_by_container().sent_to_loopback().end(Verdict::Drop));
+    transaction.rule("guard", |rule| rule.sent_by_container().forged().end(Verdict::Drop));
 }
 
 /// Redirects connections to mapped ports of the host.
-fn map_ports(all: &mut Transaction<'_>) {
-    all.chain("ports");
+fn map_ports(transaction: &mut Transaction<'_>) {
+    transaction.chain("ports");
     // The kernel accepts no response for ::1 from another interface. As the connection is refused at once, clients try
     // 127.0.0.1 next.
-    all.rule("ports", |rule| rule.sent_to_loopback6().end(Verdict::Return));
-    all.rule("ports", |rule| rule.translate(IPV4, "ports4"));
-    all.rule("ports", |rule| rule.translate(IPV6, "ports6"));
+    transaction.rule("ports", |rule| rule.sent_to_loopback6().end(Verdict::Return));
+    transaction.rule("ports", |rule| rule.translate(IPV4, "ports4"));
+    transaction.rule("ports", |rule| rule.translate(IPV6, "ports6"));
     for (chain, hook) in [("arriving", Hook::Prerouting), ("local", Hook::Output)] {
-        all.base_chain(chain, "nat", hook, -100);
-        all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Jump("ports")));
+        transaction.base_chain(chain, "nat", hook, -100);
+        transaction.rule(chain, |rule| rule.sent_to_host().end(Verdict::Jump("ports")));
     }
 }
 
 /// Masquerades senders to which responses would not find their way back.
-pub(crate) fn masquerade(all: &mut Transaction<'_>) {
-    all.base_chain("leaving", "nat", Hook::Postrouting, 100);
-    all.flush("leaving");
-    all.rule("leaving", |rule| rule.sent_by_container().sent_to_others().masquerade());
-    all.rule("leaving", |rule| rule.sent_to_container().sent_by_loopback().masquerade());
-    all.rule("leaving", |rule| rule.between(IPV4, "selves4").masquerade());
-    all.rule("leaving", |rule| rule.between(IPV6, "selves6").masquerade());
+pub(crate) fn masquerade(transaction: &mut Transaction<'_>) {
+    transaction.base_chain("leaving", "nat", Hook::Postrouting, 100);
+    transaction.flush("leaving");
+    transaction.rule("leaving", |rule| rule.sent_by_container().sent_to_others().masquerade());
+    transaction.rule("leaving", |rule| rule.sent_to_container().sent_by_loopback().masquerade());
+    transaction.rule("leaving", |rule| rule.between(IPV4, "selves4").masquerade());
+    transaction.rule("leaving", |rule| rule.between(IPV6, "selves6").masquerade());
 }
 
 /// Containers can reach all addresses; others only reach mapped ports of containers.
-fn forward(all: &mut Transaction<'_>) {
-    all.base_chain("forward", "filter", Hook::Forward, 0);
-    all.rule("forward", |rule| rule.established().end(Verdict::Accept));
-    all.rule("forward", |rule| rule.sent_by_container().end(Verdict::Accept));
-    all.rule("forward", |rule| rule.sent_to_container().translated().end(Verdict::Accept));
-    all.rule("forward", |rule| rule.sent_to_container().end(Verdict::Drop));
+fn forward(transaction: &mut Transaction<'_>) {
+    transaction.base_chain("forward", "filter", Hook::Forward, 0);
+    transaction.rule("forward", |rule| rule.established().end(Verdict::Accept));
+    transaction.rule("forward", |rule| rule.sent_by_container().end(Verdict::Accept));
+    transaction.rule("forward", |rule| rule.sent_to_container().translated().end(Verdict::Accept));
+    transaction.rule("forward", |rule| rule.sent_to_container().end(Verdict::Drop));
 }
 
 /// Names of the sets for an address family: mapped ports, and containers that connect to themselves.
@@ -123,40 +124,41 @@ pub(crate) fn publish(published: &Published<'_>) -> io::Result<()> {
 /// # Errors
 /// `NOENT` without a table; `EXIST` when a port leads elsewhere.
 pub(crate) fn add_ports(filter: &Netlink, published: &Published<'_>) -> Result<(), Errno> {
-    let mut all = Transaction::new(INET, published.table);
+    let mut transaction = Transaction::new(INET, published.table);
     for &address in &published.addresses {
         let [ports, selves] = sets(address);
-        all.add_element(selves, &octets(address).repeat(2), &[]);
+        transaction.add_element(selves, &octets(address).repeat(2), &[]);
         for port in published.ports {
             let key = port_key(port.protocol, port.host_port);
-            all.add_element(ports, &key, &endpoint(address, port.container_port));
+            transaction.add_element(ports, &key, &endpoint(address, port.container_port));
         }
     }
-    all.commit(filter)
+    transaction.commit(filter)
 }
 
 /// Removes the port mappings into a container. Ports that are mapped to another address by now stay.
 pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
     let filter = &Netlink::netfilter()?;
     let keys: Vec<_> = published.ports.iter().map(|port| port_key(port.protocol, port.host_port)).collect();
-    let mut all = Transaction::new(INET, published.table);
+    let mut transaction = Transaction::new(INET, published.table);
     let mut is_changed = false;
     for &address in &published.addresses {
         let [ports, selves] = sets(address);
         let mapped = mapped_to(filter, published.table, address)?;
-        let (withdrawn, others): (Vec<_>, Vec<_>) =
+        let (withdrawn, remaining): (Vec<_>, Vec<_>) =
             mapped.into_iter().partition(|port| keys.iter().any(|key| key[..] == port[..]));
-        withdrawn.iter().for_each(|port| all.delete_element(ports, port));
+        withdrawn.iter().for_each(|port| transaction.delete_element(ports, port));
         is_changed |= !withdrawn.is_empty();
+        // The hairpin entry in `selves` is removed with the last port that is mapped to the address.
         let pair = octets(address).repeat(2);
         let pairs = nftables::elements(filter, INET, published.table, selves)?;
-        if others.is_empty() && pairs.iter().any(|(found, _)| *found == pair) {
-            all.delete_element(selves, &pair);
+        if remaining.is_empty() && pairs.iter().any(|(found, _)| *found == pair) {
+            transaction.delete_element(selves, &pair);
             is_changed = true;
         }
     }
     if is_changed {
-        all.commit(filter)?;
+        transaction.commit(filter)?;
     }
     if published.is_shared { keep_selves(filter, published) } else { Ok(()) }
 }
@@ -165,9 +167,9 @@ pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
 fn keep_selves(filter: &Netlink, published: &Published<'_>) -> Result<(), Errno> {
     for &address in &published.addresses {
         if !mapped_to(filter, published.table, address)?.is_empty() {
-            let mut all = Transaction::new(INET, published.table);
-            all.add_element(sets(address)[1], &octets(address).repeat(2), &[]);
-            all.commit(filter)?;
+            let mut transaction = Transaction::new(INET, published.table);
+            transaction.add_element(sets(address)[1], &octets(address).repeat(2), &[]);
+            transaction.commit(filter)?;
         }
     }
     Ok(())
@@ -189,13 +191,13 @@ pub(crate) fn mask_senders(
     container: Ipv4Addr,
     is_masked: bool,
 ) -> Result<(), Errno> {
-    let mut all = Transaction::new(INET, name);
+    let mut transaction = Transaction::new(INET, name);
     if is_masked {
-        all.add_element("masked4", &container.octets(), &[]);
-        return all.commit(filter);
+        transaction.add_element("masked4", &container.octets(), &[]);
+        return transaction.commit(filter);
     }
-    all.delete_element("masked4", &container.octets());
-    ignore(Errno::NOENT, all.commit(filter))
+    transaction.delete_element("masked4", &container.octets());
+    ignore(Errno::NOENT, transaction.commit(filter))
 }
 
 #[cfg(test)]

@@ -100,7 +100,7 @@ impl NetworkHooks for Hooks {
 
 impl Drop for Hooks {
     fn drop(&mut self) {
-        // Before the sockets are closed, so that the next process that binds a port finds it unmapped.
+        // Unmap the ports before the sockets are closed, so that the next process that binds a port finds it unmapped.
         if let Err(error) = nat::withdraw(&self.setup.published()) {
             tracing::warn!(%error, "host ports are still mapped to the container; the agent unmaps them");
         }

@@ -25,7 +25,7 @@ pub(crate) fn remove_stale_tables(vip_table: &str) -> Result<(), Error> {
 
 fn remove(vip_table: &str) -> Result<(), Errno> {
     let filter = Netlink::netfilter()?;
-    // Before the routes are read: an agent reserves its range before it creates its table.
+    // List the tables before the routes: an agent reserves its range before it creates its table.
     let port_tables = nftables::tables(&filter, INET)?;
     let vip_tables = nftables::tables(&filter, IPV4)?;
     let routes = routes::all(&Netlink::route()?)?;

@@ -56,31 +56,32 @@ impl Forwarding {
 /// Prevents the host from forwarding packets between external interfaces, where forwarding is enabled only for
 /// containers. Tables of earlier versions lack these chains.
 pub(super) fn separate(filter: &Netlink, name: &str, outside: &Forwarding) -> Result<(), Errno> {
-    let mut all = Transaction::new(INET, name);
+    let mut transaction = Transaction::new(INET, name);
     // Replaces the rules of earlier versions, which `nft -f` rejects.
-    nat::masquerade(&mut all);
-    all.base_chain("outside", "filter", Hook::Forward, 0);
-    all.flush("outside");
+    nat::masquerade(&mut transaction);
+    transaction.base_chain("outside", "filter", Hook::Forward, 0);
+    transaction.flush("outside");
     for (family, chain, devices) in
         [(nftables::IPV4, "onward4", &outside.ipv4), (nftables::IPV6, "onward6", &outside.ipv6)]
     {
-        all.chain(chain);
-        all.flush(chain);
+        transaction.chain(chain);
+        transaction.flush(chain);
         for device in devices {
             // With br_netfilter, packets between the ports of a bridge pass here, too.
             if Path::new("/sys/class/net").join(device).join("bridge").exists() {
-                all.rule("outside", |rule| {
+                transaction.rule("outside", |rule| {
                     rule.family(family).received_by(device).sent_by(device).end(Verdict::Accept);
                 });
             }
-            all.rule("outside", |rule| rule.family(family).received_by(device).end(Verdict::Jump(chain)));
-            all.rule(chain, |rule| rule.sent_by(device).end(Verdict::Drop));
+            transaction
+                .rule("outside", |rule| rule.family(family).received_by(device).end(Verdict::Jump(chain)));
+            transaction.rule(chain, |rule| rule.sent_by(device).end(Verdict::Drop));
         }
     }
     for device in &outside.enabled_by_operator {
-        all.rule("onward4", |rule| rule.sent_by(device).end(Verdict::Drop));
+        transaction.rule("onward4", |rule| rule.sent_by(device).end(Verdict::Drop));
     }
-    all.commit(filter)
+    transaction.commit(filter)
 }
 
 /// Disables forwarding on all interfaces where it was enabled only for containers.

@@ -72,8 +72,8 @@ impl HostNetwork {
                 Err(errno) => return Err(Error::of("add a route")(errno)),
             }
         }
-        let all: Vec<String> = ranges.iter().map(ToString::to_string).collect();
-        Err(Error::NoAddresses(all.join(", ")))
+        let range_names: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+        Err(Error::NoAddresses(range_names.join(", ")))
     }
 
     /// Continues with a range that was reserved before a restart.
@@ -102,21 +102,21 @@ impl HostNetwork {
         ports: impl IntoIterator<Item = Published<'a>>,
     ) -> Result<bool, Error> {
         let forwarding = Forwarding::needed().map_err(Error::of(FORWARD))?;
-        let ipv6 = forwarding.has_ipv6;
+        let has_ipv6 = forwarding.has_ipv6;
         let socket = route_socket()?;
-        for family in [false, true].into_iter().filter(|family| ipv6 || !family) {
-            ignore(Errno::EXIST, routes::reserve(&socket, self.range, family))
+        for is_ipv6 in [false, true].into_iter().filter(|is_ipv6| has_ipv6 || !is_ipv6) {
+            ignore(Errno::EXIST, routes::reserve(&socket, self.range, is_ipv6))
                 .map_err(Error::of("add a route"))?;
         }
         let filter = filter_socket()?;
         let name = self.table();
-        let present = || nftables::table_handle(&filter, INET, &name).map_err(Error::of_nftables);
-        let has_table = self.handle.is_some() && self.handle == present()?;
+        let current_handle = || nftables::table_handle(&filter, INET, &name).map_err(Error::of_nftables);
+        let has_table = self.handle.is_some() && self.handle == current_handle()?;
         let mut mapped = Ok(());
         if !has_table {
             nat::create(&filter, &name).map_err(Error::of_nftables)?;
-            self.handle = present()?;
-            // An error of one container must not prevent the others: this only runs when the table is new.
+            self.handle = current_handle()?;
+            // Map the remaining containers' ports even after an error: this runs only once for each new table.
             for published in ports {
                 mapped = mapped.and(nat::add_ports(&filter, &published));
             }
@@ -134,7 +134,7 @@ impl HostNetwork {
         if let Err(errno) = firewall::admit_containers(&filter) {
             warn_once(&format!("can't admit containers in the FORWARD chain of iptables: {errno}"));
         }
-        Ok(ipv6)
+        Ok(has_ipv6)
     }
 
     /// Lets only these agents send VXLAN packets to the port. Without a table, that begins with the next
@@ -188,8 +188,9 @@ impl HostNetwork {
             _ => {}
         }
         let socket = route_socket()?;
-        let others = Netlink::netfilter().and_then(|filter| nftables::tables(&filter, INET));
-        if others.is_ok_and(|tables| !tables.iter().any(|table| table.starts_with(TABLES))) {
+        // The last agent on the host also undoes the settings that all agents share.
+        let remaining_tables = Netlink::netfilter().and_then(|filter| nftables::tables(&filter, INET));
+        if remaining_tables.is_ok_and(|tables| !tables.iter().any(|table| table.starts_with(TABLES))) {
             forwarding::turn_off().map_err(Error::of("turn off forwarding"))?;
             firewall::remove_exceptions(&filter_socket()?).map_err(Error::of("remove firewall rules"))?;
         }

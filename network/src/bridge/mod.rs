@@ -175,7 +175,7 @@ impl Bridge {
         connected
     }
 
-    /// Creates what all containers share. Returns it, and whether containers can have IPv6.
+    /// Creates or repairs the host network that all containers share. Returns it, and whether containers can have IPv6.
     fn prepare<'a>(&self, state: &'a mut State) -> Result<(&'a HostNetwork, bool), Error> {
         let host = match &mut state.host {
             Some(host) => host,
@@ -218,8 +218,8 @@ impl Bridge {
         Ok(member)
     }
 
-    /// Content of `/etc/resolv.conf`, by the operator's settings for a network, if there are any. `gateway` is that of
-    /// containers that reach it.
+    /// Content of `/etc/resolv.conf`. Prefers the operator's `dns` settings for the network, then the DNS forwarder at
+    /// `gateway` (set only if the container can reach it), then the host's name servers.
     fn resolv_conf(&self, state: &mut State, dns: Option<&Dns>, gateway: Option<Ipv4Addr>) -> String {
         if let Some(dns) = dns {
             return dns::of_operator(dns);
@@ -262,9 +262,10 @@ impl Bridge {
         if !state.forwarder.as_mut().is_some_and(|forwarder| forwarder.is_serving(gateway, servers)) {
             let started = DnsForwarder::start(&self.runtime, &self.config, gateway, host.range(), servers);
             let listener = redirect::listener(gateway);
-            let what = format!("containers can't resolve names: can't start the DNS forwarder at {listener}");
+            let error_context =
+                format!("containers can't resolve names: can't start the DNS forwarder at {listener}");
             // The old forwarder serves until now, so that a change of the servers leaves no gap.
-            state.forwarder.replace(started.context(what)?).into_iter().for_each(DnsForwarder::kill);
+            state.forwarder.replace(started.context(error_context)?).into_iter().for_each(DnsForwarder::kill);
         }
         if let Err(errno) = redirect::maintain(gateway) {
             warn_once(&format!(
@@ -363,7 +364,7 @@ impl Bridge {
             self.records.remove_empty();
         }
         let gateway = state.gateway();
-        self.gateway.send_if_modified(|have| std::mem::replace(have, gateway) != gateway);
+        self.gateway.send_if_modified(|announced| std::mem::replace(announced, gateway) != gateway);
     }
 }
 
@@ -392,7 +393,7 @@ impl State {
             } else if self.connected.contains(container) {
                 // A container that has exited has no namespace.
                 let Ok(namespace) = namespace_of(runtime, container) else { continue };
-                // The keeper may have created it while the namespace was awaited.
+                // The keeper may have created the interface while the namespace was being opened.
                 if network.has_interface() {
                     continue;
                 }

@@ -94,6 +94,7 @@ impl VethNetwork {
         let index = name_to_index(&host, &name)?;
         let mut batch = Batch::default();
         // The kernel ignores a description while it creates an interface.
+        // Attribute 20 is `IFLA_IFALIAS`.
         batch.add(NEW_LINK, 0, &link_header(index, UP), |link| _ = link.text(20, container));
         for (address, gateway) in self.pairs() {
             links::add_address(&mut batch, index, gateway);

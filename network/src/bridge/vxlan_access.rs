@@ -25,27 +25,27 @@ impl VxlanAccess {
     /// # Errors
     /// `NOENT` without the table.
     pub(super) fn apply(&self, filter: &Netlink, table: &str, has_rule: bool) -> Result<(), Errno> {
-        let present = nftables::addresses(filter, INET, table, "agents4")?;
-        if has_rule && present == self.agents {
+        let current_agents = nftables::addresses(filter, INET, table, "agents4")?;
+        if has_rule && current_agents == self.agents {
             return Ok(());
         }
-        let mut all = Transaction::new(INET, table);
+        let mut transaction = Transaction::new(INET, table);
         if !has_rule {
-            all.set("agents4", &[Part::Ipv4Address], &[]);
-            all.base_chain("vxlan", "filter", Hook::Input, -10);
-            all.flush("vxlan");
+            transaction.set("agents4", &[Part::Ipv4Address], &[]);
+            transaction.base_chain("vxlan", "filter", Hook::Input, -10);
+            transaction.flush("vxlan");
             // Tracking would take a tenth of the throughput between agents.
             for (chain, hook) in [("vxlan-in", Hook::Prerouting), ("vxlan-out", Hook::Output)] {
-                all.base_chain(chain, "filter", hook, -300);
-                all.flush(chain);
-                all.rule(chain, |rule| rule.sent_to_udp_port(self.port).untracked());
+                transaction.base_chain(chain, "filter", hook, -300);
+                transaction.flush(chain);
+                transaction.rule(chain, |rule| rule.sent_to_udp_port(self.port).untracked());
             }
-            all.rule("vxlan", |rule| {
+            transaction.rule("vxlan", |rule| {
                 rule.sent_to_udp_port(self.port).sent_by_none("agents4").end(Verdict::Drop);
             });
         }
-        all.update_set("agents4", &present, &self.agents, |agent| agent.octets());
-        all.commit(filter)
+        transaction.update_set("agents4", &current_agents, &self.agents, |agent| agent.octets());
+        transaction.commit(filter)
     }
 }
 

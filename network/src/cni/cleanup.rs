@@ -19,9 +19,9 @@ impl CniNetworks {
     /// Retries failed DELs, and runs GC when it is due. To be called every few seconds.
     pub(crate) fn clean_up(&self) {
         self.retry_failed();
-        let mut collected = lock(&self.collected);
-        if collected.is_none_or(|last| last.elapsed() >= GC_INTERVAL) && self.collect_garbage() {
-            *collected = Some(Instant::now());
+        let mut last_gc = lock(&self.collected);
+        if last_gc.is_none_or(|last| last.elapsed() >= GC_INTERVAL) && self.collect_garbage() {
+            *last_gc = Some(Instant::now());
         }
     }
 
@@ -45,7 +45,7 @@ impl CniNetworks {
         }
     }
 
-    /// Runs GC for the networks whose configuration asks for its version. Returns false if it has to wait.
+    /// Runs GC for the networks that list a CNI version with GC. Returns false if GC can't run now and must be retried.
     fn collect_garbage(&self) -> bool {
         let Ok(configuration) = self.load() else { return false };
         let Ok(_exclusive) = self.commands.try_write() else { return false };
@@ -65,9 +65,9 @@ impl CniNetworks {
                 continue;
             }
             let in_network = attachments.iter().filter(|(_, connection)| connection.network == network.name);
-            let valid =
+            let valid_attachments =
                 in_network.map(|(id, connection)| json!({"containerID": id, "ifname": connection.interface}));
-            for why in self.collect_in(network, &valid.collect()) {
+            for why in self.collect_in(network, &valid_attachments.collect()) {
                 warn_once(&format!("GC of the CNI network '{}' failed: {why}", network.name));
             }
         }

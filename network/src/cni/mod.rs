@@ -168,24 +168,27 @@ impl CniNetworks {
             unmapped: if request::maps_ports(&network) { Vec::new() } else { ports.to_vec() },
             network: network.name,
         };
-        let mut all = self.records.read(container);
-        let mut new = Attachment { connection, requests, result: None };
-        all.push(new.clone());
-        self.records.write(container, &all)?;
+        // Record the attachment before ADD, so that DEL runs even if the agent is killed meanwhile.
+        let mut attachments = self.records.read(container);
+        let mut attachment = Attachment { connection, requests, result: None };
+        attachments.push(attachment.clone());
+        self.records.write(container, &attachments)?;
 
         let id = plugin_id(container);
         let call = Call { command: "ADD", container: &id, interface, namespace: &namespace, deadline };
-        for request in &new.requests {
-            new.result = Some(self.plugins.add(call, &with_result(request, new.result.as_ref()))?);
+        for request in &attachment.requests {
+            attachment.result =
+                Some(self.plugins.add(call, &with_result(request, attachment.result.as_ref()))?);
         }
-        let assigned = result::read(new.result.as_ref().unwrap_or(&Value::Null))?;
-        new.connection.addresses = assigned.addresses;
-        new.connection.gateway = assigned.gateway;
-        new.connection.resolv_conf = assigned.resolv_conf;
-        let connection = new.connection.clone();
-        all.pop();
-        all.push(new);
-        self.records.write(container, &all)?;
+        let assigned = result::read(attachment.result.as_ref().unwrap_or(&Value::Null))?;
+        attachment.connection.addresses = assigned.addresses;
+        attachment.connection.gateway = assigned.gateway;
+        attachment.connection.resolv_conf = assigned.resolv_conf;
+        let connection = attachment.connection.clone();
+        // Replace the provisional record with the completed one.
+        attachments.pop();
+        attachments.push(attachment);
+        self.records.write(container, &attachments)?;
         Ok(connection)
     }
 
@@ -220,18 +223,19 @@ impl CniNetworks {
         released
     }
 
-    fn delete_all(&self, container: &ContainerId, path: &str) -> Result<(), String> {
+    /// Runs DEL for all interfaces of a container, the last one first. Those that fail stay in its record.
+    fn delete_all(&self, container: &ContainerId, namespace: &str) -> Result<(), String> {
         let _shared = self.commands.read().unwrap_or_else(PoisonError::into_inner);
-        let mut left = Vec::new();
+        let mut undeleted = Vec::new();
         let mut problems = Vec::new();
         for attachment in self.records.read(container).into_iter().rev() {
-            if let Err(why) = self.delete(container, path, &attachment) {
+            if let Err(why) = self.delete(container, namespace, &attachment) {
                 let network = &attachment.connection.network;
                 problems.push(format!("its address in the network '{network}' may stay in use: {why}"));
-                left.insert(0, attachment);
+                undeleted.insert(0, attachment);
             }
         }
-        self.records.write(container, &left)?;
+        self.records.write(container, &undeleted)?;
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
     }
 
@@ -272,11 +276,12 @@ impl CniNetworks {
 
     /// Reads the configuration, and logs new problems.
     fn load(&self) -> Result<Configuration, String> {
-        let found = config::read(&self.config_dir)?;
-        self.warn(found.warnings.clone());
-        Ok(found)
+        let configuration = config::read(&self.config_dir)?;
+        self.warn(configuration.warnings.clone());
+        Ok(configuration)
     }
 
+    /// Logs the warnings that are new since the last call.
     fn warn(&self, present: BTreeSet<String>) {
         let mut logged = lock(&self.warnings);
         present.difference(&logged).for_each(|warning| tracing::warn!("{warning}"));
@@ -284,11 +289,12 @@ impl CniNetworks {
     }
 
     fn find(&self, name: &str) -> Result<NetworkConfig, String> {
-        let mut found = self.load()?;
-        found.networks.remove(name).ok_or_else(|| {
-            let names: Vec<String> = found.networks.into_keys().collect();
+        let mut configuration = self.load()?;
+        configuration.networks.remove(name).ok_or_else(|| {
+            let names: Vec<String> = configuration.networks.into_keys().collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            let ignored = found.warnings.iter().take(MAX_WARNINGS).map(|warning| format!("; {warning}"));
+            let ignored =
+                configuration.warnings.iter().take(MAX_WARNINGS).map(|warning| format!("; {warning}"));
             let ignored: String = ignored.collect();
             let directory = self.config_dir.display();
             format!("no file in {directory} has its CNI configuration; available networks: {names}{ignored}")

@@ -39,7 +39,7 @@ pub(super) struct Call<'a> {
     pub(super) deadline: Instant,
 }
 
-/// The versions that programs support, with the modification times of these.
+/// Cache of the CNI versions that each plugin binary supports, with the binary's modification time.
 type Versions = BTreeMap<PathBuf, (SystemTime, Vec<String>)>;
 
 /// The plugins of this host.

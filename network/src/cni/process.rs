@@ -56,18 +56,18 @@ fn memory_file(content: &[u8]) -> io::Result<File> {
 
 /// Reads both outputs until the program exits.
 fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> {
-    let end = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
+    let pidfd = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
     let mut output = Pipe::new(child.stdout.take().map(OwnedFd::from));
     let mut errors = Pipe::new(child.stderr.take().map(OwnedFd::from));
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if time_left.is_zero() {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "it timed out and was killed"));
         }
-        let sources = [Some(end.as_fd()), output.descriptor(), errors.descriptor()];
-        count_ready(&sources.into_iter().flatten().collect::<Vec<_>>(), left)?;
-        // If it has exited before, the pipes contain all that it wrote.
-        let has_exited = count_ready(&[end.as_fd()], Duration::ZERO)? > 0;
+        let sources = [Some(pidfd.as_fd()), output.descriptor(), errors.descriptor()];
+        count_ready(&sources.into_iter().flatten().collect::<Vec<_>>(), time_left)?;
+        // Check for the exit before reading: if the program has exited, the pipes hold all of its output.
+        let has_exited = count_ready(&[pidfd.as_fd()], Duration::ZERO)? > 0;
         let lengths = (output.read_part()?, errors.read_part()?);
         if output.content.len() > MAX_OUTPUT {
             let why = format!("it wrote more than {} KiB and was killed", MAX_OUTPUT >> 10);

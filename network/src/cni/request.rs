@@ -27,11 +27,12 @@ pub(super) fn requests(
     let arguments = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
     let request = |plugin: &Value| {
         let mut request = base(network, version, plugin);
-        let wanted = |(name, value): &&(&str, Value)| *value != json!([]) && has_capability(plugin, name);
-        let wanted = arguments.iter().filter(wanted).map(|(name, value)| ((*name).to_owned(), value.clone()));
-        let wanted: Map<String, Value> = wanted.collect();
-        if !wanted.is_empty() {
-            request["runtimeConfig"] = Value::Object(wanted);
+        let is_wanted = |(name, value): &&(&str, Value)| *value != json!([]) && has_capability(plugin, name);
+        let runtime_config =
+            arguments.iter().filter(is_wanted).map(|(name, value)| ((*name).to_owned(), value.clone()));
+        let runtime_config: Map<String, Value> = runtime_config.collect();
+        if !runtime_config.is_empty() {
+            request["runtimeConfig"] = Value::Object(runtime_config);
         }
         let args = as_object(&mut request["args"]);
         args["org.apache.mesos"] = json!({"network_info": message});
@@ -52,7 +53,7 @@ pub(super) fn base(network: &NetworkConfig, version: Option<&str>, plugin: &Valu
         request["cniVersion"] = json!(version);
     }
     if let Some(keys) = request.as_object_mut() {
-        // They are meant for the runtime.
+        // `capabilities` is meant for the container runtime, not for the plugin.
         keys.remove("capabilities");
     }
     request

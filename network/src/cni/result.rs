@@ -19,14 +19,14 @@ pub(super) struct Assigned {
 /// # Errors
 /// An address can't be read.
 pub(super) fn read(result: &Value) -> Result<Assigned, String> {
-    let all: Vec<&Value> = result["ips"].as_array().into_iter().flatten().collect();
-    let container_ips: Vec<&Value> = all.iter().copied().filter(|entry| !is_of_host(result, entry)).collect();
+    let ips: Vec<&Value> = result["ips"].as_array().into_iter().flatten().collect();
+    let container_ips: Vec<&Value> = ips.iter().copied().filter(|entry| !is_of_host(result, entry)).collect();
     // Some plugins never name a sandbox.
-    let new = if container_ips.is_empty() { all } else { container_ips };
+    let modern_entries = if container_ips.is_empty() { ips } else { container_ips };
     let mut entries: Vec<(&Value, &Value)> =
-        new.into_iter().map(|entry| (&entry["address"], &entry["gateway"])).collect();
-    let old = [&result["ip4"], &result["ip6"]].map(|entry| (&entry["ip"], &entry["gateway"]));
-    entries.extend(old.into_iter().filter(|(address, _)| !address.is_null()));
+        modern_entries.into_iter().map(|entry| (&entry["address"], &entry["gateway"])).collect();
+    let legacy_entries = [&result["ip4"], &result["ip6"]].map(|entry| (&entry["ip"], &entry["gateway"]));
+    entries.extend(legacy_entries.into_iter().filter(|(address, _)| !address.is_null()));
     let mut addresses =
         entries.iter().map(|(address, _)| address_of(address)).collect::<Result<Vec<_>, _>>()?;
     addresses.sort_by_key(IpAddr::is_ipv6);

@@ -46,11 +46,13 @@ impl NetworkManager {
     /// addresses, including the loopback one.
     pub async fn connect_to_port(&self, target: Target, port: u16) -> Result<io::Result<TcpStream>, Error> {
         let connect = move |_| {
-            let to = |address: IpAddr| {
+            let connect_to = |address: IpAddr| {
                 TcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT)
             };
-            to(Ipv4Addr::LOCALHOST.into()).or_else(|error| match error.kind() {
-                io::ErrorKind::ConnectionRefused => to(Listeners::read().address_of(port).ok_or(error)?),
+            connect_to(Ipv4Addr::LOCALHOST.into()).or_else(|error| match error.kind() {
+                io::ErrorKind::ConnectionRefused => {
+                    connect_to(Listeners::read().address_of(port).ok_or(error)?)
+                }
                 _ => Err(error),
             })
         };

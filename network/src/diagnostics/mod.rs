@@ -81,10 +81,10 @@ impl NetworkManager {
         }
         if let Some(server) = server {
             let resolv_conf = resolv_conf.await;
-            let listed = server.addresses_in(&hosts.await.unwrap_or_default());
+            let hosts_addresses = server.addresses_in(&hosts.await.unwrap_or_default());
             let gateway = *self.gateway().borrow();
             let socket = if isolation.is_none() {
-                listed.first().copied().zip(server.port).map(SocketAddr::from)
+                hosts_addresses.first().copied().zip(server.port).map(SocketAddr::from)
             } else {
                 None
             };
@@ -93,7 +93,10 @@ impl NetworkManager {
             probes.push(Probe::new("name", server.to_string(), move || {
                 let range =
                     ranges.iter().find(|range| gateway.is_some_and(|gateway| range.contains(gateway)));
-                match (server.test(listed, resolv_conf, &ranges, isolation.as_ref()), closed.zip(range)) {
+                match (
+                    server.test(hosts_addresses, resolv_conf, &ranges, isolation.as_ref()),
+                    closed.zip(range),
+                ) {
                     (Outcome::Failed { .. } | Outcome::Lost(_), Some((at, range))) => Outcome::failed(
                         "the host's firewall closes this port to containers",
                         format!(
@@ -129,7 +132,7 @@ fn is_closed(address: SocketAddr, gateway: Option<Ipv4Addr>) -> bool {
     serving::address::is_own(address.ip()) && !firewall::blocked_ports(None, &[needed]).is_empty()
 }
 
-/// Tests of the ways to all gateways.
+/// Probes the connection to the gateway of each interface.
 fn probe_gateways(interfaces: &[Interface], port: u16) -> Vec<Probe> {
     let probe = |interface: &Interface| {
         let gateway = interface.gateway?;
@@ -160,7 +163,7 @@ fn probe_host(agent: Option<SocketAddr>, gateway: Option<Ipv4Addr>) -> Probe {
     }
 }
 
-/// The test of the way to other hosts: to the leading master.
+/// Probes connectivity to other hosts by connecting to the leading master.
 async fn probe_master(master: Option<HostPort>) -> Probe {
     const KIND: &str = "outside";
     let Some(master) = master else {
@@ -184,7 +187,7 @@ async fn probe_master(master: Option<HostPort>) -> Probe {
     }
 }
 
-/// Makes the tests in the network namespace of the container with this process. Blocks for seconds.
+/// Runs the probes and port checks in the network namespace of the container that has process `pid`. Blocks for seconds.
 fn test(
     pid: u32,
     namespace: Option<NetworkNamespace>,
@@ -200,13 +203,15 @@ fn test(
         [] => ("none", "It has no network, only a loopback interface: it reaches no other container or host"),
         _ => ("own", ""),
     };
-    let is_here = is_of_host || interfaces.is_empty() && probes.is_empty();
-    let make = || {
+    let has_nothing_to_test = interfaces.is_empty() && probes.is_empty();
+    let can_skip_namespace = is_of_host || has_nothing_to_test;
+    let run_probes = || {
         let mut findings = in_parallel(probes, Probe::run);
         findings.extend(check_ports(interfaces));
         findings
     };
-    let findings = if is_here { make() } else { namespace.ok_or_else(not_running)?.run(make)? };
+    let findings =
+        if can_skip_namespace { run_probes() } else { namespace.ok_or_else(not_running)?.run(run_probes)? };
     let advice = if findings.iter().any(Finding::is_lost) { firewall_advice() } else { Vec::new() };
     Ok(ContainerNetwork {
         kind: kind.to_owned(),

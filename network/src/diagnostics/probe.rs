@@ -53,7 +53,7 @@ impl Probe {
         Probe::new(kind, target, move || Outcome::Untested(why.to_owned()))
     }
 
-    /// For a port that the host's firewall closes, as most do. Containers work without it.
+    /// Reports lost packets as untested if the host's firewall closes the port. Most firewalls do, and containers work anyway.
     pub(super) fn unless_closed(self, is_closed: bool) -> Probe {
         let Probe { kind, target, act } = self;
         Probe::new(kind, target, move || match act() {
@@ -132,7 +132,7 @@ pub(super) fn in_parallel<T: Send, R: Send>(items: Vec<T>, act: impl Fn(T) -> R 
     results.into_iter().flatten().collect()
 }
 
-/// Connects to a server. Returns whether the connection was accepted and not refused, or why no answer came.
+/// Connects to a server. Returns true if it accepts, false if it refuses, and an error if no answer arrives.
 pub(super) fn connect(server: SocketAddr) -> Result<bool, Outcome> {
     let Err(error) = TcpStream::connect_timeout(&server, CONNECT_TIMEOUT) else { return Ok(true) };
     match error.kind() {
@@ -153,12 +153,12 @@ pub(super) fn connect(server: SocketAddr) -> Result<bool, Outcome> {
     }
 }
 
-/// Tests the way to a host. A refused connection proves it, too.
+/// Tests whether a host is reachable. A refused connection counts as reachable.
 pub(super) fn reach_host(server: SocketAddr) -> Outcome {
     connect(server).map_or_else(|why| why, |_| Outcome::Works(String::new()))
 }
 
-/// Tests the way to a server to which the agent is connected itself.
+/// Tests whether a server that the agent itself is connected to accepts a connection.
 pub(super) fn reach_server(server: SocketAddr) -> Outcome {
     match connect(server) {
         Ok(true) => Outcome::Works(String::new()),

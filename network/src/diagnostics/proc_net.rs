@@ -65,46 +65,51 @@ impl Listeners {
     /// Like [`Listeners::check`], for a TCP port in the host's network, whose other ports aren't the task's. With
     /// `allows_loopback` clients are on this host.
     pub(super) fn check_on_host(&self, port: u16, allows_loopback: bool) -> Outcome {
-        let all: Vec<IpAddr> = self.addresses_of(port).collect();
-        if all.is_empty() {
+        let bound_addresses: Vec<IpAddr> = self.addresses_of(port).collect();
+        if bound_addresses.is_empty() {
             return Outcome::failed(
                 format!("nothing listens on port {port} of the host"),
                 "Let the server use the port in $PORT0, or map a port to the one that it uses: --ports=0:PORT",
             );
         }
-        let reached: Vec<IpAddr> =
-            all.into_iter().filter(|address| allows_loopback || !address.is_loopback()).collect();
-        self.check(&PortMapping { protocol: Protocol::Tcp, host_port: port, container_port: port }, &reached)
+        let reachable_addresses: Vec<IpAddr> =
+            bound_addresses.into_iter().filter(|address| allows_loopback || !address.is_loopback()).collect();
+        self.check(
+            &PortMapping { protocol: Protocol::Tcp, host_port: port, container_port: port },
+            &reachable_addresses,
+        )
     }
 
     /// Whether a server gets the connections of a published port, which arrive at one of these addresses.
     pub(super) fn check(&self, port: &PortMapping, addresses: &[IpAddr]) -> Outcome {
         let is_reached = |address: &IpAddr| address.is_unspecified() || addresses.contains(address);
-        let PortMapping { protocol, container_port: wanted, .. } = *port;
+        let PortMapping { protocol, container_port: container_port_number, .. } = *port;
         let same_protocol = self.0.iter().filter(move |(other, ..)| *other == protocol);
-        let on_port = same_protocol.clone().filter(move |(_, number, _)| *number == wanted);
+        let on_port = same_protocol.clone().filter(move |(_, number, _)| *number == container_port_number);
         let mut on_port = on_port.map(|(.., address)| address);
         if on_port.clone().any(is_reached) {
             return Outcome::Works(String::new());
         }
         if let Some(address) = on_port.next() {
             return Outcome::failed(
-                format!("the server on port {wanted} listens only on {address}"),
-                format!("Let the server on port {wanted} listen on all addresses (0.0.0.0)"),
+                format!("the server on port {container_port_number} listens only on {address}"),
+                format!("Let the server on port {container_port_number} listen on all addresses (0.0.0.0)"),
             );
         }
-        let others = same_protocol.filter(|(.., address)| is_reached(address)).map(|(_, number, _)| number);
-        let others: BTreeSet<&u16> = others.collect();
-        let others: Vec<String> = others.into_iter().take(MAX_SHOWN).map(ToString::to_string).collect();
-        let remedy = if others.is_empty() {
+        let other_ports =
+            same_protocol.filter(|(.., address)| is_reached(address)).map(|(_, number, _)| number);
+        let other_ports: BTreeSet<&u16> = other_ports.collect();
+        let other_ports: Vec<String> =
+            other_ports.into_iter().take(MAX_SHOWN).map(ToString::to_string).collect();
+        let remedy = if other_ports.is_empty() {
             "`tepui task logs` shows whether the server in the task has started".to_owned()
         } else {
             format!(
-                "The task listens on {}: publish that port, or let its server use port {wanted}",
-                others.join(", ")
+                "The task listens on {}: publish that port, or let its server use port {container_port_number}",
+                other_ports.join(", ")
             )
         };
-        Outcome::failed(format!("nothing listens on port {wanted} in the container"), remedy)
+        Outcome::failed(format!("nothing listens on port {container_port_number} in the container"), remedy)
     }
 }
 

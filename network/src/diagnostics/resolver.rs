@@ -41,27 +41,27 @@ pub(super) struct ResolvConf {
 
 impl ResolvConf {
     pub(super) fn parse(text: &str) -> ResolvConf {
-        let mut found = ResolvConf { servers: Vec::new(), search: Vec::new(), ndots: 1 };
+        let mut config = ResolvConf { servers: Vec::new(), search: Vec::new(), ndots: 1 };
         for line in text.lines() {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") => {
                     let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
-                    found.servers.extend(address.map(|address| SocketAddr::new(address, DNS_PORT)));
+                    config.servers.extend(address.map(|address| SocketAddr::new(address, DNS_PORT)));
                 }
                 // The last line counts.
                 Some("search" | "domain") => {
-                    found.search = words.take(MAX_DOMAINS).map(str::to_owned).collect();
+                    config.search = words.take(MAX_DOMAINS).map(str::to_owned).collect();
                 }
                 Some("options") => {
                     let ndots = words.find_map(|word| word.strip_prefix("ndots:")?.parse().ok());
-                    found.ndots = ndots.unwrap_or(found.ndots);
+                    config.ndots = ndots.unwrap_or(config.ndots);
                 }
                 _ => {}
             }
         }
-        found.servers.truncate(MAX_SERVERS);
-        found
+        config.servers.truncate(MAX_SERVERS);
+        config
     }
 
     /// Finds the addresses of a name. Blocks for seconds if name servers don't respond.
@@ -69,12 +69,12 @@ impl ResolvConf {
         if self.servers.is_empty() {
             return Err(ResolveError::MissingServer);
         }
-        let end = Instant::now() + TOTAL_TIMEOUT;
+        let deadline = Instant::now() + TOTAL_TIMEOUT;
         let mut failures = BTreeSet::new();
         let mut has_response = false;
         for name in self.full_names(name) {
             for kind in [RecordType::A, RecordType::AAAA] {
-                let Some(response) = self.query(&name, kind, end, &mut failures) else { break };
+                let Some(response) = self.query(&name, kind, deadline, &mut failures) else { break };
                 has_response = true;
                 let addresses = addresses_in(&response);
                 if !addresses.is_empty() {
@@ -112,7 +112,7 @@ impl ResolvConf {
         &mut self,
         name: &Name,
         kind: RecordType,
-        end: Instant,
+        deadline: Instant,
         failures: &mut BTreeSet<String>,
     ) -> Option<Message> {
         let mut usable = None;
@@ -120,7 +120,7 @@ impl ResolvConf {
             if usable.is_some() {
                 return true;
             }
-            let (has_responded, why) = match exchange(*server, name, kind, end) {
+            let (has_responded, why) = match exchange(*server, name, kind, deadline) {
                 Ok(response) => match response.metadata.response_code {
                     ResponseCode::NoError | ResponseCode::NXDomain => {
                         usable = Some(response);
@@ -138,21 +138,21 @@ impl ResolvConf {
 }
 
 /// Sends a query and waits for the response.
-fn exchange(server: SocketAddr, name: &Name, kind: RecordType, end: Instant) -> io::Result<Message> {
+fn exchange(server: SocketAddr, name: &Name, kind: RecordType, deadline: Instant) -> io::Result<Message> {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(name.clone(), kind));
     let packet = query.to_vec().map_err(|error| io::Error::other(error.to_string()))?;
     let socket = connect_udp(server)?;
     socket.send(&packet)?;
-    let end = end.min(Instant::now() + RESPONSE_TIMEOUT);
+    let deadline = deadline.min(Instant::now() + RESPONSE_TIMEOUT);
     let mut response = [0; MAX_RESPONSE];
     loop {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if time_left.is_zero() {
             return Err(io::Error::new(ErrorKind::TimedOut, "no response"));
         }
-        socket.set_read_timeout(Some(left))?;
+        socket.set_read_timeout(Some(time_left))?;
         let length = match socket.recv(&mut response) {
             Err(error) if [ErrorKind::WouldBlock, ErrorKind::Interrupted].contains(&error.kind()) => continue,
             received => received?,

@@ -73,6 +73,7 @@ impl Server {
         isolation: Option<&(Path, EgressFilter)>,
     ) -> Outcome {
         let resolved = match resolv_conf {
+            // `/etc/hosts` takes precedence over DNS.
             _ if !listed.is_empty() => Ok(listed),
             Ok(text) => ResolvConf::parse(&text).resolve(&self.name),
             Err(why) => {

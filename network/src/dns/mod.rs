@@ -29,25 +29,26 @@ fn host_resolvers() -> Vec<SocketAddr> {
     serving::address::name_servers(&fs::read_to_string(HOST_FILE).unwrap_or_default())
 }
 
-/// The first text with name servers that a container can reach, which excludes those on the host's loopback interface.
+/// Strips comments and loopback name servers from resolv.conf texts. Returns the first text that still has a name server
+/// and true, or else the first text and false.
 fn usable(texts: &[String]) -> (String, bool) {
-    let reached = |line: &&str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+    let is_usable_line = |line: &&str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["nameserver", address, ..] => address.parse::<IpAddr>().is_ok_and(|address| !address.is_loopback()),
         _ => !line.is_empty() && !line.starts_with(['#', ';']),
     };
     let has_server = |text: &String| text.lines().any(|line| line.starts_with("nameserver"));
-    let cut = |text: &String| -> String {
-        text.lines().map(str::trim).filter(reached).map(|line| format!("{line}\n")).collect()
+    let strip = |text: &String| -> String {
+        text.lines().map(str::trim).filter(is_usable_line).map(|line| format!("{line}\n")).collect()
     };
-    let all: Vec<String> = texts.iter().map(cut).collect();
-    match all.iter().find(|text| has_server(text)) {
+    let stripped: Vec<String> = texts.iter().map(strip).collect();
+    match stripped.iter().find(|text| has_server(text)) {
         Some(text) => (text.clone(), true),
-        None => (all.first().cloned().unwrap_or_default(), false),
+        None => (stripped.first().cloned().unwrap_or_default(), false),
     }
 }
 
-/// Uses the gateway as name server, and else the host's settings: `--dns`. If the forwarder has failed to start, the
-/// host's servers are added.
+/// A resolv.conf for `--dns`: the gateway as name server, with the host's other settings. If the forwarder has failed to
+/// start, the host's name servers are added.
 pub(crate) fn of_gateway(gateway: Ipv4Addr, is_relayed: bool) -> String {
     if !is_relayed {
         return format!("nameserver {gateway}\n{}", of_host().0);

@@ -35,18 +35,18 @@ pub(crate) fn maintain(gateway: Ipv4Addr) -> Result<(), Errno> {
     let filter = Netlink::netfilter()?;
     let name = table(gateway);
     if !nftables::has_table(&filter, INET, &name)? {
-        let mut all = Transaction::new(INET, &name);
-        all.create_table();
-        all.base_chain("dns", "nat", Hook::Prerouting, PRIORITY);
+        let mut transaction = Transaction::new(INET, &name);
+        transaction.create_table();
+        transaction.base_chain("dns", "nat", Hook::Prerouting, PRIORITY);
         let address = u128::from(gateway.to_bits());
         let port = u128::from(DNS_PORT);
         for protocol in [Protocol::Udp, Protocol::Tcp] {
-            all.rule("dns", |rule| {
+            transaction.rule("dns", |rule| {
                 rule.sent_by_container().has(Field::Destination4, (address, address), false).uses(protocol);
                 rule.has(Field::Port, (port, port), false).translate_to(listener(gateway));
             });
         }
-        all.commit(&filter)?;
+        transaction.commit(&filter)?;
         // Resolvers that keep their socket would never be redirected. Before the first container there are none.
         if serving::address::is_own(gateway.into()) {
             conntrack::forget_udp(&filter, &[DNS_PORT])?;

@@ -79,9 +79,9 @@ impl Relay {
     fn poll_upstreams(&self) {
         let Some(upstreams) = &self.upstreams else { return };
         loop {
-            let mut next = lock(upstreams).clone();
-            next.refresh();
-            *lock(upstreams) = next;
+            let mut refreshed = lock(upstreams).clone();
+            refreshed.refresh();
+            *lock(upstreams) = refreshed;
             thread::park_timeout(POLL_INTERVAL);
         }
     }
@@ -92,9 +92,9 @@ impl Relay {
             return self.servers.iter().find_map(|server| ask(*server, query).ok());
         };
         let message = Message::from_vec(query).ok()?;
-        let stale = || lock(&self.last_answers).answer(&message);
+        let stale_answer = || lock(&self.last_answers).answer(&message);
         let is_cluster_up = lock(upstreams).is_cluster_up;
-        if !is_cluster_up && let Some(response) = stale() {
+        if !is_cluster_up && let Some(response) = stale_answer() {
             return Some(response);
         }
         let is_internal = lock(upstreams).is_internal(&message);
@@ -109,7 +109,7 @@ impl Relay {
             }
             rejection = Some(response);
         }
-        stale().or(rejection).or_else(|| failure(message))
+        stale_answer().or(rejection).or_else(|| failure(message))
     }
 
     /// Whether no query or connection is open.
@@ -130,7 +130,7 @@ impl Relay {
         let others = open.fetch_add(1, Ordering::Relaxed);
         let permit = Permit(open.clone());
         if is_container && others < limit {
-            // Without a thread the query is dropped as well.
+            // If no thread can be spawned, the query is dropped and the client retries.
             let _ = thread::Builder::new().spawn(move || {
                 let _permit = permit;
                 work();
@@ -196,6 +196,7 @@ impl Relay {
 
 /// Whether a response is final. After SERVFAIL or REFUSED, another server may know the name.
 pub(crate) fn is_usable(response: &[u8]) -> bool {
+    // The response code is in the low four bits of byte 3: 2 is SERVFAIL, 5 is REFUSED.
     response.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 5))
 }
 

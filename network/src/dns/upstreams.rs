@@ -35,6 +35,7 @@ impl Upstreams {
         });
         self.is_cluster_up = answered.is_some();
         let Some((index, response)) = answered else { return };
+        // Ask the server that has answered first from now on.
         self.cluster.rotate_left(index);
         let listed = response.answers.iter().filter_map(|record| match &record.data {
             RData::PTR(zone) => Some(zone.0.clone()),
@@ -53,14 +54,16 @@ impl Upstreams {
 
     /// The servers for a query, in order.
     pub(super) fn choose(&self, query: &Message) -> Vec<SocketAddr> {
-        if self.is_internal(query) || self.is_cluster_up && self.zones.iter().any(Name::is_root) {
+        let cluster_resolves_all_names = self.is_cluster_up && self.zones.iter().any(Name::is_root);
+        if self.is_internal(query) || cluster_resolves_all_names {
             return self.cluster.clone();
         }
-        let others = self.cluster.iter().filter(|server| self.is_cluster_up && !self.host.contains(server));
-        let mut all: Vec<SocketAddr> = self.host.iter().chain(others).copied().collect();
-        // The host may list a server of the cluster first.
-        all.sort_by_key(|server| self.cluster.contains(server));
-        all
+        let fallbacks =
+            self.cluster.iter().filter(|server| self.is_cluster_up && !self.host.contains(server));
+        let mut servers: Vec<SocketAddr> = self.host.iter().chain(fallbacks).copied().collect();
+        // Try the cluster's servers last, even if the host's resolv.conf lists one of them first.
+        servers.sort_by_key(|server| self.cluster.contains(server));
+        servers
     }
 }
 

@@ -103,7 +103,7 @@ impl NeededPorts {
     }
 }
 
-/// Reading them takes privileges that an agent needs only for containers with networks.
+/// The filter chains at a hook, or none on errors: reading needs privileges that an agent without container networks may lack.
 fn read_chains(hook: Hook) -> Vec<Chain> {
     let chains = Netlink::netfilter().and_then(|filter| Chain::read_all(&filter, hook));
     chains
@@ -134,6 +134,7 @@ pub(crate) fn denied_ports(address: Ipv4Addr, needed: &[NeededPorts]) -> Vec<Obs
     obstacles(Some(address), needed, &[Outcome::Denied], Chain::best_outcome)
 }
 
+/// One obstacle for each input chain for which `predict` gives a `blocking` outcome on some of the `needed` ports.
 fn obstacles(
     address: Option<Ipv4Addr>,
     needed: &[NeededPorts],

@@ -75,7 +75,7 @@ impl Chain {
                 drops_by_default: find(attributes, NFTA_CHAIN_POLICY) == Some(DROP),
                 rules: BTreeMap::new(),
             };
-            // firewalld has that table only during a reload.
+            // Skip tepui's own tables, and the one that firewalld has only during a reload.
             (is_filter && !chain.table.starts_with(DEVICES) && chain.table != "firewalld_policy_drop")
                 .then_some(chain)
         };
@@ -97,7 +97,7 @@ impl Chain {
                 |to| _ = to.text(NFTA_RULE_TABLE, &self.table).text(NFTA_RULE_CHAIN, &name),
                 |message| Some(body_of(message)?.to_vec()),
             )?;
-            // A set that is gone has taken its rule along.
+            // If a set was deleted meanwhile, so was the rule that uses it; treat the set as empty.
             let read_set =
                 |set: &str| RawElement::read_all(filter, self.family, &self.table, set).unwrap_or_default();
             let rules: Vec<Rule> =
@@ -156,13 +156,14 @@ impl Chain {
     /// The index of the rule with which the default denial begins; none if the chain accepts by default.
     pub(super) fn default_denial(&self) -> Option<usize> {
         let rules = self.rules();
-        let last = rules.iter().position(|rule| self.denies_rest(rule, 0));
-        let last = last.or(self.drops_by_default.then_some(rules.len()))?;
+        let denial_index = rules.iter().position(|rule| self.denies_rest(rule, 0));
+        let denial_index = denial_index.or(self.drops_by_default.then_some(rules.len()))?;
         // From there on, ufw logs packets as blocked.
-        let logs = |rule: &Rule| matches!(&rule.action, Some(Action::Jump(name)) if name.contains("-after-logging-"));
-        Some(rules[..last].iter().position(logs).unwrap_or(last))
+        let logs_as_blocked = |rule: &Rule| matches!(&rule.action, Some(Action::Jump(name)) if name.contains("-after-logging-"));
+        Some(rules[..denial_index].iter().position(logs_as_blocked).unwrap_or(denial_index))
     }
 
+    /// Whether a rule denies every packet that reaches it, directly or in a chain that it jumps to.
     fn denies_rest(&self, rule: &Rule, depth: usize) -> bool {
         rule.is_unconditional()
             && match &rule.action {
@@ -178,20 +179,20 @@ impl Chain {
 
     /// All verdicts in their order, ending with the policy.
     pub(super) fn decisions(&self) -> Vec<Decision> {
-        let mut all = self.flatten(&self.name, 0);
+        let mut decisions = self.flatten(&self.name, 0);
         if self.drops_by_default {
-            all.push(Decision {
+            decisions.push(Decision {
                 conditions: Vec::new(),
                 is_partial: false,
                 outcome: Outcome::DeniedByDefault,
             });
         }
         if self.family != INET {
-            for decision in &mut all {
+            for decision in &mut decisions {
                 decision.conditions.insert(0, Condition::equal(Field::Family, self.family.into()));
             }
         }
-        all
+        decisions
     }
 
     /// Whether the denials behind a rule's jump are explicit.
@@ -200,10 +201,11 @@ impl Chain {
             && rule.is_explicit(rule.names_client && only_denies(&self.flatten(target, 1)))
     }
 
+    /// The verdicts of a chain in order, with the chains that it jumps to inlined.
     fn flatten(&self, name: &str, depth: usize) -> Vec<Decision> {
-        let mut all = Vec::new();
+        let mut decisions = Vec::new();
         // The conditions under which no earlier rule has returned.
-        let mut reached = Rule::default();
+        let mut path_conditions = Rule::default();
         for rule in self.rules_of(name).iter().flat_map(Rule::branches) {
             let only = |outcome| vec![Decision { conditions: Vec::new(), is_partial: false, outcome }];
             let inner = match &rule.action {
@@ -216,28 +218,34 @@ impl Chain {
                 Some(Action::Return) => {
                     match &rule.conditions[..] {
                         [condition] if !rule.is_partial => {
-                            reached
+                            path_conditions
                                 .conditions
                                 .push(Condition { is_negated: !condition.is_negated, ..condition.clone() });
                         }
-                        _ => reached.is_partial = true,
+                        _ => path_conditions.is_partial = true,
                     }
                     continue;
                 }
                 _ => continue,
             };
             let is_explicit = rule.is_explicit(only_denies(&inner));
-            all.extend(inner.into_iter().map(|decision| Decision {
-                conditions:
-                    [&reached.conditions[..], &rule.conditions[..], &decision.conditions[..]].concat(),
-                is_partial: reached.is_partial || rule.is_partial || decision.is_partial,
-                outcome: match decision.outcome {
-                    Outcome::DeniedByDefault if is_explicit => Outcome::Denied,
-                    other => other,
-                },
-            }));
+            decisions.extend(
+                inner.into_iter().map(|decision| Decision {
+                    conditions: [
+                        &path_conditions.conditions[..],
+                        &rule.conditions[..],
+                        &decision.conditions[..],
+                    ]
+                    .concat(),
+                    is_partial: path_conditions.is_partial || rule.is_partial || decision.is_partial,
+                    outcome: match decision.outcome {
+                        Outcome::DeniedByDefault if is_explicit => Outcome::Denied,
+                        other => other,
+                    },
+                }),
+            );
         }
-        all
+        decisions
     }
 
     /// What happens to a packet at best: unknown conditions hold for rules that accept, but not for those that deny.
@@ -270,7 +278,7 @@ fn only_denies(decisions: &[Decision]) -> bool {
 }
 
 impl Decision {
-    /// None if that depends on something unknown.
+    /// Whether the packet meets all conditions; `None` if that depends on an unknown field or condition.
     pub(crate) fn matches(&self, packet: &[(Field, u128)]) -> Option<bool> {
         let mut is_certain = !self.is_partial;
         for condition in &self.conditions {

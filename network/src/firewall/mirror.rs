@@ -118,18 +118,18 @@ impl Mirror {
     }
 
     /// Adds the copy to a table that has [`BY_DEFAULT`], and continues the chain `from` with it.
-    pub(crate) fn write(&self, all: &mut Transaction<'_>, from: &str) {
-        all.chain(FINALLY);
-        all.rule(FINALLY, |rule| rule.end(Verdict::Jump(BY_DEFAULT)));
-        all.rule(FINALLY, |rule| rule.end(Verdict::Accept));
-        self.chains.keys().for_each(|name| all.chain(name));
-        self.sets.iter().for_each(|(name, set)| all.raw_set(name, set));
+    pub(crate) fn write(&self, transaction: &mut Transaction<'_>, from: &str) {
+        transaction.chain(FINALLY);
+        transaction.rule(FINALLY, |rule| rule.end(Verdict::Jump(BY_DEFAULT)));
+        transaction.rule(FINALLY, |rule| rule.end(Verdict::Accept));
+        self.chains.keys().for_each(|name| transaction.chain(name));
+        self.sets.iter().for_each(|(name, set)| transaction.raw_set(name, set));
         for (name, rules) in &self.chains {
-            rules.iter().for_each(|rule| all.raw_rule(name, rule));
+            rules.iter().for_each(|rule| transaction.raw_rule(name, rule));
         }
-        all.rule(from, |rule| rule.end(Verdict::Jump(&self.entry)));
+        transaction.rule(from, |rule| rule.end(Verdict::Jump(&self.entry)));
         if self.has_drop_policy {
-            all.rule(from, |rule| rule.end(Verdict::Goto(BY_DEFAULT)));
+            transaction.rule(from, |rule| rule.end(Verdict::Goto(BY_DEFAULT)));
         }
     }
 
@@ -166,6 +166,7 @@ impl Copier<'_> {
         Ok(copy)
     }
 
+    /// Copies a rule, or returns `None` if the copy can do without it.
     fn copy_rule(&mut self, chain: &str, rule: &Rule, is_explicit: bool) -> Result<Option<RawRule>, Errno> {
         let roles: Vec<Role> = rule.expressions.iter().map(role).collect();
         if roles.iter().all(|role| matches!(role, Role::Condition | Role::Ignored)) {
@@ -199,10 +200,11 @@ impl Copier<'_> {
                     copy.verdict = Some(self.copy_verdict(rule, verdict, is_explicit)?);
                 }
                 Role::Unsupported => {
-                    // Otherwise the rule's port or client may be in the part that is cut off.
-                    let is_whole =
+                    // The copy ends here. If conditions are cut off, the rule's port or client may be among them.
+                    let has_all_conditions =
                         rule.expressions[index + 1..].iter().all(|rest| self::role(rest) != Role::Condition);
-                    copy.verdict = Some(self.deny(is_explicit || is_whole && rule.is_explicit(true), true));
+                    copy.verdict =
+                        Some(self.deny(is_explicit || (has_all_conditions && rule.is_explicit(true)), true));
                     break;
                 }
                 _ if matches!(expression.name.as_str(), "lookup" | "dynset") => {
@@ -235,7 +237,8 @@ impl Copier<'_> {
         })
     }
 
-    /// A packet that a rule such as a rate limit doesn't apply to `continues` to the explicit denials behind it.
+    /// The verdict that replaces a denial in the copy. With `continues`, as for a rate limit, a packet that the default denial
+    /// spares goes on to the explicit denials after the rule.
     fn deny(&mut self, is_explicit: bool, continues: bool) -> RawVerdict {
         if is_explicit {
             self.mirror.affects_all_ports = true;
@@ -246,12 +249,17 @@ impl Copier<'_> {
     }
 
     /// Copies the set of an expression, and returns the name of the copy.
-    fn copy_set(&mut self, rule: &Rule, user: &RawExpression, is_explicit: bool) -> Result<String, Errno> {
+    fn copy_set(
+        &mut self,
+        rule: &Rule,
+        expression: &RawExpression,
+        is_explicit: bool,
+    ) -> Result<String, Errno> {
         let Chain { family, table, .. } = self.original;
-        let name = user.subject();
+        let name = expression.subject();
         let mut set = RawSet::read(self.filter, *family, table, &name)?;
         // The elements of a meter change all the time, and its copy collects its own.
-        if user.name == "lookup" {
+        if expression.name == "lookup" {
             set.elements = RawElement::read_all(self.filter, *family, table, &name)?;
         }
         for element in &mut set.elements {
@@ -261,9 +269,9 @@ impl Copier<'_> {
                 element.verdict = Some(self.copy_verdict(rule, verdict, is_explicit)?);
             }
         }
-        let is_shared = !set.is_anonymous() && role(user) != Role::VerdictMap;
+        let is_shared = !set.is_anonymous() && role(expression) != Role::VerdictMap;
         let copy = if is_shared { format!("copy-{name}") } else { format!("set-{}", self.mirror.sets.len()) };
-        if user.name == "lookup" || !self.mirror.sets.contains_key(&copy) {
+        if expression.name == "lookup" || !self.mirror.sets.contains_key(&copy) {
             self.mirror.sets.insert(copy.clone(), set);
         }
         Ok(copy)

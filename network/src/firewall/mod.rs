@@ -74,29 +74,38 @@ fn is_dns_exception(rule: &Rule) -> bool {
 
 /// A transaction that removes some rules of a base chain.
 fn without(chain: &Chain, is_removed: fn(&Rule) -> bool) -> Transaction<'_> {
-    let mut all = Transaction::new(chain.family, &chain.table);
+    let mut transaction = Transaction::new(chain.family, &chain.table);
     for rule in chain.rules().iter().filter(|rule| is_removed(rule)) {
-        all.delete_rule(&chain.name, rule.handle);
+        transaction.delete_rule(&chain.name, rule.handle);
     }
-    all
+    transaction
 }
 
 /// Keeps `-i tepui+ -j ACCEPT` and `-o tepui+ -j ACCEPT` right before the default denial of iptables' FORWARD chains.
 pub(crate) fn admit_containers(filter: &Netlink) -> Result<(), Errno> {
     for chain in Chain::read_all(filter, Hook::Forward)?.iter().filter(|chain| chain.is_of_iptables()) {
         let rules = chain.rules();
-        let count = |rules: &[Rule]| rules.iter().filter(|rule| is_forward_exception(rule)).count();
-        let Some(end) = chain.default_denial().or((count(rules) > 0).then_some(rules.len())) else {
+        let count_exceptions =
+            |rules: &[Rule]| rules.iter().filter(|rule| is_forward_exception(rule)).count();
+        // Without a default denial, existing exceptions move to the end of the chain, and none are added.
+        let Some(position) = chain.default_denial().or((count_exceptions(rules) > 0).then_some(rules.len()))
+        else {
             continue;
         };
-        if count(rules) == 2 && count(&rules[end.saturating_sub(2)..end]) == 2 {
+        let are_exceptions_in_place = count_exceptions(rules) == 2
+            && count_exceptions(&rules[position.saturating_sub(2)..position]) == 2;
+        if are_exceptions_in_place {
             continue;
         }
-        let next = rules.get(end).map(|rule| rule.handle);
-        let mut all = without(chain, is_forward_exception);
-        all.rule_before(&chain.name, next, |rule| rule.sent_by_container().count().end(Verdict::Accept));
-        all.rule_before(&chain.name, next, |rule| rule.sent_to_container().count().end(Verdict::Accept));
-        all.commit(filter)?;
+        let next_handle = rules.get(position).map(|rule| rule.handle);
+        let mut transaction = without(chain, is_forward_exception);
+        transaction.rule_before(&chain.name, next_handle, |rule| {
+            rule.sent_by_container().count().end(Verdict::Accept);
+        });
+        transaction.rule_before(&chain.name, next_handle, |rule| {
+            rule.sent_to_container().count().end(Verdict::Accept);
+        });
+        transaction.commit(filter)?;
     }
     Ok(())
 }
@@ -119,15 +128,15 @@ pub(crate) fn admit_dns(filter: &Netlink, listener: SocketAddrV4) -> Result<(), 
         if !queries.iter().any(|query| chain.may_deny(query)) {
             continue;
         }
-        let mut all = without(chain, is_dns_exception);
-        all.first_rule(&chain.name, |rule| {
+        let mut transaction = without(chain, is_dns_exception);
+        transaction.first_rule(&chain.name, |rule| {
             rule.sent_by_container();
             if chain.family == INET {
                 rule.family(IPV4);
             }
             rule.sent_to_prefix(&LISTENER_PREFIX).count().end(Verdict::Accept);
         });
-        all.commit(filter)?;
+        transaction.commit(filter)?;
     }
     Ok(())
 }

@@ -127,7 +127,7 @@ impl Rule {
     /// Whether the denials that it leads to are explicit. A jump by source to a chain that also accepts selects a
     /// zone, which has its own default.
     pub(super) fn is_explicit(&self, only_denies: bool) -> bool {
-        self.names_port || only_denies && self.names_client
+        self.names_port || (only_denies && self.names_client)
     }
 
     pub(super) fn is_unconditional(&self) -> bool {
@@ -240,6 +240,7 @@ impl Decoder<'_> {
         Some(Loaded::Field(field, field.pad(&[], 0xff)))
     }
 
+    /// Decodes a `cmp` of the loaded value: adds a condition, or notes that no new connection can match.
     fn compare(&mut self, operator: u32, bytes: &[u8]) -> Option<()> {
         match self.loaded {
             Loaded::Field(field, bits) if bytes.len() <= field.width() => {
@@ -278,6 +279,7 @@ impl Decoder<'_> {
         Some(())
     }
 
+    /// Decodes a `lookup` in a set or in a verdict map.
     fn look_up(&mut self, data: &[u8]) -> Option<()> {
         let is_map = number(data, NFTA_LOOKUP_DREG) == Some(NFT_REG_VERDICT);
         if !is_map && (find(data, NFTA_LOOKUP_DREG).is_some() || matches!(self.loaded, Loaded::Unknown)) {
@@ -306,6 +308,7 @@ impl Decoder<'_> {
         (bits == field.pad(&[], 0xff) && elements.len() <= MAX_SET_SIZE).then_some(field)
     }
 
+    /// One rule for each element of a verdict map.
     fn branches(&self, elements: &[RawElement]) -> Vec<Rule> {
         let branch = |element: &RawElement| {
             let action = Action::of(element.verdict.clone()?);
@@ -332,18 +335,18 @@ impl Decoder<'_> {
 
     /// Reads a match of iptables. `info` is its C struct, such as `xt_tcp`.
     fn read_extension(&mut self, name: &str, info: &[u8]) -> Option<()> {
-        let short = |at: usize| Some(u128::from(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
-        let port = |list: usize, index: usize| short(list + index * size_of::<u16>());
+        let u16_at = |at: usize| Some(u128::from(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
+        let port = |list: usize, index: usize| u16_at(list + index * size_of::<u16>());
         let range = |list: usize| port(list, 0).zip(port(list, 1));
         self.rule.names_client |= matches!(name, "geoip" | "iprange" | "mac" | "recent" | "set");
         match name {
             "comment" => {}
             "tcp" | "udp" => {
-                let all = (0, u16::MAX.into());
+                let all_ports = (0, u16::MAX.into());
                 let inverted =
                     *info.get(if name == "tcp" { tcp_udp::TCP_INVERTED } else { tcp_udp::UDP_INVERTED })?;
                 let ports = range(tcp_udp::DESTINATION_PORTS)?;
-                if ports != all {
+                if ports != all_ports {
                     self.require(Field::Port, vec![ports], inverted & XT_TCP_INV_DSTPT != 0);
                 }
                 if name == "tcp" {
@@ -351,7 +354,7 @@ impl Decoder<'_> {
                     self.can_match &= (info[tcp_udp::FLAG_MASK] & TCP_SYN == info[tcp_udp::FLAGS])
                         == (inverted & XT_TCP_INV_FLAGS == 0);
                 }
-                self.rule.is_partial |= range(tcp_udp::SOURCE_PORTS)? != all;
+                self.rule.is_partial |= range(tcp_udp::SOURCE_PORTS)? != all_ports;
             }
             "multiport" if info.get(multiport::DIRECTION) == Some(&XT_MULTIPORT_DESTINATION) => {
                 let mut ranges = Vec::new();
@@ -365,11 +368,11 @@ impl Decoder<'_> {
             }
             // Only `--ctstate`, or its alias `--state`.
             "conntrack"
-                if short(conntrack::MATCHED)? & !u128::from(XT_CONNTRACK_STATE_ALIAS)
+                if u16_at(conntrack::MATCHED)? & !u128::from(XT_CONNTRACK_STATE_ALIAS)
                     == u128::from(XT_CONNTRACK_STATE) =>
             {
-                self.can_match &= (short(conntrack::STATES)? & u128::from(CT_STATE_NEW) != 0)
-                    == (short(conntrack::INVERTED)? & u128::from(XT_CONNTRACK_STATE) == 0);
+                self.can_match &= (u16_at(conntrack::STATES)? & u128::from(CT_STATE_NEW) != 0)
+                    == (u16_at(conntrack::INVERTED)? & u128::from(XT_CONNTRACK_STATE) == 0);
             }
             _ => return None,
         }
@@ -382,7 +385,7 @@ impl Decoder<'_> {
     }
 }
 
-/// In a set of intervals, each lasts until the next key.
+/// The inclusive range of values that a set element matches. In an interval set, it ends before the next key.
 fn range_of(field: Field, element: &RawElement, sorted: &[RawElement]) -> (u128, u128) {
     let first = field.pad(&element.key, 0);
     if element.key.is_empty() || sorted.iter().all(|other| other.is_member) {

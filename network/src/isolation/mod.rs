@@ -103,7 +103,8 @@ impl State {
 
     /// Holds the containers that restored grants would release, until a policy isolates them again.
     fn observe(&mut self, grants: &Arc<AccessRecord>) {
-        if Arc::ptr_eq(&self.grants, grants) || grants.rows.is_empty() && grants.version == 0 {
+        let is_unreadable = grants.rows.is_empty() && grants.version == 0;
+        if Arc::ptr_eq(&self.grants, grants) || is_unreadable {
             return;
         }
         let before = std::mem::replace(&mut self.grants, grants.clone());
@@ -258,7 +259,7 @@ impl Isolation {
             generation: state.generation,
             wants_hosts,
         });
-        // With the lock, so that older needs never follow newer ones.
+        // Report while holding the lock, so that older needs never follow newer ones.
         report(needs);
     }
 

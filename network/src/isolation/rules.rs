@@ -24,72 +24,78 @@ pub(super) fn write_routed(
     before: Option<&IsolationRules>,
     after: &IsolationRules,
 ) -> Result<(), Errno> {
-    let mut all = Transaction::new(INET, table);
+    let mut transaction = Transaction::new(INET, table);
     match before {
-        None => create_routed(&mut all, subnet, after),
-        // The chain exists. Older kernels don't answer an empty transaction.
-        Some(_) => all.chain("refuse"),
+        None => create_routed(&mut transaction, subnet, after),
+        // Adding the existing chain again keeps the transaction non-empty: older kernels don't answer an empty one.
+        Some(_) => transaction.chain("refuse"),
     }
     let nothing = IsolationRules::default();
     let before = before.unwrap_or(&nothing);
     let address_key = |address: Ipv4Addr| address.octets();
-    all.update_set("hosts", &before.hosts, &after.hosts, address_key);
-    all.update_set("open", &before.open, &after.open, service_key);
-    all.update_set("interfaces", &containers(before), &containers(after), interface_key);
+    transaction.update_set("hosts", &before.hosts, &after.hosts, address_key);
+    transaction.update_set("open", &before.open, &after.open, service_key);
+    transaction.update_set("interfaces", &containers(before), &containers(after), interface_key);
     let new_team = IsolatedTeam::default();
     let former = before.teams.values().chain(std::iter::repeat(&new_team));
     for (number, (new, old)) in after.teams.values().zip(former).enumerate() {
-        all.update_set(&format!("containers-{number}"), &old.containers, &new.containers, address_key);
-        all.update_set(&format!("open-{number}"), &old.open, &new.open, service_key);
+        transaction.update_set(
+            &format!("containers-{number}"),
+            &old.containers,
+            &new.containers,
+            address_key,
+        );
+        transaction.update_set(&format!("open-{number}"), &old.open, &new.open, service_key);
     }
-    all.commit(filter)
+    transaction.commit(filter)
 }
 
-fn create_routed(all: &mut Transaction<'_>, subnet: Option<Subnet>, rules: &IsolationRules) {
-    all.create_table();
-    all.set("hosts", &[Part::Ipv4Address], &[]);
-    all.set("open", &SERVICE, &[]);
-    all.set("interfaces", &[Part::InterfaceName], &[]);
+fn create_routed(transaction: &mut Transaction<'_>, subnet: Option<Subnet>, rules: &IsolationRules) {
+    transaction.create_table();
+    transaction.set("hosts", &[Part::Ipv4Address], &[]);
+    transaction.set("open", &SERVICE, &[]);
+    transaction.set("interfaces", &[Part::InterfaceName], &[]);
 
-    all.chain("refuse");
+    transaction.chain("refuse");
     // A reply that connection tracking finds invalid gets here, too. A reset would abort its connection.
-    all.rule("refuse", |rule| rule.begins_connection().reset());
-    all.rule("refuse", |rule| rule.begins_connection().prohibit());
-    all.rule("refuse", |rule| rule.end(Verdict::Drop));
+    transaction.rule("refuse", |rule| rule.begins_connection().reset());
+    transaction.rule("refuse", |rule| rule.begins_connection().prohibit());
+    transaction.rule("refuse", |rule| rule.end(Verdict::Drop));
 
-    all.chain("outside");
-    all.rule("outside", |rule| rule.sent_to_host().end(Verdict::Goto("refuse")));
-    all.rule("outside", |rule| rule.sent_to_any("hosts").end(Verdict::Goto("refuse")));
+    transaction.chain("outside");
+    transaction.rule("outside", |rule| rule.sent_to_host().end(Verdict::Goto("refuse")));
+    transaction.rule("outside", |rule| rule.sent_to_any("hosts").end(Verdict::Goto("refuse")));
     for range in &rules.ranges {
-        all.rule("outside", |rule| rule.family(IPV4).sent_to_range(*range).end(Verdict::Goto("refuse")));
+        transaction
+            .rule("outside", |rule| rule.family(IPV4).sent_to_range(*range).end(Verdict::Goto("refuse")));
     }
-    all.rule("outside", |rule| rule.end(Verdict::Accept));
+    transaction.rule("outside", |rule| rule.end(Verdict::Accept));
 
-    all.base_chain("egress", "filter", Hook::Prerouting, PRIORITY);
-    all.rule("egress", |rule| rule.replies().end(Verdict::Accept));
+    transaction.base_chain("egress", "filter", Hook::Prerouting, PRIORITY);
+    transaction.rule("egress", |rule| rule.replies().end(Verdict::Accept));
     for (number, team) in rules.teams.values().enumerate() {
         let chain = format!("team-{number}");
         let containers = format!("containers-{number}");
         let open = format!("open-{number}");
-        all.set(&containers, &[Part::Ipv4Address], &[]);
-        all.set(&open, &SERVICE, &[]);
-        all.chain(&chain);
+        transaction.set(&containers, &[Part::Ipv4Address], &[]);
+        transaction.set(&open, &SERVICE, &[]);
+        transaction.chain(&chain);
         // A source route would replace the destination after this check.
-        all.rule(&chain, |rule| rule.has_ip_options().end(Verdict::Drop));
+        transaction.rule(&chain, |rule| rule.has_ip_options().end(Verdict::Drop));
         if let Some(subnet) = subnet {
-            all.rule(&chain, |rule| rule.family(IPV4).sent_to_range(subnet).end(Verdict::Accept));
+            transaction.rule(&chain, |rule| rule.family(IPV4).sent_to_range(subnet).end(Verdict::Accept));
         }
         for set in ["open", &open] {
-            all.rule(&chain, |rule| rule.family(IPV4).sent_to_service(set).end(Verdict::Accept));
+            transaction.rule(&chain, |rule| rule.family(IPV4).sent_to_service(set).end(Verdict::Accept));
         }
         let rest = if team.reaches_outside { "outside" } else { "refuse" };
-        all.rule(&chain, |rule| rule.end(Verdict::Goto(rest)));
-        all.rule("egress", |rule| {
+        transaction.rule(&chain, |rule| rule.end(Verdict::Goto(rest)));
+        transaction.rule("egress", |rule| {
             rule.sent_by_container().sent_by_any(&containers).end(Verdict::Goto(&chain));
         });
     }
     // IPv6 in the bridge network.
-    all.rule("egress", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("refuse")));
+    transaction.rule("egress", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("refuse")));
 }
 
 /// Writes the table for the bridge of an overlay network. The routed table knows containers only by their addresses,
@@ -106,38 +112,39 @@ pub(super) fn write_switched(
     if old == new {
         return Ok(());
     }
-    let mut all = Transaction::new(BRIDGE, table);
+    let mut transaction = Transaction::new(BRIDGE, table);
     if before.is_none() {
-        create_switched(&mut all, subnet);
+        create_switched(&mut transaction, subnet);
     }
-    all.update_set("interfaces", &old, &new, interface_key);
-    all.update_set("senders", &old, &new, |address| {
+    transaction.update_set("interfaces", &old, &new, interface_key);
+    transaction.update_set("senders", &old, &new, |address| {
         [&interface_key(address)[..], &address.octets()].concat()
     });
-    all.commit(filter)
+    transaction.commit(filter)
 }
 
-fn create_switched(all: &mut Transaction<'_>, subnet: Subnet) {
-    all.create_table();
-    all.set("interfaces", &[Part::InterfaceName], &[]);
-    all.set("senders", &[Part::InterfaceName, Part::Ipv4Address], &[]);
+fn create_switched(transaction: &mut Transaction<'_>, subnet: Subnet) {
+    transaction.create_table();
+    transaction.set("interfaces", &[Part::InterfaceName], &[]);
+    transaction.set("senders", &[Part::InterfaceName, Part::Ipv4Address], &[]);
 
     // Another host would route a frame that is addressed to a device of its bridge, and it has no rules for this sender.
-    all.chain("verified");
-    all.rule("verified", |rule| rule.sent_to_mac(GATEWAY_MAC).end(Verdict::Accept));
-    all.rule("verified", |rule| rule.carries(ETHERTYPE_IPV4).sent_to_range(subnet).end(Verdict::Accept));
-    all.rule("verified", |rule| rule.sent_to_mac_group().end(Verdict::Accept));
-    all.rule("verified", |rule| rule.end(Verdict::Drop));
+    transaction.chain("verified");
+    transaction.rule("verified", |rule| rule.sent_to_mac(GATEWAY_MAC).end(Verdict::Accept));
+    transaction
+        .rule("verified", |rule| rule.carries(ETHERTYPE_IPV4).sent_to_range(subnet).end(Verdict::Accept));
+    transaction.rule("verified", |rule| rule.sent_to_mac_group().end(Verdict::Accept));
+    transaction.rule("verified", |rule| rule.end(Verdict::Drop));
 
-    all.chain("isolated");
-    all.rule("isolated", |rule| rule.carries(ETHERTYPE_ARP).end(Verdict::Accept));
-    all.rule("isolated", |rule| {
+    transaction.chain("isolated");
+    transaction.rule("isolated", |rule| rule.carries(ETHERTYPE_ARP).end(Verdict::Accept));
+    transaction.rule("isolated", |rule| {
         rule.carries(ETHERTYPE_IPV4).has_interface_and_sender("senders").end(Verdict::Goto("verified"));
     });
-    all.rule("isolated", |rule| rule.end(Verdict::Drop));
+    transaction.rule("isolated", |rule| rule.end(Verdict::Drop));
 
-    all.base_chain("ports", "filter", Hook::Prerouting, PRIORITY);
-    all.rule("ports", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("isolated")));
+    transaction.base_chain("ports", "filter", Hook::Prerouting, PRIORITY);
+    transaction.rule("ports", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("isolated")));
 }
 
 fn containers(rules: &IsolationRules) -> BTreeSet<Ipv4Addr> {

@@ -109,7 +109,8 @@ impl IsolationTable {
         subnet: Option<Subnet>,
         rules: IsolationRules,
     ) -> Result<(), Error> {
-        if rules.teams.is_empty() && self.written.as_ref().is_some_and(|before| before.handle.is_none()) {
+        let is_table_absent = self.written.as_ref().is_some_and(|before| before.handle.is_none());
+        if rules.teams.is_empty() && is_table_absent {
             return Ok(());
         }
         let handle = self.change(&open()?, subnet, &rules).map_err(Error::of(
@@ -127,14 +128,15 @@ impl IsolationTable {
         rules: &IsolationRules,
     ) -> Result<Option<u64>, Errno> {
         let before = self.written.take().filter(|before| before.subnet == subnet);
-        let present = nftables::table_handle(filter, INET, &self.name)?;
+        let current_handle = nftables::table_handle(filter, INET, &self.name)?;
         if rules.teams.is_empty() {
             for family in [BRIDGE, INET] {
                 nftables::delete_table(filter, family, &self.name)?;
             }
             return Ok(None);
         }
-        let before = before.filter(|before| present.is_some() && before.handle == present);
+        // Update incrementally only if the kernel still has the table that was written, and its chains stay the same.
+        let before = before.filter(|before| current_handle.is_some() && before.handle == current_handle);
         let before = before.as_ref().map(|before| &before.rules).filter(|before| before.has_chains_of(rules));
         if before != Some(rules) {
             rules::write_routed(filter, &self.name, subnet, before, rules)?;

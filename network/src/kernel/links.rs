@@ -17,6 +17,18 @@ const DELETE_ADDRESS: u16 = 21;
 const GET_ADDRESS: u16 = 22;
 pub(crate) const NEW_NEIGHBOUR: u16 = 28;
 pub(crate) const DELETE_NEIGHBOUR: u16 = 29;
+/// Attributes of an interface, from `linux/if_link.h` and `linux/veth.h`.
+pub(crate) const IFLA_ADDRESS: u16 = 1;
+pub(crate) const IFLA_IFNAME: u16 = 3;
+pub(crate) const IFLA_MTU: u16 = 4;
+pub(crate) const IFLA_MASTER: u16 = 10;
+pub(crate) const IFLA_LINKINFO: u16 = 18;
+pub(crate) const IFLA_NET_NS_FD: u16 = 28;
+pub(crate) const IFLA_INFO_KIND: u16 = 1;
+pub(crate) const IFLA_INFO_DATA: u16 = 2;
+const IFLA_INFO_SLAVE_DATA: u16 = 5;
+const IFLA_BRPORT_STATE: u16 = 1;
+const VETH_INFO_PEER: u16 = 1;
 /// `AF_INET`
 const IPV4: u8 = 2;
 /// `IFF_UP`
@@ -81,7 +93,7 @@ pub(crate) struct Device {
 impl Device {
     /// Looks up an interface in the namespace of the socket.
     pub(crate) fn find(socket: &Netlink, name: &str) -> Result<Option<Self>, Errno> {
-        match socket.request_one(GET_LINK, 0, &link_header(0, 0), |link| _ = link.text(3, name)) {
+        match socket.request_one(GET_LINK, 0, &link_header(0, 0), |link| _ = link.text(IFLA_IFNAME, name)) {
             Ok(message) => Ok(Self::read(&message)),
             Err(Errno::NODEV) => Ok(None),
             Err(errno) => Err(errno),
@@ -91,15 +103,15 @@ impl Device {
     fn read(message: &[u8]) -> Option<Self> {
         let attributes = message.get(16..)?;
         let number = |kind| find(attributes, kind).and_then(native).unwrap_or(0);
-        let info = find(attributes, 18).unwrap_or_default();
-        let port_info = find(info, 5).unwrap_or_default();
+        let info = find(attributes, IFLA_LINKINFO).unwrap_or_default();
+        let port_info = find(info, IFLA_INFO_SLAVE_DATA).unwrap_or_default();
         Some(Self {
             index: native(&message[4..])?,
             is_up: native(&message[8..])? & UP != 0,
-            mtu: number(4),
-            bridge: number(10),
-            is_forwarding: find(port_info, 1) == Some(&[FORWARDING][..]),
-            settings: find(info, 2).unwrap_or_default().to_vec(),
+            mtu: number(IFLA_MTU),
+            bridge: number(IFLA_MASTER),
+            is_forwarding: find(port_info, IFLA_BRPORT_STATE) == Some(&[FORWARDING][..]),
+            settings: find(info, IFLA_INFO_DATA).unwrap_or_default().to_vec(),
         })
     }
 
@@ -109,9 +121,9 @@ impl Device {
             return Ok(());
         }
         socket.request_one(NEW_LINK, 0, &link_header(self.index, UP), |link| {
-            link.native(4, mtu);
+            link.native(IFLA_MTU, mtu);
             if self.bridge != bridge {
-                link.native(10, bridge);
+                link.native(IFLA_MASTER, bridge);
             }
         })?;
         Ok(())
@@ -160,16 +172,16 @@ impl Pair<'_> {
 
     fn add(&self, socket: &Netlink) -> Result<(), Errno> {
         socket.request_one(NEW_LINK, CREATE | EXCLUSIVE, &link_header(0, 0), |link| {
-            link.text(3, self.name).bytes(1, &self.mac).native(4, self.mtu);
-            link.nest(18, |info| {
-                info.text(1, "veth").nest(2, |veth| {
-                    veth.nest(1, |peer| {
-                        // It can't be activated yet, as its other end doesn't exist while the pair is created.
+            link.text(IFLA_IFNAME, self.name).bytes(IFLA_ADDRESS, &self.mac).native(IFLA_MTU, self.mtu);
+            link.nest(IFLA_LINKINFO, |info| {
+                info.text(IFLA_INFO_KIND, "veth").nest(IFLA_INFO_DATA, |veth| {
+                    veth.nest(VETH_INFO_PEER, |peer| {
+                        // The peer can't be activated yet, as its other end doesn't exist while the pair is created.
                         peer.header(&link_header(0, 0))
-                            .text(3, self.inside_name)
-                            .bytes(1, &self.inside_mac)
-                            .native(4, self.mtu)
-                            .native(28, self.namespace.as_raw_fd().cast_unsigned());
+                            .text(IFLA_IFNAME, self.inside_name)
+                            .bytes(IFLA_ADDRESS, &self.inside_mac)
+                            .native(IFLA_MTU, self.mtu)
+                            .native(IFLA_NET_NS_FD, self.namespace.as_raw_fd().cast_unsigned());
                     });
                 });
             });
@@ -180,14 +192,18 @@ impl Pair<'_> {
 
 /// Removes an interface and its other end, if it exists.
 pub(crate) fn remove(host: &Netlink, name: &str) -> Result<(), Errno> {
-    ignore(Errno::NODEV, host.request_one(DELETE_LINK, 0, &link_header(0, 0), |link| _ = link.text(3, name)))
+    ignore(
+        Errno::NODEV,
+        host.request_one(DELETE_LINK, 0, &link_header(0, 0), |link| _ = link.text(IFLA_IFNAME, name)),
+    )
 }
 
 /// Takes an interface down, if it exists.
 pub(crate) fn deactivate(socket: &Netlink, name: &str) -> Result<(), Errno> {
     let mut header = link_header(0, UP);
+    // Clear the flags, but keep `UP` in the mask of flags to change.
     header[8..12].fill(0);
-    ignore(Errno::NODEV, socket.request_one(NEW_LINK, 0, &header, |link| _ = link.text(3, name)))
+    ignore(Errno::NODEV, socket.request_one(NEW_LINK, 0, &header, |link| _ = link.text(IFLA_IFNAME, name)))
 }
 
 /// Changes a setting of an interface in the calling thread's namespace.

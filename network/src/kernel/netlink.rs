@@ -202,7 +202,9 @@ impl Netlink {
         self.exchange(&batch, last, true).map(drop)
     }
 
-    fn exchange(&self, batch: &Batch, last: usize, transaction: bool) -> Result<Vec<u8>, Errno> {
+    /// Sends a batch, and reads responses up to the acknowledgement of message number `last`. Returns the first error, or else
+    /// the first response body.
+    fn exchange(&self, batch: &Batch, last: usize, is_transaction: bool) -> Result<Vec<u8>, Errno> {
         if batch.bytes.len() > SMALL_BATCH {
             set_socket_send_buffer_size_force(&self.0, batch.bytes.len())?;
         }
@@ -220,8 +222,8 @@ impl Netlink {
                 error = error.or(outcome.err());
                 // If the kernel refuses a transaction as a whole, it reports the error for the first message, and
                 // perhaps for others.
-                let as_a_whole = transaction && message.number == 1 && outcome.is_err();
-                if message.number as usize >= last || as_a_whole {
+                let is_refused_as_a_whole = is_transaction && message.number == 1 && outcome.is_err();
+                if message.number as usize >= last || is_refused_as_a_whole {
                     // Discards further messages, which must not be taken for a response to the next request.
                     while self.receive(&mut [0; 64], RecvFlags::DONTWAIT).is_ok() {}
                     return error.map_or(Ok(response.unwrap_or_default()), Err);

@@ -85,8 +85,9 @@ pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
 /// to all of 10.0.0.0/8, doesn't count: the kernel prefers the route with the longest prefix.
 pub(crate) fn is_used(range: Subnet, part: Subnet, routes: &[Route]) -> bool {
     routes.iter().any(|route| {
-        let counts = route.to.prefix() >= range.prefix() || route.protocol == PROTOCOL;
-        counts && route.to.overlaps(part) || route.gateway.is_some_and(|gateway| part.contains(gateway))
+        let is_relevant = route.to.prefix() >= range.prefix() || route.protocol == PROTOCOL;
+        (is_relevant && route.to.overlaps(part))
+            || route.gateway.is_some_and(|gateway| part.contains(gateway))
     })
 }
 
@@ -97,17 +98,17 @@ pub(crate) fn outside_mtu(socket: &Netlink, routes: &[Route]) -> Option<u32> {
 }
 
 /// Adds a route to one address on the interface, or the default route through a gateway.
-pub(crate) fn add(batch: &mut Batch, index: u32, to: Option<IpAddr>, by: Option<IpAddr>) {
-    let (family, length) = to.or(by).map(family).unwrap_or_default();
-    let scope = if by.is_some() { 0 } else { SCOPE_LINK };
+pub(crate) fn add(batch: &mut Batch, index: u32, to: Option<IpAddr>, gateway: Option<IpAddr>) {
+    let (family, length) = to.or(gateway).map(family).unwrap_or_default();
+    let scope = if gateway.is_some() { 0 } else { SCOPE_LINK };
     let header =
         [family, if to.is_some() { length } else { 0 }, 0, 0, MAIN, PROTOCOL, scope, UNICAST, 0, 0, 0, 0];
     batch.add(NEW_ROUTE, CREATE | EXCLUSIVE, &header, |route| {
         if let Some(to) = to {
             route.address(1, to);
         }
-        if let Some(by) = by {
-            route.address(5, by);
+        if let Some(gateway) = gateway {
+            route.address(5, gateway);
         }
         route.native(4, index);
     });

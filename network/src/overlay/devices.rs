@@ -116,7 +116,7 @@ impl Overlay {
             made.map(|()| open.address).inspect_err(|_| disconnect(open, &interface))
         };
         let starting = Some((container, interface.address));
-        // With the network in place this is all.
+        // Fast path: isolate and connect. The network is repaired only if it isn't open yet, or the connection fails.
         devices.isolate(&self.isolation, network, starting)?;
         let address = match devices.open.as_ref().map(connect) {
             Some(Ok(address)) => address,
@@ -189,9 +189,9 @@ impl Overlay {
         starting: Starting<'_>,
     ) -> Result<&'a OpenNetwork, Error> {
         let id = runtime_id(network.vni);
-        let known = self.bridge.blocking_get(&container_of(network.vni));
+        let member = self.bridge.blocking_get(&container_of(network.vni));
         devices.exists = true;
-        let veth = match known {
+        let veth = match member {
             Some(running) if self.runtime.has_keeper(&id) => running.network,
             _ => {
                 // An open namespace would keep the devices of a former container.
@@ -203,7 +203,7 @@ impl Overlay {
             Some(open) => open,
             None => {
                 let namespace = self.runtime.network_namespace(&id).context("can't open its namespace")?;
-                // Before there is a device that receives packets.
+                // Restrict the senders before a VXLAN device exists that receives their packets.
                 self.restrict_vxlan()?;
                 // VXLAN packets leave through the interface with the agent's address.
                 let mtu = self.config.settings.mtu.or_else(|| interface_mtu(*network.endpoint.ip()));
@@ -217,7 +217,7 @@ impl Overlay {
         let interfaces: Vec<OverlayInterface> = devices.interfaces.values().cloned().collect();
         let maintained = open.switch.maintain(network, open.mtu, &interfaces);
         devices.open = Some(open);
-        // Before any container is connected to a new namespace.
+        // Write the isolation rules before any container is connected to a new namespace.
         devices.isolate(&self.isolation, network, starting)?;
         maintained.map(|()| devices.open.as_ref().expect("it was set above"))
     }
@@ -250,9 +250,15 @@ impl Overlay {
             KeeperHandle::new(id, stream).wait_started()
         });
         if let Err(error) = launched {
-            let more = self.remove_container(vni).err().map(|more| format!("; {}", error_chain(&more)));
-            let why =
-                format!("can't start its container: {}{}", error_chain(&error), more.unwrap_or_default());
+            let cleanup_error = self
+                .remove_container(vni)
+                .err()
+                .map(|cleanup_error| format!("; {}", error_chain(&cleanup_error)));
+            let why = format!(
+                "can't start its container: {}{}",
+                error_chain(&error),
+                cleanup_error.unwrap_or_default()
+            );
             return Err(Error::Unavailable(why));
         }
         Ok(member.network)

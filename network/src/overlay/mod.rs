@@ -139,8 +139,8 @@ impl Overlay {
         let isolate = |network: &OverlayNetwork| {
             lock(&self.devices_of(network.vni)).isolate(&self.isolation, network, None)
         };
-        let all: Vec<_> = self.networks().iter().map(isolate).collect();
-        all.into_iter().collect()
+        let results: Vec<_> = self.networks().iter().map(isolate).collect();
+        results.into_iter().collect()
     }
 
     /// Applies a message of the master.
@@ -212,11 +212,12 @@ impl Overlay {
                 chosen.transpose()?.or(interface.usual),
             );
         }
-        let patience = tokio::time::Instant::now() + USUAL_ADDRESS_TIMEOUT;
-        let deadline = patience + LEASE_TIMEOUT.saturating_sub(USUAL_ADDRESS_TIMEOUT);
+        // Wait a while for each interface's usual address. After that, accept any address unless the task has chosen one.
+        let usual_deadline = tokio::time::Instant::now() + USUAL_ADDRESS_TIMEOUT;
+        let deadline = usual_deadline + LEASE_TIMEOUT.saturating_sub(USUAL_ADDRESS_TIMEOUT);
         loop {
-            let is_patient = tokio::time::Instant::now() < patience;
-            if !is_patient {
+            let waits_for_usual = tokio::time::Instant::now() < usual_deadline;
+            if !waits_for_usual {
                 let flexible = wanted.iter().filter(|interface| interface.address.is_none());
                 flexible
                     .for_each(|interface| lock(&self.addresses).ipam.waive(container, &interface.network));
@@ -226,11 +227,9 @@ impl Overlay {
             if let Some(leases) = leases {
                 return Ok(leases);
             }
-            if tokio::time::timeout_at(if is_patient { patience } else { deadline }, changes.changed())
-                .await
-                .is_err()
-                && !is_patient
-            {
+            let wake_at = if waits_for_usual { usual_deadline } else { deadline };
+            let has_timed_out = tokio::time::timeout_at(wake_at, changes.changed()).await.is_err();
+            if has_timed_out && !waits_for_usual {
                 return Err(Error::Unavailable(lock(&self.addresses).ipam.explain(container)));
             }
         }
@@ -266,7 +265,7 @@ impl Overlay {
     /// Restores devices and rules that other programs have removed, and removes those of networks that the agent has left.
     /// Blocks.
     pub(crate) fn maintain(&self) {
-        // Also after a network had no containers for some time.
+        // The needs also change with time, when a network has had no containers for a while.
         self.report_needs();
         let problems = lock(&self.addresses).ipam.problems();
         serving::problems::set("overlay addresses", problems);

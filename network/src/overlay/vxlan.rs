@@ -83,11 +83,11 @@ impl Tunnel<'_> {
         let OverlayNetwork { vni, endpoint, .. } = *self.network;
         let request = || {
             self.host.request_one(NEW_LINK, CREATE | EXCLUSIVE, &link_header(0, 0), |link| {
-                link.text(3, DEVICE)
-                    .native(4, self.mtu)
-                    .native(28, self.namespace.as_raw_fd().cast_unsigned());
-                link.nest(18, |info| {
-                    info.text(1, "vxlan").nest(2, |to| {
+                link.text(links::IFLA_IFNAME, DEVICE)
+                    .native(links::IFLA_MTU, self.mtu)
+                    .native(links::IFLA_NET_NS_FD, self.namespace.as_raw_fd().cast_unsigned());
+                link.nest(links::IFLA_LINKINFO, |info| {
+                    info.text(links::IFLA_INFO_KIND, "vxlan").nest(links::IFLA_INFO_DATA, |to| {
                         to.native(NUMBER, vni).bytes(LOCAL, &endpoint.ip().octets());
                         to.bytes(LEARNING, &[u8::from(learns(self.network))]);
                         to.bytes(PORT, &endpoint.port().to_be_bytes());
@@ -172,5 +172,6 @@ fn entries(socket: &Netlink, index: u32, own_port: u16) -> Result<Vec<(Vec<u8>, 
 }
 
 fn write_entry(to: &mut Attributes<'_>, mac: &[u8], peer: SocketAddrV4) {
+    // `NDA_DST`, `NDA_LLADDR` and `NDA_PORT`.
     to.bytes(1, &peer.ip().octets()).bytes(2, mac).bytes(6, &peer.port().to_be_bytes());
 }

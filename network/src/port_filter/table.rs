@@ -67,33 +67,34 @@ impl Tables {
         targets: &[PortMapping],
     ) -> Result<Vec<String>, Errno> {
         let filter = &Netlink::netfilter()?;
-        let mut wanted = BTreeSet::new();
+        let mut wanted_tables = BTreeSet::new();
         let mut denials = Vec::new();
         let mut flaws = Vec::new();
         if !rules.mapped.is_empty() {
             let obeys_default = !rules.unpublished.is_empty() || !rules.published.is_empty();
             for (index, mirror) in (1..).zip(Mirror::read_all(filter, &rules.mapped)?) {
-                if !(mirror.affects_all_ports || mirror.denies_by_default && obeys_default) {
+                let is_relevant = mirror.affects_all_ports || (mirror.denies_by_default && obeys_default);
+                if !is_relevant {
                     continue;
                 }
-                let closes = |what: &str| {
+                let fails_closed = |what: &str| {
                     format!("{what} can't be applied to the ports of containers, so it counts as a denial")
                 };
-                flaws.extend(mirror.unsupported.iter().map(|rule| closes(rule)));
+                flaws.extend(mirror.unsupported.iter().map(|rule| fails_closed(rule)));
                 let table = (mirror.family, format!("{name}-{index}"));
                 let content =
                     Content::Mirror { mirror: mirror.clone(), priority: LAST_PRIORITY.min(PRIORITY + index) };
                 if let Err(errno) = self.write(filter, &table, rules, content) {
-                    flaws.push(closes(&format!("the firewall chain '{}' ({errno})", mirror.place)));
-                    let all = Decision {
+                    flaws.push(fails_closed(&format!("the firewall chain '{}' ({errno})", mirror.place)));
+                    let deny_all = Decision {
                         conditions: Vec::new(),
                         is_partial: false,
                         outcome: Outcome::DeniedByDefault,
                     };
-                    denials.push(vec![all]);
+                    denials.push(vec![deny_all]);
                     denials.extend(rules.select(mirror.decisions(filter)?));
                 } else {
-                    wanted.insert(table);
+                    wanted_tables.insert(table);
                 }
             }
             for chain in firewall::forward_decisions(filter)? {
@@ -104,17 +105,18 @@ impl Tables {
                 denials.extend(rules.select(chain));
             }
         }
-        if !(rules.internal.is_empty() && rules.local.is_empty() && denials.is_empty()) {
+        let needs_main_table = !rules.internal.is_empty() || !rules.local.is_empty() || !denials.is_empty();
+        if needs_main_table {
             let table = (INET, name.to_owned());
             self.write(filter, &table, rules, Content::Main(denials))?;
-            wanted.insert(table);
+            wanted_tables.insert(table);
         }
-        self.0.retain(|table, _| wanted.contains(table));
+        self.0.retain(|table, _| wanted_tables.contains(table));
         for family in [INET, IPV4, IPV6] {
             for table in nftables::tables(filter, family)? {
                 let is_own =
                     table.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
-                if is_own && !wanted.contains(&(family, table.clone())) {
+                if is_own && !wanted_tables.contains(&(family, table.clone())) {
                     nftables::delete_table(filter, family, &table)?;
                 }
             }
@@ -131,21 +133,22 @@ impl Tables {
         content: Content,
     ) -> Result<(), Errno> {
         let (family, name) = table;
-        let present = nftables::table_handle(filter, *family, name)?;
+        let current_handle = nftables::table_handle(filter, *family, name)?;
+        // Update only the sets if the kernel still has the table that was written, and its chains stay the same.
         let before = self.0.remove(table).filter(|old| {
-            present.is_some()
-                && old.handle == present
+            current_handle.is_some()
+                && old.handle == current_handle
                 && old.content == content
                 && old.rules.ranges == rules.ranges
         });
         let before = before.map(|old| old.rules);
         if before.as_ref() != Some(rules) {
-            let mut all = Transaction::new(*family, name);
+            let mut transaction = Transaction::new(*family, name);
             if before.is_none() {
-                rules.create(&mut all, *family, &content);
+                rules.create(&mut transaction, *family, &content);
             }
-            rules.update_sets(&mut all, &before.unwrap_or_default());
-            all.commit(filter)?;
+            rules.update_sets(&mut transaction, &before.unwrap_or_default());
+            transaction.commit(filter)?;
         }
         let handle = nftables::table_handle(filter, *family, name)?;
         self.0.insert(table.clone(), Written { rules: rules.clone(), content, handle });
@@ -164,64 +167,67 @@ impl Rules {
         Some(decisions)
     }
 
-    fn update_sets(&self, all: &mut Transaction<'_>, before: &Rules) {
+    fn update_sets(&self, transaction: &mut Transaction<'_>, before: &Rules) {
         let key = |(protocol, port): (Protocol, u16)| port_key(protocol, port);
-        all.update_set("mapped", &before.mapped, &self.mapped, key);
-        all.update_set("internal", &before.internal, &self.internal, key);
-        all.update_set("unpublished", &before.unpublished, &self.unpublished, key);
-        all.update_set("published", &before.published, &self.published, key);
-        all.update_set("own-host", &before.local, &self.local, key);
-        all.update_set("hosts", &before.hosts, &self.hosts, |host| host.octets());
+        transaction.update_set("mapped", &before.mapped, &self.mapped, key);
+        transaction.update_set("internal", &before.internal, &self.internal, key);
+        transaction.update_set("unpublished", &before.unpublished, &self.unpublished, key);
+        transaction.update_set("published", &before.published, &self.published, key);
+        transaction.update_set("own-host", &before.local, &self.local, key);
+        transaction.update_set("hosts", &before.hosts, &self.hosts, |host| host.octets());
     }
 
-    fn create(&self, all: &mut Transaction<'_>, family: u8, content: &Content) {
-        all.create_table();
+    fn create(&self, transaction: &mut Transaction<'_>, family: u8, content: &Content) {
+        transaction.create_table();
         for set in ["mapped", "internal", "unpublished", "published", "own-host"] {
-            all.set(set, &[Part::Protocol, Part::Port], &[]);
+            transaction.set(set, &[Part::Protocol, Part::Port], &[]);
         }
-        all.set("hosts", &[Part::Ipv4Address], &[]);
-        all.chain("outsiders");
+        transaction.set("hosts", &[Part::Ipv4Address], &[]);
+        transaction.chain("outsiders");
         if family != IPV6 {
-            all.rule("outsiders", |rule| rule.ipv4_sender(family).lookup("hosts").end(Verdict::Return));
+            transaction
+                .rule("outsiders", |rule| rule.ipv4_sender(family).lookup("hosts").end(Verdict::Return));
             for range in &self.ranges {
-                all.rule("outsiders", |rule| rule.ipv4_sender(family).in_range(*range).end(Verdict::Return));
+                transaction
+                    .rule("outsiders", |rule| rule.ipv4_sender(family).in_range(*range).end(Verdict::Return));
             }
         }
-        all.rule("outsiders", |rule| rule.count().end(Verdict::Drop));
-        all.chain(BY_DEFAULT);
-        all.rule(BY_DEFAULT, |rule| rule.sent_to_any_port("published").end(Verdict::Drop));
-        all.rule(BY_DEFAULT, |rule| rule.sent_to_any_port("unpublished").end(Verdict::Jump("outsiders")));
-        all.chain("arriving");
-        all.rule("arriving", |rule| rule.received_by("lo").end(Verdict::Return));
-        all.rule("arriving", |rule| rule.sent_to_any_port("own-host").end(Verdict::Drop));
-        all.rule("arriving", |rule| rule.sent_by_container().end(Verdict::Return));
+        transaction.rule("outsiders", |rule| rule.count().end(Verdict::Drop));
+        transaction.chain(BY_DEFAULT);
+        transaction.rule(BY_DEFAULT, |rule| rule.sent_to_any_port("published").end(Verdict::Drop));
+        transaction
+            .rule(BY_DEFAULT, |rule| rule.sent_to_any_port("unpublished").end(Verdict::Jump("outsiders")));
+        transaction.chain("arriving");
+        transaction.rule("arriving", |rule| rule.received_by("lo").end(Verdict::Return));
+        transaction.rule("arriving", |rule| rule.sent_to_any_port("own-host").end(Verdict::Drop));
+        transaction.rule("arriving", |rule| rule.sent_by_container().end(Verdict::Return));
         let priority = match content {
             Content::Main(denials) => {
-                all.rule("arriving", |rule| {
+                transaction.rule("arriving", |rule| {
                     rule.sent_to_any_port("internal").end(Verdict::Jump("outsiders"));
                 });
                 for (index, decisions) in denials.iter().enumerate() {
                     let chain = format!("denials-{index}");
-                    all.chain(&chain);
-                    decisions.iter().for_each(|decision| copy(all, &chain, decision));
-                    all.rule("arriving", |rule| rule.end(Verdict::Jump(&chain)));
+                    transaction.chain(&chain);
+                    decisions.iter().for_each(|decision| copy(transaction, &chain, decision));
+                    transaction.rule("arriving", |rule| rule.end(Verdict::Jump(&chain)));
                 }
                 PRIORITY
             }
             Content::Mirror { mirror, priority } => {
-                mirror.write(all, "arriving");
+                mirror.write(transaction, "arriving");
                 *priority
             }
         };
-        all.base_chain("ports", "filter", Hook::Prerouting, priority);
-        all.rule("ports", |rule| {
+        transaction.base_chain("ports", "filter", Hook::Prerouting, priority);
+        transaction.rule("ports", |rule| {
             rule.begins_connection().sent_to_any_port("mapped").sent_to_host().end(Verdict::Goto("arriving"));
         });
     }
 }
 
 /// Adds a rule for each combination of the decision's ranges.
-fn copy(all: &mut Transaction<'_>, chain: &str, decision: &Decision) {
+fn copy(transaction: &mut Transaction<'_>, chain: &str, decision: &Decision) {
     let verdict = match decision.outcome {
         Outcome::Accepted => Verdict::Return,
         Outcome::Denied => Verdict::Drop,
@@ -233,7 +239,7 @@ fn copy(all: &mut Transaction<'_>, chain: &str, decision: &Decision) {
         .filter(|condition| !condition.is_negated)
         .map(|condition| condition.ranges.len());
     for mut combination in 0..choices.fold(1, usize::saturating_mul).min(MAX_COMBINATIONS) {
-        all.rule(chain, |rule| {
+        transaction.rule(chain, |rule| {
             for Condition { field, ranges, is_negated } in &decision.conditions {
                 if *is_negated {
                     ranges.iter().for_each(|range| _ = rule.has(*field, *range, true));

@@ -69,7 +69,7 @@ impl Request<'_> {
     /// Refuses what the container's policy forbids or no agent can do.
     pub(crate) fn check(&self, is_cni_network: impl Fn(&str) -> bool) -> Result<(), Error> {
         let mode = self.mode();
-        let unisolated = match &mode {
+        let isolation_bypass = match &mode {
             Mode::Named(wanted) if wanted.iter().any(|interface| is_cni_network(&interface.network)) => {
                 Some("The container joins a CNI network, where it can't be isolated from the cluster")
             }
@@ -78,7 +78,7 @@ impl Request<'_> {
             }
             _ => None,
         };
-        if let Some((restrictions, what)) = self.restrictions.zip(unisolated) {
+        if let Some((restrictions, what)) = self.restrictions.zip(isolation_bypass) {
             restrictions
                 .require(Rule::ClusterAccess, what)
                 .map_err(|violation| Error::Invalid(violation.to_string()))?;
@@ -108,9 +108,9 @@ pub(crate) enum Mode {
 impl Mode {
     fn of(container: Option<&v1::ContainerInfo>) -> Mode {
         let Some(container) = container else { return Mode::Host };
-        let named = wanted(Some(container));
-        if !named.is_empty() {
-            return Mode::Named(named);
+        let interfaces = wanted(Some(container));
+        if !interfaces.is_empty() {
+            return Mode::Named(interfaces);
         }
         let infos = &container.network_infos;
         let docker = container.docker.as_ref();

@@ -24,19 +24,19 @@ pub(super) fn wanted_ports(
     let mut ports: Vec<PortMapping> = docker.chain(others).collect::<Result<_, _>>()?;
     ports.sort_unstable();
     ports.dedup();
-    let same = |pair: &&[PortMapping]| {
+    let shares_host_port = |pair: &&[PortMapping]| {
         (pair[0].protocol, pair[0].host_port) == (pair[1].protocol, pair[1].host_port)
     };
-    if let Some([first, second]) = ports.windows(2).find(same) {
+    if let Some([first, second]) = ports.windows(2).find(shares_host_port) {
         return Err(format!(
             "The task maps port {} of its host to two ports of its container, {} and {}",
             first.host_port, first.container_port, second.container_port
         ));
     }
     let allocated = resources.ports();
-    let is_own =
+    let is_allocated =
         |port: &&PortMapping| allocated.contains(&Ranges::one(port.host_port.into(), port.host_port.into()));
-    match ports.iter().find(|port| !is_own(port)) {
+    match ports.iter().find(|port| !is_allocated(port)) {
         None => Ok(ports),
         Some(port) => Err(format!(
             "The task maps port {} of its host, which is not among its resources: it has the ports {allocated}",
@@ -45,7 +45,7 @@ pub(super) fn wanted_ports(
     }
 }
 
-/// The same by network, for each of them. Ports that belong to none lead to the first one.
+/// The port mappings of each of `networks`. Mappings that name none of them go to the first network.
 pub(super) fn ports_by_network(
     container: Option<&v1::ContainerInfo>,
     networks: &[WantedInterface],
@@ -56,13 +56,13 @@ pub(super) fn ports_by_network(
         let mut ports = info.port_mappings.iter();
         ports.any(|port| read(port.host_port, port.container_port, port.protocol.as_deref()) == Ok(*wanted))
     };
-    let mut all = vec![Vec::new(); networks.len()];
+    let mut by_network = vec![Vec::new(); networks.len()];
     for port in wanted_ports(container, resources)? {
         let owner = infos().find(|info| maps(info, &port)).map(v1::NetworkInfo::name);
         let position = networks.iter().position(|network| Some(network.network.as_str()) == owner);
-        all.get_mut(position.unwrap_or(0)).into_iter().for_each(|ports| ports.push(port));
+        by_network.get_mut(position.unwrap_or(0)).into_iter().for_each(|ports| ports.push(port));
     }
-    Ok(all)
+    Ok(by_network)
 }
 
 fn read(host: u32, inside: u32, protocol: Option<&str>) -> Result<PortMapping, String> {

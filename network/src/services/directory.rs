@@ -71,24 +71,24 @@ fn common_interface<'a>(
     member: &Member,
     instance: &'a ServiceInstance,
 ) -> Option<&'a link::ServiceInterface> {
-    let is_own = instance.stack == member.stack;
-    instance.interfaces.iter().find(|theirs| {
+    let is_same_stack = instance.stack == member.stack;
+    instance.interfaces.iter().find(|interface| {
         member
             .networks
-            .get(&theirs.network)
-            .is_some_and(|is_external| is_own || *is_external || theirs.is_external)
+            .get(&interface.network)
+            .is_some_and(|is_external| is_same_stack || *is_external || interface.is_external)
     })
 }
 
-/// The address that all instances of a service name, or all that run if there are any.
+/// The `named_address` on which the running instances of a service agree, or all instances if none runs. 0 means unset.
 fn named_address(member: &Member, instances: &[(&ServiceInstance, Ipv4Addr)]) -> Option<Ipv4Addr> {
     let has_running = instances.iter().any(|(instance, _)| status(instance) != EndpointStatus::Down);
     let deciding =
         instances.iter().filter(|(instance, _)| !has_running || status(instance) != EndpointStatus::Down);
-    let mut all = deciding
+    let mut addresses = deciding
         .map(|(instance, _)| common_interface(member, instance).map_or(0, |common| common.named_address));
-    let first = all.next()?;
-    (first != 0 && all.all(|other| other == first)).then(|| Ipv4Addr::from_bits(first))
+    let first = addresses.next()?;
+    (first != 0 && addresses.all(|other| other == first)).then(|| Ipv4Addr::from_bits(first))
 }
 
 fn status(instance: &ServiceInstance) -> EndpointStatus {
@@ -96,10 +96,13 @@ fn status(instance: &ServiceInstance) -> EndpointStatus {
 }
 
 /// The instances that get new connections: the best-rated ones, even if none is healthy.
-fn serving<'a, T: Copy>(all: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceInstance, T)> {
-    let best =
-        all.iter().map(|(instance, _)| status(instance)).min().filter(|best| *best != EndpointStatus::Down);
-    all.iter().copied().filter(|(instance, _)| Some(status(instance)) == best).collect()
+fn serving<'a, T: Copy>(instances: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceInstance, T)> {
+    let best = instances
+        .iter()
+        .map(|(instance, _)| status(instance))
+        .min()
+        .filter(|best| *best != EndpointStatus::Down);
+    instances.iter().copied().filter(|(instance, _)| Some(status(instance)) == best).collect()
 }
 
 impl Directory {
@@ -137,9 +140,9 @@ impl Directory {
         };
         let stack = path.trim_start_matches('/').rsplit_once('/').map(|(stack, _)| stack);
         let yields = |instance: &ServiceInstance| {
-            instance.path == path
-                || stack == Some(instance.stack.as_str())
-                    && matches!(status(instance), Draining | Silent | Unreachable)
+            let is_in_stack = stack == Some(instance.stack.as_str());
+            let is_stopping_or_lost = matches!(status(instance), Draining | Silent | Unreachable);
+            instance.path == path || (is_in_stack && is_stopping_or_lost)
         };
         let mut holders = self.instances().filter(|instance| instance.ports.iter().any(overlaps)).peekable();
         holders.peek().is_some() && holders.all(yields)
@@ -178,12 +181,13 @@ impl Directory {
         }
     }
 
-    pub(super) fn backends<T: Copy + Ord>(&self, all: &[(&ServiceInstance, T)]) -> Backends<T> {
-        let mut best = serving(all);
+    /// Chooses the receivers of new and of open connections. Instances that warm up get new ones only if no other can.
+    pub(super) fn backends<T: Copy + Ord>(&self, instances: &[(&ServiceInstance, T)]) -> Backends<T> {
+        let mut best = serving(instances);
         if best.iter().any(|(instance, _)| !self.warming.contains_key(&instance.id)) {
             best.retain(|(instance, _)| !self.warming.contains_key(&instance.id));
         }
-        let reached = all.iter().filter(|(instance, _)| {
+        let reached = instances.iter().filter(|(instance, _)| {
             !matches!(status(instance), EndpointStatus::Down | EndpointStatus::Unreachable)
         });
         Backends {
@@ -196,13 +200,16 @@ impl Directory {
     pub(super) fn visible_to(&self, member: &Member) -> Vec<Visible<'_>> {
         let mut services: BTreeMap<(bool, &str), Vec<_>> = BTreeMap::new();
         for instance in self.instances().filter(|instance| !instance.names.is_empty()) {
-            let is_own = instance.stack == member.stack;
+            let is_same_stack = instance.stack == member.stack;
             let common = common_interface(member, instance);
             if let Some(common) =
-                common.filter(|it| it.address != 0 || status(instance) == EndpointStatus::Down)
+                common.filter(|interface| interface.address != 0 || status(instance) == EndpointStatus::Down)
             {
                 let address = Ipv4Addr::from_bits(common.address);
-                services.entry((!is_own, instance.path.as_str())).or_default().push((instance, address));
+                services
+                    .entry((!is_same_stack, instance.path.as_str()))
+                    .or_default()
+                    .push((instance, address));
             }
         }
         let running =
@@ -225,7 +232,7 @@ impl Directory {
 
     /// The name of the service that has an address, or whose instance has it.
     pub(super) fn find_name(&self, member: &Member, address: Ipv4Addr) -> Option<String> {
-        let has = |instance: &ServiceInstance| {
+        let has_address = |instance: &ServiceInstance| {
             let mut shared = instance
                 .interfaces
                 .iter()
@@ -236,7 +243,7 @@ impl Directory {
         let visible = self.visible_to(member);
         let service = visible.iter().find(|service| {
             [Some(service.address), service.named].contains(&Some(address))
-                || service.instances.iter().any(|(instance, _)| has(instance))
+                || service.instances.iter().any(|(instance, _)| has_address(instance))
         })?;
         service.instances.first()?.0.names.first().cloned()
     }
@@ -245,12 +252,13 @@ impl Directory {
     pub(super) fn resolve(&self, member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
         let visible = self.visible_to(member);
         let find = |name: &str, lists_instances: bool| {
+            // Lower is better: the container's own stack wins, and then a running instance.
             let distance = |service: &Visible<'_>| {
-                let named = service
+                let matching = service
                     .instances
                     .iter()
                     .filter(|(instance, _)| instance.names.iter().any(|alias| alias == name));
-                named
+                matching
                     .map(|(instance, _)| {
                         (instance.stack != member.stack, status(instance) == EndpointStatus::Down)
                     })

@@ -152,15 +152,17 @@ impl OpenMember {
             create(&mut all, self.member.networks.len() > 1);
         }
         all.flush("services");
-        // Only few containers ever need these chains. Adding one again has no effect.
-        let moved = |all: &Addresses| -> BTreeSet<Ipv4Addr> {
+        // Few containers ever need the chain `moved`, so it is added on demand. Adding it again has no effect.
+        let moved_addresses = |all: &Addresses| -> BTreeSet<Ipv4Addr> {
             all.keys().copied().filter(|address| !address_range().contains(*address)).collect()
         };
-        let changed = &moved(&wanted) | &before.as_ref().map(moved).unwrap_or_default();
-        if !changed.is_empty() || exists && before.is_none() {
+        let moved_now_or_before =
+            &moved_addresses(&wanted) | &before.as_ref().map(moved_addresses).unwrap_or_default();
+        let has_unknown_rules = exists && before.is_none();
+        if !moved_now_or_before.is_empty() || has_unknown_rules {
             all.base_chain("moved", "nat", Hook::Output, -104);
             all.flush("moved");
-            for address in moved(&wanted) {
+            for address in moved_addresses(&wanted) {
                 all.rule("moved", |rule| rule.sent_to(address).end(Verdict::Goto("services")));
             }
         }
@@ -177,11 +179,11 @@ impl OpenMember {
                 old.connected.iter().all(|backend| leads_to(&wanted, *address, *backend))
             })
         };
-        let has_lost = exists && (!changed.is_empty() || !before.is_some_and(keeps_all));
+        let has_lost = exists && (!moved_now_or_before.is_empty() || !before.is_some_and(keeps_all));
         let stale = has_lost.then(|| StaleConnections {
             filter: Arc::downgrade(&self.filter),
             kept: wanted.clone(),
-            moved: changed,
+            moved: moved_now_or_before,
         });
         self.written = Some(wanted);
         Ok(stale)
@@ -212,33 +214,34 @@ impl StaleConnections {
                 // A connection to a moved address that isn't translated yet leads to the lost instance.
                 Some(backends) => instance == address || !backends.connected.contains(&instance),
                 None => {
-                    address_range().contains(address) || self.moved.contains(&address) && instance != address
+                    address_range().contains(address)
+                        || (self.moved.contains(&address) && instance != address)
                 }
             }
         })
     }
 }
 
-fn create(all: &mut Transaction<'_>, has_several_networks: bool) {
-    all.add_table();
-    all.chain("services");
+fn create(transaction: &mut Transaction<'_>, has_several_networks: bool) {
+    transaction.add_table();
+    transaction.chain("services");
     // A container may route for others, as a VPN server does.
     for (chain, hook) in [("local", Hook::Output), ("arriving", Hook::Prerouting)] {
-        all.base_chain(chain, "nat", hook, -105);
-        all.rule(chain, |rule| rule.sent_to_range(address_range()).end(Verdict::Goto("services")));
+        transaction.base_chain(chain, "nat", hook, -105);
+        transaction.rule(chain, |rule| rule.sent_to_range(address_range()).end(Verdict::Goto("services")));
     }
     for protocol in [Protocol::Udp, Protocol::Tcp] {
-        all.rule("local", |rule| {
+        transaction.rule("local", |rule| {
             rule.sent_to(RESOLVER).sent_to_port(protocol, DNS_PORT).translate_to(LISTENER);
         });
     }
-    all.base_chain("refuse", "filter", Hook::Output, 0);
-    all.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reset());
-    all.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reject());
+    transaction.base_chain("refuse", "filter", Hook::Output, 0);
+    transaction.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reset());
+    transaction.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reject());
     if has_several_networks {
-        // The kernel has chosen the sender for the default route.
-        all.base_chain("leaving", "nat", Hook::Postrouting, 95);
-        all.rule("leaving", |rule| rule.sent_by("lo").end(Verdict::Return));
-        all.rule("leaving", |rule| rule.translated().masquerade());
+        // Masquerade, because the kernel chose the source address for the default route, before the DNAT.
+        transaction.base_chain("leaving", "nat", Hook::Postrouting, 95);
+        transaction.rule("leaving", |rule| rule.sent_by("lo").end(Verdict::Return));
+        transaction.rule("leaving", |rule| rule.translated().masquerade());
     }
 }

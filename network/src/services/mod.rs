@@ -105,7 +105,7 @@ impl Services {
                 Err(error) => tracing::debug!(%container, "can't open its network: {error}"),
             }
         }
-        // All at once, since the first member starts the resolver that replaces the earlier one.
+        // Add all members under one lock, since the first member starts the resolver that replaces the earlier one.
         let mut state = lock(&self.state);
         for (container, open) in recovered {
             introduce(&mut state.resolver, &container, &open);

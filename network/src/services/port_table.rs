@@ -56,9 +56,9 @@ impl PortTable {
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
         // Another program may have removed the table just after it was written, so that its handle was never known.
         let is_missing = handle.is_none() && !routes.is_empty();
-        if !is_missing
-            && self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle)
-        {
+        let is_unchanged =
+            self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle);
+        if is_unchanged && !is_missing {
             return Ok(());
         }
         self.written = None;
@@ -66,14 +66,14 @@ impl PortTable {
         if routes.is_empty() {
             nftables::delete_table(filter, IPV4, &self.name)?;
         } else {
-            let mut all = Transaction::new(IPV4, &self.name);
+            let mut transaction = Transaction::new(IPV4, &self.name);
             if handle.is_none() {
-                self.create(&mut all);
+                self.create(&mut transaction);
             }
-            all.update_set(HELD, &before, &routes.keys().copied().collect(), service_key);
-            all.flush("ports");
-            routes.iter().for_each(|(port, backends)| distribute(&mut all, *port, &backends.serving));
-            all.commit(filter)?;
+            transaction.update_set(HELD, &before, &routes.keys().copied().collect(), service_key);
+            transaction.flush("ports");
+            routes.iter().for_each(|(port, backends)| distribute(&mut transaction, *port, &backends.serving));
+            transaction.commit(filter)?;
         }
         if !before.is_empty() || !routes.is_empty() {
             drop_stale_connections(filter, &before, &routes)?;
@@ -92,32 +92,32 @@ impl PortTable {
         }
     }
 
-    fn create(&self, all: &mut Transaction<'_>) {
-        all.add_table();
-        all.set(HELD, &SERVICE, &[]);
-        all.chain("ports");
-        all.base_chain("arriving", "nat", Hook::Prerouting, -102);
+    fn create(&self, transaction: &mut Transaction<'_>) {
+        transaction.add_table();
+        transaction.set(HELD, &SERVICE, &[]);
+        transaction.chain("ports");
+        transaction.base_chain("arriving", "nat", Hook::Prerouting, -102);
         // A neighbour can address packets to 127.0.0.1, and the kernel would drop them only after the translation.
-        all.rule("arriving", |rule| {
+        transaction.rule("arriving", |rule| {
             rule.sent_to_range(Subnet::around(Ipv4Addr::LOCALHOST, 8)).end(Verdict::Return);
         });
-        all.base_chain("local", "nat", Hook::Output, -102);
+        transaction.base_chain("local", "nat", Hook::Output, -102);
         for chain in ["arriving", "local"] {
-            all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Goto("ports")));
+            transaction.rule(chain, |rule| rule.sent_to_host().end(Verdict::Goto("ports")));
         }
         if self.is_relay {
-            all.base_chain("leaving", "nat", Hook::Postrouting, 100);
-            all.rule("leaving", |rule| rule.translated().masquerade());
-            all.base_chain("forward", "filter", Hook::Forward, 0);
-            all.rule("forward", |rule| rule.translated().end(Verdict::Accept));
-            all.rule("forward", |rule| rule.end(Verdict::Drop));
+            transaction.base_chain("leaving", "nat", Hook::Postrouting, 100);
+            transaction.rule("leaving", |rule| rule.translated().masquerade());
+            transaction.base_chain("forward", "filter", Hook::Forward, 0);
+            transaction.rule("forward", |rule| rule.translated().end(Verdict::Accept));
+            transaction.rule("forward", |rule| rule.end(Verdict::Drop));
         }
     }
 }
 
-fn distribute(all: &mut Transaction<'_>, port: TransportAddress, receivers: &[SocketAddrV4]) {
+fn distribute(transaction: &mut Transaction<'_>, port: TransportAddress, receivers: &[SocketAddrV4]) {
     for (index, receiver) in receivers.iter().enumerate() {
-        all.rule("ports", |rule| {
+        transaction.rule("ports", |rule| {
             if !port.address.is_unspecified() {
                 rule.sent_to(port.address);
             }

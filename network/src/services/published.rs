@@ -39,7 +39,7 @@ pub(super) struct Publisher {
 type Wanted<'a> = BTreeMap<TransportAddress, Vec<(&'a ServiceInstance, SocketAddrV4)>>;
 
 fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
-    let mut all = Wanted::new();
+    let mut by_port = Wanted::new();
     for instance in directory.instances() {
         let address = Ipv4Addr::from_bits(instance.host);
         for published in &instance.ports {
@@ -56,10 +56,10 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
                 protocol,
                 port,
             };
-            all.entry(service).or_default().push((instance, SocketAddrV4::new(address, mapped)));
+            by_port.entry(service).or_default().push((instance, SocketAddrV4::new(address, mapped)));
         }
     }
-    all
+    by_port
 }
 
 /// The container ports to which a published port leads.
@@ -126,21 +126,22 @@ impl Publisher {
         // Ports are filtered before they are redirected, also after a flush of the ruleset.
         networks.ports.set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect());
         networks.filter_ports()?;
-        let elsewhere = |to: SocketAddrV4| (!host.is_here(*to.ip())).then_some(to);
-        let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(elsewhere)));
+        let if_remote = |backend: SocketAddrV4| (!host.is_here(*backend.ip())).then_some(backend);
+        let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(if_remote)));
         let remote: Routes = remote.filter(|(_, backends)| !backends.connected.is_empty()).collect();
         let relay = (!remote.is_empty()).then(|| self.write_relay(networks, remote));
+        // Remote instances are reached through the relay, and local ones directly at their container's address.
         for (port, backends) in &mut routes {
-            *backends = backends.filter_map(|to| match elsewhere(to) {
+            *backends = backends.filter_map(|backend| match if_remote(backend) {
                 Some(_) => Some(SocketAddrV4::new(*relay.as_ref()?.as_ref().ok()?, port.port)),
                 // Without its mapping the instance has exited.
-                None => Some(host.locate(port.protocol, to)).filter(|inside| *inside != to),
+                None => Some(host.locate(port.protocol, backend)).filter(|inside| *inside != backend),
             });
         }
         self.table.write(&filter, routes).map_err(Error::of_nftables)?;
         match relay {
             Some(written) => written.map(|_| problems),
-            // Not earlier: the host's rules led to it.
+            // Remove the relay only now: until the write above, the host's rules led to it.
             None => networks.overlay.remove_relay().map(|()| problems),
         }
     }
@@ -215,7 +216,8 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
         // VXLAN binds its port only with the first overlay network.
         let is_vxlan = protocol == Protocol::Udp && port == config.settings.vxlan_port;
         let is_bound = hold(service).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
-        if is_vxlan || is_bound && !directory.is_held_for(service, path) {
+        let is_taken_by_other = is_bound && !directory.is_held_for(service, path);
+        if is_vxlan || is_taken_by_other {
             report.taken.push(text.to_owned());
         }
         if own_addresses.contains(&address) {

@@ -82,7 +82,7 @@ impl Question {
     fn answer(&self, mut addresses: Vec<Ipv4Addr>) -> Option<Vec<u8>> {
         let (mut response, query) = self.empty_response()?;
         if matches!(query.query_type(), RecordType::A | RecordType::ANY) {
-            // Most clients take the first one. The id is random.
+            // Most clients take the first address, so rotate the list by the query's random id.
             let first = usize::from(self.message.metadata.id) % addresses.len().max(1);
             addresses.rotate_left(first);
             let record =

@@ -20,47 +20,47 @@ const CNI_CONTAINERS: &str = "cni";
 
 /// Creates the table, replacing an existing one.
 pub(super) fn create(filter: &Netlink, table: &str, range: Subnet, services: &Services) -> Result<(), Errno> {
-    let mut all = Transaction::new(IPV4, table);
-    all.create_table();
-    all.set(SERVICES, &SERVICE, &[Part::Verdict]);
-    all.set(IDLE, &SERVICE, &[]);
-    redirect(&mut all);
-    refuse(&mut all, range);
-    translate_senders(&mut all);
-    addresses(services).iter().for_each(|address| all.add_element(ADDRESSES, &address.octets(), &[]));
+    let mut transaction = Transaction::new(IPV4, table);
+    transaction.create_table();
+    transaction.set(SERVICES, &SERVICE, &[Part::Verdict]);
+    transaction.set(IDLE, &SERVICE, &[]);
+    redirect(&mut transaction);
+    refuse(&mut transaction, range);
+    translate_senders(&mut transaction);
+    addresses(services).iter().for_each(|address| transaction.add_element(ADDRESSES, &address.octets(), &[]));
     for (service, instances) in services {
-        add(&mut all, *service, &instances.backends);
+        add(&mut transaction, *service, &instances.backends);
     }
-    all.commit(filter)
+    transaction.commit(filter)
 }
 
 /// Redirects connections, before the tables that map ports do.
-fn redirect(all: &mut Transaction<'_>) {
+fn redirect(transaction: &mut Transaction<'_>) {
     for (chain, hook) in [("arriving", Hook::Prerouting), ("local", Hook::Output)] {
-        all.base_chain(chain, "nat", hook, -105);
+        transaction.base_chain(chain, "nat", hook, -105);
         // Tasks can choose addresses. They must not take over those of the host.
-        all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Return));
-        all.rule(chain, |rule| rule.verdict_by_service(SERVICES));
+        transaction.rule(chain, |rule| rule.sent_to_host().end(Verdict::Return));
+        transaction.rule(chain, |rule| rule.verdict_by_service(SERVICES));
     }
 }
 
 /// Replaces the sender of redirected connections whose responses would not be translated back otherwise.
-fn translate_senders(all: &mut Transaction<'_>) {
-    all.set(ADDRESSES, &[Part::Ipv4Address], &[]);
-    all.set(CNI_CONTAINERS, &[Part::Ipv4Address], &[]);
-    all.base_chain("leaving", "nat", Hook::Postrouting, 95);
-    all.base_chain("received", "nat", Hook::Input, 95);
+fn translate_senders(transaction: &mut Transaction<'_>) {
+    transaction.set(ADDRESSES, &[Part::Ipv4Address], &[]);
+    transaction.set(CNI_CONTAINERS, &[Part::Ipv4Address], &[]);
+    transaction.base_chain("leaving", "nat", Hook::Postrouting, 95);
+    transaction.base_chain("received", "nat", Hook::Input, 95);
     // Responses of a CNI container to itself or to a neighbour would bypass the host. Plugins masquerade only what their
     // own rules redirect.
-    all.rule("leaving", |rule| {
+    transaction.rule("leaving", |rule| {
         rule.translated().addressed_to_any(ADDRESSES).within(CNI_CONTAINERS).masquerade();
     });
     // A UDP server that listens on all addresses of this host responds from the one that is closest to its client, which
     // has to be the one that it was reached at.
-    all.rule("leaving", |rule| {
+    transaction.rule("leaving", |rule| {
         rule.sent_by("lo").uses(Protocol::Udp).translated().addressed_to_any(ADDRESSES).send_from_receiver();
     });
-    all.rule("received", |rule| {
+    transaction.rule("received", |rule| {
         rule.sent_by_container()
             .uses(Protocol::Udp)
             .translated()
@@ -83,24 +83,24 @@ pub(super) fn set_cni_containers(
     if present == *containers {
         return Ok(());
     }
-    let mut all = Transaction::new(IPV4, table);
-    all.update_set(CNI_CONTAINERS, &present, containers, |address| address.octets());
-    all.commit(filter)
+    let mut transaction = Transaction::new(IPV4, table);
+    transaction.update_set(CNI_CONTAINERS, &present, containers, |address| address.octets());
+    transaction.commit(filter)
 }
 
 /// Refuses connections that were not redirected. Those of instances that get no new ones go on: here they already have
 /// another receiver.
-fn refuse(all: &mut Transaction<'_>, range: Subnet) {
-    all.chain("refuse");
-    all.rule("refuse", |rule| rule.reset());
-    all.rule("refuse", |rule| rule.reject());
+fn refuse(transaction: &mut Transaction<'_>, range: Subnet) {
+    transaction.chain("refuse");
+    transaction.rule("refuse", |rule| rule.reset());
+    transaction.rule("refuse", |rule| rule.reject());
     for (chain, hook) in [("forwarded", Hook::Forward), ("sent", Hook::Output)] {
-        all.base_chain(chain, "filter", hook, -10);
-        all.rule(chain, |rule| rule.established().end(Verdict::Accept));
-        all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Accept));
-        all.rule(chain, |rule| rule.sent_to_service(IDLE).end(Verdict::Goto("refuse")));
+        transaction.base_chain(chain, "filter", hook, -10);
+        transaction.rule(chain, |rule| rule.established().end(Verdict::Accept));
+        transaction.rule(chain, |rule| rule.sent_to_host().end(Verdict::Accept));
+        transaction.rule(chain, |rule| rule.sent_to_service(IDLE).end(Verdict::Goto("refuse")));
         // Unknown ports: the host itself would answer, as the route leads to its loopback interface.
-        all.rule(chain, |rule| rule.sent_by("lo").sent_to_range(range).end(Verdict::Goto("refuse")));
+        transaction.rule(chain, |rule| rule.sent_by("lo").sent_to_range(range).end(Verdict::Goto("refuse")));
     }
 }
 
@@ -136,29 +136,33 @@ pub(super) fn update(
     all.commit(filter)
 }
 
-fn add(all: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
+fn add(transaction: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     if backends.is_empty() {
-        return all.add_element(IDLE, &service_key(service), &[]);
+        return transaction.add_element(IDLE, &service_key(service), &[]);
     }
     let chain = chain_name(service);
-    all.chain(&chain);
-    distribute(all, service, backends);
-    all.add_verdict(SERVICES, &service_key(service), Verdict::Goto(&chain));
+    transaction.chain(&chain);
+    distribute(transaction, service, backends);
+    transaction.add_verdict(SERVICES, &service_key(service), Verdict::Goto(&chain));
 }
 
-fn distribute(all: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
+fn distribute(
+    transaction: &mut Transaction<'_>,
+    service: TransportAddress,
+    backends: &BTreeSet<SocketAddrV4>,
+) {
     let backends: Vec<SocketAddrV4> = backends.iter().copied().collect();
-    all.distribute(&chain_name(service), service.protocol, &backends);
+    transaction.distribute(&chain_name(service), service.protocol, &backends);
 }
 
-fn remove(all: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
+fn remove(transaction: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     if backends.is_empty() {
-        return all.delete_element(IDLE, &service_key(service));
+        return transaction.delete_element(IDLE, &service_key(service));
     }
     let chain = chain_name(service);
-    all.delete_element(SERVICES, &service_key(service));
-    all.flush(&chain);
-    all.delete_chain(&chain);
+    transaction.delete_element(SERVICES, &service_key(service));
+    transaction.flush(&chain);
+    transaction.delete_chain(&chain);
 }
 
 fn chain_name(service: TransportAddress) -> String {

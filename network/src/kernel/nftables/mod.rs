@@ -195,7 +195,7 @@ impl<'a> Transaction<'a> {
     fn message(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Attributes<'_>)) {
         let table = self.table;
         self.batch.add(nftables_message(kind), flags, &header(self.family), |to| {
-            // It has the same number in all kinds of messages.
+            // The table attribute has the same number in all kinds of messages.
             to.text(NFTA_TABLE_NAME, table);
             body(to);
         });

@@ -116,9 +116,9 @@ impl Ipam {
     }
 
     /// Restores what the agent had before a restart in the networks of its containers.
-    pub(super) fn restore_assignments(&mut self, all: &link::NetworkAssignments) {
+    pub(super) fn restore_assignments(&mut self, assignments: &link::NetworkAssignments) {
         for (name, network) in &mut self.networks {
-            network.assign(find(all, name), self.endpoint);
+            network.assign(find(assignments, name), self.endpoint);
         }
     }
 
@@ -204,7 +204,7 @@ impl Ipam {
         let mut needs: BTreeMap<&str, link::NetworkNeed> =
             needed.map(|(name, network)| (name.as_str(), network.need(name))).collect();
         for name in &self.cni_networks {
-            // Without a need the answer tells only whether an operator has created a network with this name.
+            // An empty need only asks the master whether an operator has created an overlay network with this name.
             let network = name.clone();
             needs.entry(name).or_insert(link::NetworkNeed { network, ..Default::default() });
         }
@@ -231,25 +231,25 @@ impl Ipam {
 
     /// Applies a message of the master. One that doesn't belong to the last needs is ignored: it may name addresses
     /// that the agent has given back.
-    pub(super) fn apply(&mut self, all: &link::NetworkAssignments) -> Change {
-        if self.sent.sequence == 0 || all.sequence != self.sent.sequence {
+    pub(super) fn apply(&mut self, assignments: &link::NetworkAssignments) -> Change {
+        if self.sent.sequence == 0 || assignments.sequence != self.sent.sequence {
             return Change::Nothing;
         }
         self.is_answered = true;
-        let is_created = |name: &&String| !find(all, name).subnet.is_empty();
+        let is_created = |name: &&String| !find(assignments, name).subnet.is_empty();
         self.created = self.cni_networks.iter().filter(is_created).cloned().collect();
         let mut change = Change::Addresses;
         for (name, network) in &mut self.networks {
-            if network.assign(find(all, name), self.endpoint) {
+            if network.assign(find(assignments, name), self.endpoint) {
                 change = Change::Networks;
             }
         }
-        // Devices belong to a VNI. An idle network whose number another one has got was deleted.
+        // Devices belong to a VNI. Forget an idle network whose VNI now belongs to another network: it was deleted.
         self.networks.retain(|name, network| {
             let vni = network.settings.as_ref().map(|settings| settings.vni);
             let is_successor =
                 |other: &link::NetworkAssignment| other.network != *name && Some(other.vni) == vni;
-            !network.containers.is_empty() || !all.networks.iter().any(is_successor)
+            !network.containers.is_empty() || !assignments.networks.iter().any(is_successor)
         });
         change
     }
@@ -292,8 +292,8 @@ pub(super) enum Change {
 }
 
 /// What the agent has in a network; nothing if that isn't listed.
-fn find(all: &link::NetworkAssignments, name: &str) -> link::NetworkAssignment {
-    all.networks.iter().find(|assigned| assigned.network == name).cloned().unwrap_or_default()
+fn find(assignments: &link::NetworkAssignments, name: &str) -> link::NetworkAssignment {
+    assignments.networks.iter().find(|assigned| assigned.network == name).cloned().unwrap_or_default()
 }
 
 impl Network {
@@ -330,7 +330,8 @@ impl Network {
     /// Whether it has containers, or had some within this time.
     fn is_used(&self, now: Instant, timeout: Duration) -> bool {
         let is_recent = |since| now.duration_since(since) < timeout;
-        !self.containers.is_empty() || self.settings.is_some() && self.idle_since.is_some_and(is_recent)
+        let was_used_recently = self.settings.is_some() && self.idle_since.is_some_and(is_recent);
+        !self.containers.is_empty() || was_used_recently
     }
 
     /// Whether the agent needs addresses.
@@ -365,10 +366,10 @@ impl Network {
         let known: BTreeSet<Ipv4Addr> = self.addresses().collect();
         let (in_blocks, chosen): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
             known.into_iter().partition(|address| self.is_in_block(*address));
-        let any = self.containers.values().filter(|claim| **claim == Claim::Waits(None)).count();
+        let waiting_for_any = self.containers.values().filter(|claim| **claim == Claim::Waits(None)).count();
         link::NetworkNeed {
             network: name.to_owned(),
-            addresses: u32::try_from(in_blocks.len() + any).unwrap_or(u32::MAX),
+            addresses: u32::try_from(in_blocks.len() + waiting_for_any).unwrap_or(u32::MAX),
             chosen: chosen.iter().map(ToString::to_string).collect(),
         }
     }
@@ -379,8 +380,8 @@ impl Network {
         let address = match *self.containers.get(container)? {
             Claim::Has(address) => return Some(Lease { network, address }),
             Claim::Waits(Some(chosen)) => {
-                let is_own = self.is_in_block(chosen) || self.chosen.contains(&chosen);
-                if !is_own || self.is_in_use(chosen) {
+                let is_assigned_to_agent = self.is_in_block(chosen) || self.chosen.contains(&chosen);
+                if !is_assigned_to_agent || self.is_in_use(chosen) {
                     return None;
                 }
                 chosen

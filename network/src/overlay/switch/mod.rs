@@ -123,21 +123,21 @@ impl Switch {
         })
     }
 
-    /// Creates an interface in a container's namespace, with its address, routes and port mappings. `about` is the
-    /// container's id.
+    /// Creates an interface in a container's namespace, with its address, routes and port mappings. `container_id`
+    /// becomes the interface's alias.
     pub(crate) fn connect(
         &self,
         network: &OverlayNetwork,
         mtu: u32,
         interface: &OverlayInterface,
         container: &NetworkNamespace,
-        about: &str,
+        container_id: &str,
     ) -> Result<(), Error> {
         let socket = run_in(&self.namespace, route_socket)?;
         let mtu = inner_mtu(mtu);
         let bridge = restore_bridge(&socket, network, mtu)?;
         create_interface(&socket, interface, mtu, container)?;
-        let connected = attach_interface(&socket, bridge, interface, about)
+        let connected = attach_interface(&socket, bridge, interface, container_id)
             .and_then(|()| set_up_interface(&socket, network, interface, container))
             .map_err(Error::of("set up the interface of a container"))
             .and_then(|()| self.publish(interface));
@@ -236,9 +236,14 @@ fn find_or_create_bridge(socket: &Netlink, mtu: u32) -> Result<Device, Errno> {
         return Ok(bridge);
     }
     socket.request_one(NEW_LINK, CREATE | EXCLUSIVE, &link_header(0, 0), |link| {
-        link.text(3, BRIDGE).bytes(1, &GATEWAY_MAC).native(4, mtu);
+        link.text(links::IFLA_IFNAME, BRIDGE)
+            .bytes(links::IFLA_ADDRESS, &GATEWAY_MAC)
+            .native(links::IFLA_MTU, mtu);
         // `IFLA_BR_MCAST_SNOOPING` is off: it needs a router that sends queries.
-        link.nest(18, |info| _ = info.text(1, "bridge").nest(2, |to| _ = to.bytes(23, &[0])));
+        link.nest(links::IFLA_LINKINFO, |info| {
+            info.text(links::IFLA_INFO_KIND, "bridge")
+                .nest(links::IFLA_INFO_DATA, |to| _ = to.bytes(23, &[0]));
+        });
     })?;
     Device::find(socket, BRIDGE)?.ok_or(Errno::NODEV)
 }
@@ -282,9 +287,9 @@ fn restore_table(interfaces: &[OverlayInterface]) -> Result<(), Error> {
     }
     nat::create_for_bridge(&filter, TABLE).map_err(Error::of_nftables)?;
     // An error of one container must not prevent the others.
-    let all: Vec<io::Result<()>> =
+    let results: Vec<io::Result<()>> =
         interfaces.iter().filter(|interface| !interface.ports.is_empty()).map(publish_ports).collect();
-    all.into_iter().collect::<io::Result<()>>().map_err(Error::of(MAP_PORTS))
+    results.into_iter().collect::<io::Result<()>>().map_err(Error::of(MAP_PORTS))
 }
 
 /// Maps the ports of a container in the calling thread's namespace.
@@ -330,11 +335,14 @@ fn attach_interface(
     socket: &Netlink,
     bridge: u32,
     interface: &OverlayInterface,
-    about: &str,
+    container_id: &str,
 ) -> io::Result<()> {
     let index = name_to_index(socket, &device_name(interface.address))?;
     let mut batch = Batch::default();
-    batch.add(NEW_LINK, 0, &link_header(index, UP), |link| _ = link.native(10, bridge).text(20, about));
+    // Attribute 20 is `IFLA_IFALIAS`.
+    batch.add(NEW_LINK, 0, &link_header(index, UP), |link| {
+        _ = link.native(links::IFLA_MASTER, bridge).text(20, container_id);
+    });
     add_container(&mut batch, bridge, interface);
     socket.request(batch)?;
     Ok(())
@@ -370,7 +378,9 @@ fn set_up_interface(
     let mut batch = Batch::default();
     // The address is announced again, now that the packet passes the bridge. Otherwise other agents would go on to send
     // to the host on which another container had this address.
-    batch.add(NEW_LINK, 0, &link_header(index, 0), |link| _ = link.bytes(1, &mac_address(address)));
+    batch.add(NEW_LINK, 0, &link_header(index, 0), |link| {
+        _ = link.bytes(links::IFLA_ADDRESS, &mac_address(address));
+    });
     links::add_neighbour(&mut batch, index, network.gateway.into(), GATEWAY_MAC);
     if interface.is_default_route {
         routes::add(&mut batch, index, None, Some(network.gateway.into()));

@@ -141,8 +141,9 @@ impl VipTable {
         let ports = HostPorts::read(&filter, &socket, self.advertised_address, published)
             .map_err(Error::of("read the mapped ports of this host"))?;
         let services = self.wanted.iter().flat_map(|(_, services)| services);
-        let services: Services =
-            services.map(|(service, all)| (*service, ports.locate_all(service.protocol, all))).collect();
+        let services: Services = services
+            .map(|(service, instances)| (*service, ports.locate_all(service.protocol, instances)))
+            .collect();
         self.write(&filter, range, services).map_err(Error::of_nftables)?;
         let containers = published.iter().map(|ports| ports.address).collect();
         rules::set_cni_containers(&filter, &self.name, &containers).map_err(Error::of_nftables)?;
@@ -152,17 +153,18 @@ impl VipTable {
     }
 
     fn write(&mut self, filter: &Netlink, range: Subnet, services: Services) -> Result<(), Errno> {
-        let present = nftables::table_handle(filter, IPV4, &self.name)?;
-        // Stays unknown after an error.
+        let current_handle = nftables::table_handle(filter, IPV4, &self.name)?;
+        // `self.written` stays `Unknown` if a step below fails.
         let mut current = match std::mem::replace(&mut self.written, Written::Unknown) {
             Written::Table { services: before, handle, .. } => {
                 let lost = before.iter().filter(|(service, all)| all.has_more_than(services.get(*service)));
                 self.stale.extend(lost.map(|(service, _)| *service));
                 // Without a handle, another program removed the table just after it was written.
-                (handle.is_some() && handle == present).then_some(before)
+                (handle.is_some() && handle == current_handle).then_some(before)
             }
             Written::Unknown | Written::Nothing => None,
         };
+        // Try an incremental update; if that fails, the table is created anew.
         current.take_if(|before| rules::update(filter, &self.name, before, &services).is_err());
         if current.is_none() {
             // Instances may have stopped while there was no agent.
@@ -205,7 +207,7 @@ impl VipTable {
                 return false;
             }
             let present = services.and_then(|services| services.get(&service));
-            self.stale.contains(&service) && present.is_none_or(|all| !all.contains(&instance))
+            self.stale.contains(&service) && present.is_none_or(|instances| !instances.contains(&instance))
         })?;
         self.stale.clear();
         Ok(())
@@ -248,7 +250,7 @@ impl VipTable {
         match released {
             Ok(true) => {}
             Ok(false) => routes::remove_vip_routes(&route_socket()?).map_err(Error::of("remove a route"))?,
-            // There can't be a table.
+            // Without nftables or the privilege, no table can have been created.
             Err(errno) if errno == Errno::PERM || lacks_nftables(errno) => {}
             Err(errno) => return Err(Error::of("remove an nftables table")(errno)),
         }
