@@ -41,6 +41,7 @@ fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
     match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        // UTF-16 without a byte order mark: JSON begins with an ASCII character, so one of the first two bytes is zero.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
         [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
         [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest),
@@ -87,14 +88,17 @@ fn explain(text: &str, error: &serde_json::Error) -> SyntaxError {
         (line @ 2.., 0) => (line - 1, lines.get(line - 2).map_or(0, |line| line.len()) + 1),
         place => place,
     };
-    let wrong = lines.get(line.saturating_sub(1)).copied().unwrap_or_default();
-    let parser = error.to_string();
-    let parser = parser.rsplit_once(" at line ").map_or(parser.as_str(), |(message, _)| message);
-    let cause = cause(text.trim(), wrong, column, parser).unwrap_or_else(|| parser.to_owned());
+    let line_text = lines.get(line.saturating_sub(1)).copied().unwrap_or_default();
+    let parser_message = error.to_string();
+    let parser_message =
+        parser_message.rsplit_once(" at line ").map_or(parser_message.as_str(), |(message, _)| message);
+    let cause =
+        cause(text.trim(), line_text, column, parser_message).unwrap_or_else(|| parser_message.to_owned());
     SyntaxError::At { line, column, cause }
 }
 
-fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> {
+/// Guesses the mistake behind a syntax error from the text at its position and from the parser's message.
+fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<String> {
     if !text.starts_with(['{', '[', '"']) {
         return Some(no_json_at_all(text));
     }
@@ -102,17 +106,17 @@ fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> 
     let at = column.saturating_sub(1);
     let rest = line.get(at.min(line.len())..).unwrap_or_default();
     let from_before = line.get(at.saturating_sub(1).min(line.len())..).unwrap_or_default();
-    let starts = |mark: &str| rest.starts_with(mark) || from_before.starts_with(mark);
-    if ["//", "/*", "#"].iter().any(|mark| starts(mark)) {
+    let is_at_error = |mark: &str| rest.starts_with(mark) || from_before.starts_with(mark);
+    if ["//", "/*", "#"].iter().any(|mark| is_at_error(mark)) {
         return Some("JSON has no comments: remove them".to_owned());
     }
-    if let Some(open) = ["{{", "${", "{%", "<%"].iter().find(|mark| starts(mark)) {
+    if let Some(open) = ["{{", "${", "{%", "<%"].iter().find(|mark| is_at_error(mark)) {
         return Some(format!("'{open}' begins a placeholder that was never filled in"));
     }
-    if ["None", "True", "False"].iter().any(|word| starts(word)) {
+    if ["None", "True", "False"].iter().any(|word| is_at_error(word)) {
         return Some("None, True and False are Python's; JSON has null, true and false".to_owned());
     }
-    if parser.contains("control character") {
+    if parser_message.contains("control character") {
         let has_curly_quote = line.contains(['“', '”', '„', '‘', '’']);
         return Some(if has_curly_quote {
             "a curly quote doesn't end a string: use plain quotes (\")".to_owned()
@@ -120,16 +124,16 @@ fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> 
             "a string spans lines: write \\n for a line break".to_owned()
         });
     }
-    if starts("“") || starts("”") {
+    if is_at_error("“") || is_at_error("”") {
         return Some("a curly quote doesn't begin a string: use plain quotes (\")".to_owned());
     }
-    if parser.contains("invalid escape") {
+    if parser_message.contains("invalid escape") {
         return Some("a backslash in a string must be doubled (\\\\)".to_owned());
     }
-    if parser.contains("trailing comma") {
+    if parser_message.contains("trailing comma") {
         return Some("there is a comma after the last item".to_owned());
     }
-    if starts("'") {
+    if is_at_error("'") {
         let is_last = rest.trim() == "'";
         let why =
             if is_last { "maybe left over from the shell" } else { "but JSON requires double quotes (\")" };
@@ -142,7 +146,7 @@ fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> 
         ("number out of range", "a number is too large"),
         ("key must be a string", "a name must be in double quotes"),
     ];
-    causes.iter().find(|(start, _)| parser.starts_with(start)).map(|(_, cause)| (*cause).to_owned())
+    causes.iter().find(|(start, _)| parser_message.starts_with(start)).map(|(_, cause)| (*cause).to_owned())
 }
 
 fn no_json_at_all(text: &str) -> String {

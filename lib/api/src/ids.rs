@@ -223,7 +223,7 @@ impl InstanceId {
     }
 }
 
-/// Marathon: a reservation has the id of an instance. Here no instance has the same one.
+/// Marathon: a reservation has the id of an instance. Here it has that form, but never equals an instance's id.
 pub type ReservationId = InstanceId;
 
 impl ReservationId {

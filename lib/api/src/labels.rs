@@ -47,5 +47,5 @@ pub const START_FIRST: &str = "start-first";
 pub const MOVES_TASKS_LABEL: &str = "TEPUI_MOVES_TASKS";
 /// Marks the framework of `tepui run`.
 pub const RUN_LABEL: &str = "tepui.run";
-/// The label of one whose task outlives the command.
+/// The label of a `tepui run` framework whose task outlives the command.
 pub const DETACHED_RUN: (&str, &str) = (RUN_LABEL, "detached");

@@ -56,7 +56,7 @@ pub fn of_mappings(mappings: &[Port]) -> Vec<Published> {
     mappings.iter().flat_map(of_mapping).collect()
 }
 
-/// The same for one port mapping.
+/// The published port or fixed host port of one port mapping, once for each of its protocols.
 pub fn of_mapping(mapping: &Port) -> Vec<Published> {
     let number = |field: Option<&u16>| field.copied().filter(|port| *port > 0);
     let label = |key: &str| mapping.label(key).and_then(Publication::parse);

@@ -31,7 +31,7 @@ pub enum Definition {
 /// A file from the secret store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SecretFile {
-    /// Its path there.
+    /// The secret's path in the store.
     pub source: String,
     /// Octal digits; empty for the default.
     pub mode: String,
@@ -126,8 +126,11 @@ impl Definition {
 
     /// The number of instances, 1 by default.
     pub fn count(&self) -> Count {
-        let given = self.instances().and_then(|field| field.text().parse().ok());
-        self.label(INSTANCES_LABEL).and_then(|text| text.parse().ok()).or(given).unwrap_or(Count::Number(1))
+        let field_count = self.instances().and_then(|field| field.text().parse().ok());
+        self.label(INSTANCES_LABEL)
+            .and_then(|text| text.parse().ok())
+            .or(field_count)
+            .unwrap_or(Count::Number(1))
     }
 
     /// Whether a command has scaled it to 0 instead of deleting it.
@@ -145,11 +148,13 @@ impl Definition {
             Definition::App(app) => select([&app.cpus, &app.mem, &app.disk, &app.gpus]),
             Definition::Job(job) => select([&job.cpus, &job.mem, &job.disk, &Field::Absent]),
             Definition::Pod(pod) => {
-                let all = pod.containers.items().iter().filter_map(|container| container.resources.get());
-                all.filter_map(|resources| {
-                    select([&resources.cpus, &resources.mem, &resources.disk, &resources.gpus])
-                })
-                .reduce(|a, b| a + b)
+                let container_resources =
+                    pod.containers.items().iter().filter_map(|container| container.resources.get());
+                container_resources
+                    .filter_map(|resources| {
+                        select([&resources.cpus, &resources.mem, &resources.disk, &resources.gpus])
+                    })
+                    .reduce(|a, b| a + b)
             }
             Definition::Network(_) => None,
         }
@@ -253,22 +258,24 @@ impl Definition {
         self.volume_paths(|_| true)
     }
 
-    /// Those of them that exist only once a container has changed their file.
+    /// The paths of the named volumes that exist only once a container has changed their file.
     pub fn provisional_volumes(&self) -> Vec<String> {
         self.volume_paths(External::is_provisional)
     }
 
     fn volume_paths(&self, is_wanted: fn(&External) -> bool) -> Vec<String> {
         let path = self.path();
-        let home = path.top().unwrap_or_else(PathId::root);
+        let top_group = path.top().unwrap_or_else(PathId::root);
         let pod_volumes =
             self.pod().into_iter().flat_map(|pod| pod.volumes.items()).map(|volume| &volume.external);
-        let all =
+        let externals =
             self.volumes().iter().map(|volume| &volume.external).chain(pod_volumes).filter_map(Field::get);
-        let named = all
+        let named_volumes = externals
             .filter(|external| is_wanted(external))
             .filter_map(|external| NamedVolume::at(external.name.as_str(), "/").ok());
-        named.filter_map(|volume| Some(volume.path(path.as_str(), home.as_str()).ok()?.to_string())).collect()
+        named_volumes
+            .filter_map(|volume| Some(volume.path(path.as_str(), top_group.as_str()).ok()?.to_string()))
+            .collect()
     }
 
     /// The paths of the host that a workload mounts, each with whether it may write there.
