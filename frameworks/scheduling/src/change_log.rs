@@ -31,8 +31,8 @@ pub(crate) async fn log_change(request: Request, next: Next) -> Response {
     }
     if response.status().is_success() && response.extensions().get::<DryRunResponse>().is_none() {
         let created = response.headers().get(LOCATION).and_then(|created| created.to_str().ok());
-        let named = response.extensions().get::<ChangedItem>().map(|item| &*item.0);
-        let item = created.or(named).map(|item| format!(" ({item})")).unwrap_or_default();
+        let changed_item = response.extensions().get::<ChangedItem>().map(|item| &*item.0);
+        let item = created.or(changed_item).map(|item| format!(" ({item})")).unwrap_or_default();
         tracing::info!("change by {client}: {change}{item}");
     }
     response

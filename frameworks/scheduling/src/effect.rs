@@ -87,7 +87,7 @@ impl<Launch, Record, Answer, Notice> Effect<Launch, Record, Answer, Notice> {
 
     /// Requests the state of these tasks, in batches. An empty RECONCILE would request all.
     pub fn reconcile(tasks: &[(TaskId, AgentId)]) -> impl Iterator<Item = Self> {
-        tasks.chunks(MAX_RECONCILED_TASKS).map(|some| Effect::Reconcile(some.to_vec()))
+        tasks.chunks(MAX_RECONCILED_TASKS).map(|batch| Effect::Reconcile(batch.to_vec()))
     }
 }
 

@@ -82,7 +82,7 @@ impl<L: SchedulerLogic> LoopHandle<L> {
     /// Completes the problems of a scheduler's workloads with its own, and keeps those that a client may see.
     pub fn problem_list(&self, scheduler: &str, mut problems: Vec<Problem>, rights: &Rights) -> ProblemList {
         problems.retain(|problem| rights.shows_problem(problem));
-        // All users see this one: the state of their workloads is outdated.
+        // All users see a lost connection, since the state of their workloads is outdated.
         let remedy = "check that a master leads, and that the scheduler can reach it";
         let subject = Subject::new("scheduler", scheduler);
         let connection_problem = self
@@ -165,19 +165,20 @@ impl<L: SchedulerLogic> EventLoop<L> {
         let mut arrived = Vec::new();
         loop {
             let timer = self.logic.next_wakeup().map(clock::until);
-            let time = timer.into_iter().chain(L::TICK_INTERVAL).min();
+            let sleep_time = timer.into_iter().chain(L::TICK_INTERVAL).min();
             tokio::select! {
                 count = inputs.recv_many(&mut arrived, MAX_INPUTS) => if count == 0 {
                     return TermEnd::Lost("the event loop's input channel is closed".to_owned());
                 },
-                () = tokio::time::sleep(time.unwrap_or_default()), if time.is_some() => {}
+                () = tokio::time::sleep(sleep_time.unwrap_or_default()), if sleep_time.is_some() => {}
             }
-            let is_over = arrived.iter().any(|input| matches!(input, Input::Abdicate));
+            let abdicates = arrived.iter().any(|input| matches!(input, Input::Abdicate));
             self.apply_inputs(&mut arrived).await;
-            if is_over {
+            if abdicates {
                 // Later inputs are for the next leader.
                 drop(inputs);
                 let _ = self.outbox.send(vec![Outgoing::EndOfTerm]).await;
+                // The outbox ends the term, after it has executed all earlier effects.
                 return std::future::pending().await;
             }
         }

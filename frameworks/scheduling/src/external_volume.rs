@@ -73,9 +73,9 @@ impl ExternalVolume {
         let options = self.options.iter().map(|(key, value)| (key.trim().trim_start_matches("dvdi/"), value));
         let (drivers, options): (Vec<_>, Vec<_>) = options.partition(|(key, _)| *key == "driver");
         drivers.into_iter().try_for_each(|(_, driver)| check_driver(driver))?;
-        let mut named = NamedVolume::at(&self.name, "/")?;
-        options.into_iter().try_for_each(|(key, value)| named.set_option(key, value))?;
-        Ok(named)
+        let mut volume = NamedVolume::at(&self.name, "/")?;
+        options.into_iter().try_for_each(|(key, value)| volume.set_option(key, value))?;
+        Ok(volume)
     }
 
     /// `None` for a stored volume that is invalid.

@@ -18,7 +18,9 @@ pub(crate) async fn refuse_growth(request: Request, next: Next) -> Response {
     let Err(refusal) = serving::full_disk::require_room() else { return next.run(request).await };
     let (head, body) = request.into_parts();
     let body = axum::body::to_bytes(body, MAX_SUSPENSION).await.unwrap_or_default();
-    if serde_json::from_slice::<Value>(&body).is_ok_and(|change| change == json!({"instances": 0})) {
+    let scales_to_zero =
+        serde_json::from_slice::<Value>(&body).is_ok_and(|change| change == json!({"instances": 0}));
+    if scales_to_zero {
         return next.run(Request::from_parts(head, body.into())).await;
     }
     refusal.into_response()

@@ -157,7 +157,7 @@ async fn start_term<S: Service>(
 ) -> Result<JoinSet<TermEnd>, TermEnd> {
     let mut store = open(context, term)?;
     let contents = store.lead(1).await?;
-    let begins = Term {
+    let new_term = Term {
         contents,
         own: context.candidate.leader.clone(),
         store,
@@ -166,7 +166,7 @@ async fn start_term<S: Service>(
         client: context.client.clone(),
         grants: context.grants.clone(),
     };
-    let (handle, parts) = context.service.start_term(begins)?;
+    let (handle, parts) = context.service.start_term(new_term)?;
     context.state.send_replace(LeadershipState::Leading(handle));
     Ok(parts)
 }

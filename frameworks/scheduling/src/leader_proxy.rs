@@ -74,23 +74,23 @@ impl LeaderProxy {
 
     fn forwarded_headers(
         &self,
-        given: &HeaderMap,
+        received: &HeaderMap,
         via: HeaderValue,
         client: IpAddr,
     ) -> Vec<(HeaderName, HeaderValue)> {
         let is_kept =
             |name: &HeaderName| !CONNECTION_HEADERS.contains(&name.as_str()) && *name != FORWARDED_FOR;
-        let kept = given.iter().filter(|(name, _)| is_kept(name));
-        let mut all: Vec<_> = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-        all.push((self.via.clone(), via));
+        let kept = received.iter().filter(|(name, _)| is_kept(name));
+        let mut headers: Vec<_> = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        headers.push((self.via.clone(), via));
         let client = client.to_string();
-        let before = given.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
+        let before = received.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
         let chain: Vec<&str> = before.chain([client.as_str()]).collect();
-        all.extend(HeaderValue::try_from(chain.join(",")).map(|chain| (FORWARDED_FOR, chain)));
-        if !given.contains_key(FORWARDED_HOST) {
-            all.extend(given.get(HOST).map(|host| (FORWARDED_HOST, host.clone())));
+        headers.extend(HeaderValue::try_from(chain.join(",")).map(|chain| (FORWARDED_FOR, chain)));
+        if !received.contains_key(FORWARDED_HOST) {
+            headers.extend(received.get(HOST).map(|host| (FORWARDED_HOST, host.clone())));
         }
-        all
+        headers
     }
 
     /// The leader's response, which is streamed to the client: it may be large.

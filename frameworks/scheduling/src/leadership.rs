@@ -85,7 +85,7 @@ impl<H: Clone> LeadershipHandle<H> {
                     changed = state.changed() => changed,
                     changed = leader.changed() => changed,
                 };
-                // The process is stopping.
+                // A closed channel means that the process is stopping.
                 changed.ok()?;
             }
         };

@@ -6,7 +6,7 @@ use model::Instant;
 
 use crate::Effect;
 
-/// The minimum interval on average.
+/// The minimum average interval between two REVIVE calls.
 const MIN_REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How far a burst may get ahead of that average, so that apps that start after each other don't wait.
 const MAX_BURST: Duration = Duration::from_secs(100);
@@ -66,6 +66,7 @@ impl OfferDemand {
         if !(self.has_increased || self.is_suppressed) {
             return None;
         }
+        // Rate limit: `lead` is how far the revives so far are ahead of the average rate.
         let lead = self.paced_until.map(|until| until.since(now).min(MAX_BURST));
         let is_fast = self.is_searching || lead.is_some_and(|lead| lead < MAX_BURST);
         let when = self.last_revive + if is_fast { MIN_SEARCH_INTERVAL } else { MIN_REVIVE_INTERVAL };

@@ -64,8 +64,8 @@ impl<L: SchedulerLogic> Outbox<L> {
         self.release(others)
     }
 
-    fn release(&mut self, all: Vec<Outgoing<L>>) -> Result<(), TermEnd> {
-        for outgoing in all {
+    fn release(&mut self, batch: Vec<Outgoing<L>>) -> Result<(), TermEnd> {
+        for outgoing in batch {
             if !self.lease.holds() {
                 return Err(TermEnd::Lost("ZooKeeper did not confirm its leadership in time".to_owned()));
             }

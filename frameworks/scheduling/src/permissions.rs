@@ -63,11 +63,11 @@ impl Permissions {
 
     /// The client's rights right now; it has none while the grants are unknown.
     pub fn current_rights(&self, subject: Subject) -> Rights {
-        let nothing = |_| {
+        let deny_all = |_| {
             let grants = Grants { rows: Vec::new(), ..Grants::default() };
             AccessPolicy { acls: None, grants: AccessRecord::without_policies(grants).into() }
         };
-        self.or_open(self.grants.current_access_policy()).unwrap_or_else(nothing).rights(subject)
+        self.or_open(self.grants.current_access_policy()).unwrap_or_else(deny_all).rights(subject)
     }
 
     /// The grants right now, for their workload policies. There are no policies while the grants are unknown.
@@ -120,8 +120,8 @@ pub fn filtered<K: Ord + Clone, V>(
 }
 
 /// The labels of a task: those of its definition, and the path by which master and agents decide about permissions.
-pub fn task_labels(given: &BTreeMap<String, String>, path: &str) -> Vec<(String, String)> {
-    let given =
-        given.iter().filter(|(key, _)| *key != PATH_LABEL).map(|(key, value)| (key.clone(), value.clone()));
-    given.chain([(PATH_LABEL.to_owned(), path.to_owned())]).collect()
+pub fn task_labels(labels: &BTreeMap<String, String>, path: &str) -> Vec<(String, String)> {
+    let labels =
+        labels.iter().filter(|(key, _)| *key != PATH_LABEL).map(|(key, value)| (key.clone(), value.clone()));
+    labels.chain([(PATH_LABEL.to_owned(), path.to_owned())]).collect()
 }

@@ -121,7 +121,7 @@ impl SchedulerProcess {
     /// Stops the scheduler: another process can lead at once, and running requests have some seconds to finish. Returns
     /// the error if it had failed before.
     pub async fn stop(mut self) -> Result<(), SchedulerError> {
-        // It may have stopped already.
+        // The leader task may have stopped already.
         let _ = self.stop.send(());
         let ended = match self.leading.join_next().await {
             Some(Ok(result)) => result,

@@ -39,11 +39,11 @@ impl ResourceLimits {
     /// The limits by the names of Mesos' resources.
     pub fn to_wire(self) -> Vec<(String, f64)> {
         let value = |limit| match limit {
-            Limit::Most(most) => Milli::as_f64(most),
+            Limit::Most(max) => Milli::as_f64(max),
             Limit::Unlimited => f64::INFINITY,
         };
-        let named = [("cpus", self.cpus), ("mem", self.mem)];
-        named.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), value(limit?)))).collect()
+        let limits = [("cpus", self.cpus), ("mem", self.mem)];
+        limits.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), value(limit?)))).collect()
     }
 }
 
@@ -59,14 +59,14 @@ fn limit(field: &Field<'_>, request: Milli) -> Option<Limit> {
             None
         }
         _ => {
-            let most = field.amount()?;
-            if most < request {
+            let max = field.amount()?;
+            if max < request {
                 let request = request.as_f64();
                 field.refuse(&format!(
                     "resource limit must be greater than or equal to requested resource ({request:?})"
                 ));
             }
-            Some(Limit::Most(most))
+            Some(Limit::Most(max))
         }
     }
 }

@@ -34,8 +34,9 @@ impl LaunchInfo {
     /// Applies the checks of workload policies that the master makes when this is launched at a path.
     pub fn check_policy(&self, grants: &AccessRecord, path: &Path) -> Result<(), Forbidden> {
         // The master also turns Docker's parameters into a network first.
-        let is_listed =
-            |name: &str| grants.policies.values().flat_map(|it| &it.networks).any(|it| it == name);
+        let is_listed = |name: &str| {
+            grants.policies.values().flat_map(|policy| &policy.networks).any(|network| network == name)
+        };
         let mut tasks = self.tasks.clone();
         let mut errors = Vec::new();
         for container in tasks.iter_mut().flat_map(|task| &mut task.container) {
@@ -61,10 +62,11 @@ impl LaunchInfo {
 
 /// Requires that the named volumes of a container, including those in Docker's parameters, are for its path.
 fn check_volumes(container: &v1::ContainerInfo, path: &Path) -> Result<(), VolumeError> {
-    let parameter_volumes = Parameters::of(Some(container)).map(|all| all.run.volumes).unwrap_or_default();
+    let parameter_volumes =
+        Parameters::of(Some(container)).map(|parameters| parameters.run.volumes).unwrap_or_default();
     let sources = container.volumes.iter().chain(&parameter_volumes).filter_map(named_source);
-    let mut named = sources.filter_map(|source| NamedVolume::from_wire(source).ok());
-    named.try_for_each(|volume| volume.path(path.as_str(), "/").map(drop))
+    let mut named_volumes = sources.filter_map(|source| NamedVolume::from_wire(source).ok());
+    named_volumes.try_for_each(|volume| volume.path(path.as_str(), "/").map(drop))
 }
 
 /// The outermost paths at which a client has the role `edit` or `admin`.

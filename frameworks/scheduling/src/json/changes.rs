@@ -14,7 +14,7 @@ fn compare(field: &str, old: &Value, new: &Value, found: &mut Vec<FieldChange>) 
     match (old, new) {
         _ if old == new => {}
         (Value::Object(a), Value::Object(b)) => {
-            let get = |of: &Map<String, Value>, key: &str| of.get(key).cloned().unwrap_or_default();
+            let get = |object: &Map<String, Value>, key: &str| object.get(key).cloned().unwrap_or_default();
             let added = b.keys().filter(|key| !a.contains_key(*key));
             for key in a.keys().chain(added) {
                 let name = if field.is_empty() { key.clone() } else { format!("{field}.{key}") };

@@ -39,8 +39,8 @@ struct Problems {
 fn add(errors: &RefCell<Errors>, path: &str, new: &[&str]) {
     let mut errors = errors.borrow_mut();
     let path = if path.is_empty() { "/" } else { path };
-    let place = match errors.iter().position(|(known, _)| known == path) {
-        Some(place) => place,
+    let index = match errors.iter().position(|(known, _)| known == path) {
+        Some(index) => index,
         None if errors.len() == MAX_PATHS => return,
         None => {
             errors.push((path.to_owned(), Vec::new()));
@@ -49,8 +49,8 @@ fn add(errors: &RefCell<Errors>, path: &str, new: &[&str]) {
     };
     // A field may be read more than once.
     for error in new {
-        if !errors[place].1.iter().any(|known| known == error) {
-            errors[place].1.push((*error).to_owned());
+        if !errors[index].1.iter().any(|known| known == error) {
+            errors[index].1.push((*error).to_owned());
         }
     }
 }
@@ -180,11 +180,11 @@ impl<'a> Field<'a> {
 
     /// Whether this is an object or missing; otherwise reports an error.
     pub fn expect_object(&self) -> bool {
-        let fine = self.value.is_none_or(Value::is_object);
-        if !fine {
+        let is_acceptable = self.value.is_none_or(Value::is_object);
+        if !is_acceptable {
             self.mistyped("error.expected.jsobject", "an object");
         }
-        fine
+        is_acceptable
     }
 
     /// The value if it is an object. Reports any other type.
@@ -360,7 +360,8 @@ impl<'a> Field<'a> {
             Value::Null => false,
             Value::Number(_) | Value::String(_) => true,
         };
-        let given = names.iter().map(|name| self.get(name)).filter(|field| field.value.is_some_and(is_used));
-        given.for_each(|field| field.refuse(why));
+        let used_fields =
+            names.iter().map(|name| self.get(name)).filter(|field| field.value.is_some_and(is_used));
+        used_fields.for_each(|field| field.refuse(why));
     }
 }
