@@ -106,11 +106,12 @@ impl Runtime {
 /// Two mechanisms apply I/O weights: io.cost, where it is enabled, and the scheduler BFQ (CFQ on older kernels).
 fn applies_io_weights(costs: &Path, disks: &Path) -> bool {
     let costs = fs::read_to_string(costs).unwrap_or_default();
-    let schedules = |disk: fs::DirEntry| {
+    let has_weighted_scheduler = |disk: fs::DirEntry| {
         let schedulers = fs::read_to_string(disk.path().join("queue/scheduler")).unwrap_or_default();
         ["[bfq]", "[cfq]"].iter().any(|active| schedulers.contains(active))
     };
-    costs.contains("enable=1") || fs::read_dir(disks).into_iter().flatten().flatten().any(schedules)
+    costs.contains("enable=1")
+        || fs::read_dir(disks).into_iter().flatten().flatten().any(has_weighted_scheduler)
 }
 
 fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missing>, ProbeError> {

@@ -83,12 +83,12 @@ impl Runtime {
     /// # Errors
     /// When the runtime directory can't be made with mode 0700, or the executable can't be opened.
     pub fn new(config: RuntimeConfig, host: Host) -> Result<Self, LaunchError> {
-        let directory = |path: &Path, source| LaunchError::Directory { path: path.to_owned(), source };
+        let directory_error = |path: &Path, source| LaunchError::Directory { path: path.to_owned(), source };
         for path in [&config.runtime_dir, &config.containers()] {
-            private_dir(path).map_err(|source| directory(path, source))?;
+            private_dir(path).map_err(|source| directory_error(path, source))?;
         }
         let program = config.executable.as_path();
-        let executable = hold_executable(program).map_err(|source| directory(program, source))?;
+        let executable = hold_executable(program).map_err(|source| directory_error(program, source))?;
         Ok(Self { config, host, executable, zygote: Mutex::new(None), requests: Mutex::new(()) })
     }
 
@@ -122,7 +122,7 @@ impl Runtime {
 
     fn spawn(&self, request: &LaunchRequest, directory: &ContainerDir) -> io::Result<KeeperHandle> {
         if request.spec.shares_limits_with.is_some() {
-            // Later callers know only the container's id.
+            // Record the outer cgroup, since later callers know only the container's id.
             symlink(&request.outer_cgroup, directory.join(ContainerDir::OUTER_CGROUP))?;
         }
         let mut tries = 0;
@@ -146,18 +146,18 @@ impl Runtime {
         request: &LaunchRequest,
         directory: &ContainerDir,
     ) -> Result<KeeperHandle, ForkError> {
-        let path = directory.join(ContainerDir::LOG);
+        let log_path = directory.join(ContainerDir::LOG);
         let file = request_file(request).map_err(ForkError::Failed)?;
-        let log = open_log(&path).map_err(ForkError::Failed)?;
+        let log = open_log(&log_path).map_err(ForkError::Failed)?;
         let (ours, theirs) = UnixStream::pair().map_err(ForkError::Failed)?;
         let forked = self.fork([file.as_fd(), theirs.as_fd(), log.as_fd()]);
         if let Err(ForkError::NoResponse(error)) = forked {
             // The zygote was killed. Once this process has released its own lock, the keeper's lock shows whether the
             // keeper was forked before.
             drop((theirs, log));
-            let started =
-                || Some(liveness::keeper_state(&path)).filter(|state| *state != KeeperState::Starting);
-            match wait_until(KEEPER_START_TIMEOUT, started) {
+            let settled_state =
+                || Some(liveness::keeper_state(&log_path)).filter(|state| *state != KeeperState::Starting);
+            match wait_until(KEEPER_START_TIMEOUT, settled_state) {
                 // A short command may have exited meanwhile: then its keeper has sent a report.
                 Some(KeeperState::Gone) if !has_report(&ours) => return Err(ForkError::ZygoteGone(error)),
                 Some(_) => {}
@@ -178,7 +178,8 @@ impl Runtime {
                 .map_err(ForkError::Failed)?,
         };
         let forked = zygote.fork(fds);
-        if let Ok(()) | Err(ForkError::Failed(_)) = forked {
+        let is_zygote_alive = matches!(forked, Ok(()) | Err(ForkError::Failed(_)));
+        if is_zygote_alive {
             *slot = Some(zygote);
         }
         forked

@@ -66,7 +66,7 @@ pub(crate) enum KeeperState {
 /// The state of the keeper whose log is at `path`.
 pub(crate) fn keeper_state(path: &Path) -> KeeperState {
     let Ok(file) = OpenOptions::new().read(true).write(true).open(path) else { return KeeperState::Gone };
-    // In this order, as the keeper takes its own lock before it releases the other one.
+    // Query the start lock first, as the keeper takes the alive lock before it releases the start lock.
     let (mut start, mut alive) = (lock(libc::F_WRLCK, START_BYTE), lock(libc::F_WRLCK, ALIVE_BYTE));
     let queried = fcntl(file.as_raw_fd(), FcntlArg::F_OFD_GETLK(&mut start))
         .and_then(|_| fcntl(file.as_raw_fd(), FcntlArg::F_GETLK(&mut alive)));

@@ -94,12 +94,12 @@ impl Runtime {
             if let Some(outcome) = self.outcome(id) {
                 return Some(ContainerState::Ended(outcome));
             }
-            match self.connect(id) {
-                Ok(stream) if has_keeper => Some(ContainerState::Running(stream)),
-                _ if has_keeper => None,
-                _ if finish::has_reserved(&self.config.directory(id)) => Some(ContainerState::Lost),
-                _ => Some(ContainerState::NeverStarted),
+            let connection = self.connect(id);
+            if has_keeper {
+                return connection.ok().map(ContainerState::Running);
             }
+            let may_have_run = finish::has_reserved(&self.config.directory(id));
+            Some(if may_have_run { ContainerState::Lost } else { ContainerState::NeverStarted })
         });
         found.unwrap_or_else(|| {
             self.kill_unresponsive_keeper(id);
@@ -210,8 +210,9 @@ impl Runtime {
             let mut keeper = KeeperHandle::new(id.clone(), stream);
             // Fails if the container is exiting already.
             let _ = keeper.send(&Command::Kill { grace_ms: Some(0), why: None });
-            let closed = std::iter::repeat_with(|| keeper.report()).find_map(Result::err);
-            if closed.is_some_and(|error| {
+            // Read reports until the keeper closes the connection, or the read times out.
+            let read_error = std::iter::repeat_with(|| keeper.report()).find_map(Result::err);
+            if read_error.is_some_and(|error| {
                 matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
             }) {
                 return Err(CleanupError::Unkillable);

@@ -14,10 +14,10 @@ impl Runtime {
     pub fn try_limits(&self, limits: &Limits, isolation: &Isolation) -> Result<(), Error> {
         let (layout, root) = (&self.host.layout, &self.config.cgroups_root);
         let id = ContainerId::new(NAME).expect("the name is a plain word");
-        let mut only = isolation.clone();
-        only.controllers.retain(|controller| limits.needed_controllers().contains(controller));
+        let mut tested_isolation = isolation.clone();
+        tested_isolation.controllers.retain(|controller| limits.needed_controllers().contains(controller));
         // An interrupted test may have left it behind.
         Cgroups::open(layout, root, &id)?.remove(Duration::ZERO)?;
-        Cgroups::create(layout, root, &id, limits, &only, &[])?.remove(Duration::ZERO)
+        Cgroups::create(layout, root, &id, limits, &tested_isolation, &[])?.remove(Duration::ZERO)
     }
 }

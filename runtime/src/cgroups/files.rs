@@ -64,11 +64,12 @@ pub(super) fn write_if_there(path: &Path, value: &str) -> Result<(), Error> {
 
 /// Writes several values to a file, each in a call of its own.
 pub(super) fn write_each(path: &Path, values: &[impl AsRef<str>]) -> Result<(), Error> {
-    let mut open = None;
+    // The file is opened once, for the first value.
+    let mut open_file = None;
     values.iter().map(AsRef::as_ref).try_for_each(|value| {
         let mut write = || {
-            let file = open.take().map_or_else(|| fs::OpenOptions::new().write(true).open(path), Ok)?;
-            open.insert(file).write_all(value.as_bytes())
+            let file = open_file.take().map_or_else(|| fs::OpenOptions::new().write(true).open(path), Ok)?;
+            open_file.insert(file).write_all(value.as_bytes())
         };
         write().map_err(|source| Error::Write { path: path.to_owned(), value: value.to_owned(), source })
     })
@@ -85,7 +86,7 @@ pub(super) fn make(path: &Path) -> Result<bool, Error> {
 
 /// The cgroup and all below it, parents first. Empty when it doesn't exist.
 pub(super) fn tree(top: &Path) -> Result<Vec<PathBuf>, Error> {
-    let mut all = Vec::new();
+    let mut cgroups = Vec::new();
     let mut waiting = vec![top.to_owned()];
     while let Some(path) = waiting.pop() {
         let entries = match fs::read_dir(&path) {
@@ -98,13 +99,13 @@ pub(super) fn tree(top: &Path) -> Result<Vec<PathBuf>, Error> {
                 waiting.push(entry.path());
             }
         }
-        all.push(path);
-        if all.len() > MAX_CGROUPS {
+        cgroups.push(path);
+        if cgroups.len() > MAX_CGROUPS {
             let source = io::Error::other(format!("more than {MAX_CGROUPS} cgroups below it"));
             return Err(Error::Read { path: top.to_owned(), source });
         }
     }
-    Ok(all)
+    Ok(cgroups)
 }
 
 /// The processes in a cgroup and below it.

@@ -27,17 +27,17 @@ impl Cgroups {
     /// does nothing.
     pub fn join(&self) -> Result<(), Error> {
         for mount in &self.layout.v1 {
-            // Usually the cgroup or at least its parent is there, and a cpuset is filled from the start.
+            // Fast path: usually the cgroup or at least its parent exists, and a new cpuset inherits its settings.
             let cgroup = mount.path.join(&self.root).join(&self.id);
             let enter = || files::write(&cgroup.join(V1_THREADS), SELF_PID);
             if enter().or_else(|_| files::make(&cgroup).and_then(|_| enter())).is_ok() {
                 continue;
             }
-            let mut at = mount.path.clone();
+            let mut path = mount.path.clone();
             for part in self.root.iter().chain([self.id.as_ref()]) {
-                at.push(part);
-                files::make(&at)?;
-                inherit_cpuset(&at, mount.controllers.iter().any(|name| name == "cpuset"))?;
+                path.push(part);
+                files::make(&path)?;
+                inherit_cpuset(&path, mount.controllers.iter().any(|name| name == "cpuset"))?;
             }
             enter()?;
         }
@@ -46,8 +46,8 @@ impl Cgroups {
 }
 
 /// Copies the settings of a new cpuset from its parent. Concurrent callers write the same values.
-pub(super) fn inherit_cpuset(path: &Path, cpuset: bool) -> Result<(), Error> {
-    if !cpuset {
+pub(super) fn inherit_cpuset(path: &Path, is_cpuset: bool) -> Result<(), Error> {
+    if !is_cpuset {
         return Ok(());
     }
     let Some(parent) = path.parent() else { return Ok(()) };

@@ -22,11 +22,11 @@ impl Layout {
     /// The error of the first hierarchy that failed; the others are still tried.
     pub fn join_keepers_cgroup(&self, root: &str) -> Result<(), Error> {
         let root = relative(root)?;
-        let mut done = enter_keepers(&self.unified, &root, "cgroup.procs");
+        let mut result = enter_keepers(&self.unified, &root, "cgroup.procs");
         for mount in self.v1_mounts(V1_OF_KEEPERS) {
-            done = done.and(enter_keepers(mount, &root, V1_THREADS));
+            result = result.and(enter_keepers(mount, &root, V1_THREADS));
         }
-        done
+        result
     }
 
     /// Whether `<root>/keepers` exists in any hierarchy.
@@ -50,10 +50,10 @@ impl Layout {
 }
 
 fn enter_keepers(mount: &Path, root: &Path, file: &str) -> Result<(), Error> {
-    let mut at = mount.to_owned();
+    let mut path = mount.to_owned();
     for part in root.iter().chain([KEEPERS.as_ref()]) {
-        at.push(part);
-        files::make(&at)?;
+        path.push(part);
+        files::make(&path)?;
     }
-    files::write(&at.join(file), SELF_PID)
+    files::write(&path.join(file), SELF_PID)
 }

@@ -82,18 +82,18 @@ pub(super) fn kill_tree(path: &Path) -> Result<(), Error> {
 /// Sends a signal through a pidfd, and only if the process is still in the cgroup after that was opened: its pid may
 /// have been reused.
 fn signal_members(path: &Path, signal: i32, spared: &[i32]) -> Result<(), Error> {
-    let mut first = files::processes(path)?;
-    first.retain(|pid| !spared.contains(pid));
-    if first.is_empty() {
+    let mut pids = files::processes(path)?;
+    pids.retain(|pid| !spared.contains(pid));
+    if pids.is_empty() {
         return Ok(());
     }
     let open = |raw: &i32| {
         let pid = Pid::from_raw(*raw)?;
         Some((*raw, rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok()?))
     };
-    let opened: Vec<_> = first.iter().filter_map(open).collect();
-    let still = files::processes(path)?;
-    for (_, process) in opened.iter().filter(|(pid, _)| still.contains(pid)) {
+    let opened: Vec<_> = pids.iter().filter_map(open).collect();
+    let still_members = files::processes(path)?;
+    for (_, process) in opened.iter().filter(|(pid, _)| still_members.contains(pid)) {
         // The process may have exited meanwhile.
         let _ = linux::send_signal(process.as_fd(), signal);
     }

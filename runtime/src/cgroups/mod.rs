@@ -134,9 +134,9 @@ impl Cgroups {
         Ok(Self { layout: layout.clone(), root: relative(root)?, id })
     }
 
-    /// The directories with the container's limits, by the names below `/sys/fs/cgroup` that programs expect; on v2 that is
-    /// the directory itself. A container that may change the host (`exposes_host`) gets the cgroup of its processes there,
-    /// in which it can create others.
+    /// The cgroups to mount in the container so that programs can read their limits, each with its name below
+    /// `/sys/fs/cgroup` (empty on v2). On v2, a container that may change the host (`exposes_host`) gets its leaf cgroup
+    /// instead, in which it can create others.
     pub(crate) fn shown_dirs(&self, exposes_host: bool) -> Vec<(&'static str, PathBuf)> {
         if !self.layout.is_hybrid() {
             let v2_path = self.v2_path();
@@ -181,12 +181,12 @@ impl Cgroups {
         let names = controllers.iter().map(|controller| controller.as_str());
         let wanted: Vec<&str> =
             names.filter(|name| offered.iter().any(|available| available == name)).collect();
-        let mut at = self.layout.unified.clone();
-        enable(&at, &wanted)?;
+        let mut path = self.layout.unified.clone();
+        enable(&path, &wanted)?;
         for part in &self.root {
-            at.push(part);
-            files::make(&at)?;
-            enable(&at, &wanted)?;
+            path.push(part);
+            files::make(&path)?;
+            enable(&path, &wanted)?;
         }
         make_own(&self.v2_path())?;
         files::make(&self.v2_path().join(LEAF)).map(|_| ())
@@ -198,16 +198,16 @@ impl Cgroups {
             needed.iter().flat_map(|controller| layout::v1_names(*controller)).copied().chain(["freezer"]);
         let v1 = self.layout.v1_mounts(names);
         for mount in std::iter::once(self.layout.unified.as_path()).chain(v1) {
-            let cpuset = self.layout.v1_mount("cpuset") == Some(mount);
-            let mut at = mount.to_owned();
+            let is_cpuset = self.layout.v1_mount("cpuset") == Some(mount);
+            let mut path = mount.to_owned();
             for part in &self.root {
-                at.push(part);
-                files::make(&at)?;
-                join::inherit_cpuset(&at, cpuset)?;
+                path.push(part);
+                files::make(&path)?;
+                join::inherit_cpuset(&path, is_cpuset)?;
             }
-            let cgroup = at.join(&self.id);
+            let cgroup = path.join(&self.id);
             make_own(&cgroup)?;
-            join::inherit_cpuset(&cgroup, cpuset)?;
+            join::inherit_cpuset(&cgroup, is_cpuset)?;
         }
         Ok(())
     }
@@ -256,6 +256,7 @@ fn relative(root: &str) -> Result<PathBuf, Error> {
     Ok(PathBuf::from(trimmed))
 }
 
+/// Creates a cgroup that must not exist yet.
 fn make_own(path: &Path) -> Result<(), Error> {
     if files::make(path)? { Ok(()) } else { Err(Error::Exists { path: path.to_owned() }) }
 }

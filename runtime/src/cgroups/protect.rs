@@ -16,15 +16,17 @@ impl Layout {
         }
         let root = relative(root)?;
         let root_cgroup = self.unified.join(&root);
-        // The first container creates it.
+        // The root cgroup doesn't exist before the first container.
         if !root_cgroup.exists() {
             return Ok(());
         }
         let sum = requested(&root_cgroup)?;
         set(&root_cgroup, |_| sum)?;
         // Cgroups of other programs may be there too, and keep their share.
-        let around = root.ancestors().skip(1).filter(|path| !path.as_os_str().is_empty());
-        around.map(|path| self.unified.join(path)).try_for_each(|path| set(&path, |now| now.max(sum)))
+        let ancestors = root.ancestors().skip(1).filter(|path| !path.as_os_str().is_empty());
+        ancestors
+            .map(|path| self.unified.join(path))
+            .try_for_each(|path| set(&path, |current| current.max(sum)))
     }
 }
 
@@ -43,9 +45,9 @@ fn requested(path: &Path) -> Result<u64, Error> {
 fn set(path: &Path, change: impl FnOnce(u64) -> u64) -> Result<(), Error> {
     let file = path.join(FILE);
     // `None` means "max".
-    let Some(now) = files::read_number(&file)? else { return Ok(()) };
-    match change(now) {
-        same if same == now => Ok(()),
+    let Some(current) = files::read_number(&file)? else { return Ok(()) };
+    match change(current) {
+        same if same == current => Ok(()),
         wanted => files::write(&file, &wanted.to_string()),
     }
 }

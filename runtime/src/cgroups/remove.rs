@@ -59,19 +59,19 @@ pub(super) fn remove_tree(top: &Path, deadline: Instant) -> Result<(), Error> {
     let backoff = Backoff::new(Duration::from_millis(1), MAX_RETRY_PAUSE);
     let mut pause = backoff.first();
     loop {
-        let mut all = files::tree(top)?;
-        all.reverse();
+        let mut cgroups = files::tree(top)?;
+        cgroups.reverse();
         let Some((path, source)) =
-            all.iter().find_map(|path| remove_one(path).err().map(|error| (path, error)))
+            cgroups.iter().find_map(|path| remove_one(path).err().map(|error| (path, error)))
         else {
             return Ok(());
         };
-        let left = deadline.saturating_duration_since(Instant::now());
-        if source.raw_os_error() != Some(libc::EBUSY) || left.is_zero() {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if source.raw_os_error() != Some(libc::EBUSY) || time_left.is_zero() {
             let processes = files::processes(path).unwrap_or_default().into_iter().take(10).collect();
             return Err(Error::Busy { path: path.clone(), processes, source });
         }
-        sleep(pause.min(left));
+        sleep(pause.min(time_left));
         pause = backoff.after(pause);
     }
 }

@@ -59,16 +59,16 @@ fn stop_containers(root: &Path) -> Result<(), Error> {
             // The keeper may have exited meanwhile.
             let _ = Pid::from_raw(*keeper).map(|pid| kill_process(pid, Signal::TERM));
         }
-        let others = keepers.iter().any(|keeper| *keeper != own_pid);
+        let has_keepers = keepers.iter().any(|keeper| *keeper != own_pid);
         signalled.extend(keepers);
-        if !others {
-            let left = containers(root)?;
-            if left.is_empty() {
+        if !has_keepers {
+            let remaining = containers(root)?;
+            if remaining.is_empty() {
                 return Ok(());
             }
             // Containers whose keepers were killed.
             if start.elapsed() > KEEPER_START_TIMEOUT {
-                left.iter().try_for_each(|container| kill::kill_tree(container))?;
+                remaining.iter().try_for_each(|container| kill::kill_tree(container))?;
             }
         }
         remove::sleep(POLL_INTERVAL);

@@ -67,7 +67,7 @@ impl Schedule {
 
     /// Handles one event.
     pub(crate) fn step(&mut self, now: Uptime, event: Event) -> Option<Effect> {
-        let next = Phase::Waiting { until: now.saturating_add(self.interval) };
+        let waiting = Phase::Waiting { until: now.saturating_add(self.interval) };
         let (phase, effect) = match (self.phase, event) {
             (Phase::Idle, Event::Started) => (Phase::Waiting { until: now.saturating_add(self.delay) }, None),
             (Phase::Waiting { until }, Event::Tick) if now >= until => {
@@ -75,8 +75,10 @@ impl Schedule {
                 (Phase::Busy { until }, Some(Effect::Start))
             }
             // Mesos: the interval counts from the end of a check.
-            (Phase::Busy { .. }, Event::Finished) => (next, None),
-            (Phase::Busy { until: Some(until) }, Event::Tick) if now >= until => (next, Some(Effect::Abort)),
+            (Phase::Busy { .. }, Event::Finished) => (waiting, None),
+            (Phase::Busy { until: Some(until) }, Event::Tick) if now >= until => {
+                (waiting, Some(Effect::Abort))
+            }
             (_, Event::Stop) => (Phase::Idle, None),
             (phase, _) => (phase, None),
         };

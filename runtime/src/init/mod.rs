@@ -118,7 +118,7 @@ fn become_init(
     if report.as_raw_fd() <= 2 {
         return io::Error::new(io::ErrorKind::InvalidInput, "the init wants a report descriptor above 2");
     }
-    // The init inherits it, and closes it for the command.
+    // Clear close-on-exec so that the init inherits the report descriptor. The init closes it for the command.
     if let Err(errno) = rustix::io::fcntl_setfd(report, FdFlags::empty()) {
         return errno.into();
     }

@@ -14,7 +14,7 @@ pub(crate) fn sets(spec: &ContainerSpec) -> Result<Option<LinuxCapabilities>, Fa
         return Ok(None);
     }
     let bounding = in_oci(&spec.capabilities)?;
-    let (first, kept) = match &spec.effective {
+    let (permitted, ambient) = match &spec.effective {
         None => (bounding.clone(), HashSet::new()),
         Some(effective) => {
             let effective = in_oci(effective)?;
@@ -23,19 +23,19 @@ pub(crate) fn sets(spec: &ContainerSpec) -> Result<Option<LinuxCapabilities>, Fa
     };
     let mut set = LinuxCapabilities::default();
     set.set_bounding(Some(bounding))
-        .set_permitted(Some(first.clone()))
-        .set_effective(Some(first))
-        .set_inheritable(Some(kept.clone()))
-        .set_ambient(Some(kept));
+        .set_permitted(Some(permitted.clone()))
+        .set_effective(Some(permitted))
+        .set_inheritable(Some(ambient.clone()))
+        .set_ambient(Some(ambient));
     Ok(Some(set))
 }
 
-fn in_oci(all: &BTreeSet<Capability>) -> Result<HashSet<Oci>, Failure> {
+fn in_oci(capabilities: &BTreeSet<Capability>) -> Result<HashSet<Oci>, Failure> {
     let convert = |capability: &Capability| {
         let name = capability.to_string();
         let name = name.strip_prefix("CAP_").unwrap_or(&name);
         name.parse::<Oci>()
             .map_err(|_| Failure::refused(Stage::Prepare, format!("the capability {name} is unknown")))
     };
-    all.iter().map(convert).collect()
+    capabilities.iter().map(convert).collect()
 }

@@ -84,39 +84,40 @@ pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
     // A small user namespace may lack the terminals' group.
     let group = spec.user_namespace.map_or(Some(TTY_GROUP), |ids| ids.on_host(TTY_GROUP));
     terminals.extend(group.map(|group| option("gid", &group.to_string())));
-    let devices = NOSUID | NOEXEC;
+    let dev_flags = NOSUID | NOEXEC;
     let dev = [option("mode", "0755"), option("size", "64m"), uid.clone(), gid.clone()];
-    let mut all = vec![
+    let mut mounts = vec![
         new("proc", "proc", &[], NODEV_NOSUID_NOEXEC),
-        new("dev", "tmpfs", &dev, devices | MountAttrFlags::MOUNT_ATTR_STRICTATIME),
-        new("dev/pts", "devpts", &terminals, devices),
+        new("dev", "tmpfs", &dev, dev_flags | MountAttrFlags::MOUNT_ATTR_STRICTATIME),
+        new("dev/pts", "devpts", &terminals, dev_flags),
     ];
-    // Both belong to an IPC namespace. The shared memory of the host or of another container is bind-mounted instead.
+    // `/dev/shm` and `/dev/mqueue` go with an IPC namespace. The `/dev/shm` of the host or another container is bind-mounted.
     if spec.isolation.ipc {
         if spec.shares_ipc_with.is_none() {
             let shm = [option("mode", "1777"), option("size", &spec.shm_bytes.to_string()), uid, gid];
-            all.push(new("dev/shm", "tmpfs", &shm, NODEV_NOSUID_NOEXEC));
+            mounts.push(new("dev/shm", "tmpfs", &shm, NODEV_NOSUID_NOEXEC));
         }
-        all.push(new("dev/mqueue", "mqueue", &[], NODEV_NOSUID_NOEXEC));
+        mounts.push(new("dev/mqueue", "mqueue", &[], NODEV_NOSUID_NOEXEC));
     }
-    let written = if spec.exposes_host { NODEV_NOSUID_NOEXEC } else { NODEV_NOSUID_NOEXEC | RDONLY };
-    all.push(new("sys", "sysfs", &[], written));
-    all
+    let sysfs_flags = if spec.exposes_host { NODEV_NOSUID_NOEXEC } else { NODEV_NOSUID_NOEXEC | RDONLY };
+    mounts.push(new("sys", "sysfs", &[], sysfs_flags));
+    mounts
 }
 
 /// The paths that are hidden from a command, and those that are read-only. `runtime_dir`, tepui's own, is hidden
 /// because it could be visible among the host's files.
 pub(crate) fn protected(spec: &ContainerSpec, runtime_dir: &Path) -> (Vec<String>, Vec<String>) {
-    let host = |paths: &[&str]| {
+    let unless_exposed = |paths: &[&str]| {
         if spec.exposes_host { Vec::new() } else { paths.iter().map(ToString::to_string).collect() }
     };
-    let mut masked: Vec<String> = host(&MASKED);
-    let starts_there = spec.sandbox.as_ref().is_some_and(|sandbox| lies_in(&sandbox.source, runtime_dir))
-        || lies_in(&spec.cwd, runtime_dir);
-    if !spec.rootfs.is_image() && !starts_there {
+    let mut masked: Vec<String> = unless_exposed(&MASKED);
+    let starts_in_runtime_dir =
+        spec.sandbox.as_ref().is_some_and(|sandbox| lies_in(&sandbox.source, runtime_dir))
+            || lies_in(&spec.cwd, runtime_dir);
+    if !spec.rootfs.is_image() && !starts_in_runtime_dir {
         masked.push(runtime_dir.display().to_string());
     }
-    (masked, host(&READONLY))
+    (masked, unless_exposed(&READONLY))
 }
 
 /// Refuses a sandbox path that one of the [`filesystems`] would cover, or that is invalid. Without an image the sandbox
@@ -128,8 +129,8 @@ pub(crate) fn check_sandbox(spec: &ContainerSpec) -> Result<(), Failure> {
     let Some(sandbox) = &spec.sandbox else { return Ok(()) };
     let target = &sandbox.target;
     let taken = ["/proc", "/sys", "/dev"].iter().any(|taken| lies_in(target, Path::new(taken)));
-    let above = target.components().any(|part| part == Component::ParentDir);
-    if target.is_absolute() && target.components().count() >= 2 && !taken && !above {
+    let has_parent_component = target.components().any(|part| part == Component::ParentDir);
+    if target.is_absolute() && target.components().count() >= 2 && !taken && !has_parent_component {
         return Ok(());
     }
     let message = format!(

@@ -3,8 +3,8 @@ use nix::sched::CloneFlags;
 
 use crate::spec::{ContainerSpec, Network};
 
-/// Their kinds. The builder creates them, or joins those of another container, before it mounts anything: `/dev/mqueue`
-/// and `/sys` show their content. Commands that join enter them all.
+/// The clone flags of these namespaces. The builder creates them, or joins those of another container, before it mounts
+/// anything: `/dev/mqueue` and `/sys` show their content. Commands that join enter them all.
 pub(crate) fn own(spec: &ContainerSpec) -> CloneFlags {
     let isolation = &spec.isolation;
     let all = [

@@ -46,21 +46,21 @@ pub(crate) struct ParsedRlimit {
 /// # Errors
 /// A name is unknown or appears twice, or a soft limit is above the hard one.
 pub(crate) fn wanted(spec: &ContainerSpec, open_files: Option<u64>) -> Result<Vec<ParsedRlimit>, Failure> {
-    let mut all: Vec<ParsedRlimit> = Vec::new();
+    let mut limits: Vec<ParsedRlimit> = Vec::new();
     for limit in &spec.rlimits {
         let parsed = parse_rlimit(limit)?;
-        if all.iter().any(|other| other.resource == parsed.resource) {
+        if limits.iter().any(|other| other.resource == parsed.resource) {
             return Err(refused(format!("the resource limit {} is given twice", parsed.name)));
         }
-        all.push(parsed);
+        limits.push(parsed);
     }
-    if !all.iter().any(|parsed| parsed.resource == Resource::Nofile) {
+    if !limits.iter().any(|parsed| parsed.resource == Resource::Nofile) {
         // Raising a hard limit needs a privilege that the keeper may lack.
         let hard = open_files.map_or(OPEN_FILES.1, |inherited| OPEN_FILES.1.min(inherited));
         let limit = Rlimit { current: Some(OPEN_FILES.0.min(hard)), maximum: Some(hard) };
-        all.push(ParsedRlimit { resource: Resource::Nofile, name: "RLIMIT_NOFILE", limit });
+        limits.push(ParsedRlimit { resource: Resource::Nofile, name: "RLIMIT_NOFILE", limit });
     }
-    Ok(all)
+    Ok(limits)
 }
 
 fn parse_rlimit(limit: &spec::Rlimit) -> Result<ParsedRlimit, Failure> {
@@ -80,9 +80,9 @@ fn parse_rlimit(limit: &spec::Rlimit) -> Result<ParsedRlimit, Failure> {
 /// # Errors
 /// As [`wanted`], and when the kernel refuses one.
 pub(crate) fn raise(spec: &ContainerSpec) -> Result<Vec<ParsedRlimit>, Failure> {
-    let all = wanted(spec, getrlimit(Resource::Nofile).maximum)?;
+    let limits = wanted(spec, getrlimit(Resource::Nofile).maximum)?;
     let unlimited = |limit: Option<u64>| limit.unwrap_or(u64::MAX);
-    for parsed in &all {
+    for parsed in &limits {
         let inherited = getrlimit(parsed.resource);
         if unlimited(parsed.limit.maximum) > unlimited(inherited.maximum) {
             let higher = Rlimit { current: inherited.current, maximum: parsed.limit.maximum };
@@ -90,26 +90,26 @@ pub(crate) fn raise(spec: &ContainerSpec) -> Result<Vec<ParsedRlimit>, Failure> 
                 .map_err(|errno| not_taken(parsed, inherited.maximum, errno))?;
         }
     }
-    Ok(all)
+    Ok(limits)
 }
 
 /// Checks that a container of this process could get these limits, without changing any.
 ///
 /// # Errors
 /// The failure that its start would have.
-pub fn check_rlimits(all: &[spec::Rlimit]) -> Result<(), Failure> {
+pub fn check_rlimits(limits: &[spec::Rlimit]) -> Result<(), Failure> {
     let may_raise = caps::has_cap(None, CapSet::Effective, Capability::CAP_SYS_RESOURCE).unwrap_or(true);
     let nr_open =
         std::fs::read_to_string("/proc/sys/fs/nr_open").ok().and_then(|text| text.trim().parse().ok());
-    for limit in all {
+    for limit in limits {
         let parsed = parse_rlimit(limit)?;
         let inherited = getrlimit(parsed.resource).maximum;
-        let most = match parsed.resource {
+        let ceiling = match parsed.resource {
             _ if !may_raise => inherited,
             Resource::Nofile => nr_open,
             _ => None,
         };
-        if most.is_some_and(|most| limit.hard > most) {
+        if ceiling.is_some_and(|ceiling| limit.hard > ceiling) {
             return Err(not_taken(&parsed, inherited, rustix::io::Errno::PERM));
         }
     }
@@ -117,8 +117,8 @@ pub fn check_rlimits(all: &[spec::Rlimit]) -> Result<(), Failure> {
 }
 
 /// Sets the limits of the calling process, whose hard limits [`raise`] has raised before.
-pub(crate) fn set(all: &[ParsedRlimit]) -> io::Result<()> {
-    all.iter().try_for_each(|parsed| Ok(setrlimit(parsed.resource, parsed.limit)?))
+pub(crate) fn set(limits: &[ParsedRlimit]) -> io::Result<()> {
+    limits.iter().try_for_each(|parsed| Ok(setrlimit(parsed.resource, parsed.limit)?))
 }
 
 /// The failure for a limit that the kernel refused.

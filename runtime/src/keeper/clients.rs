@@ -114,6 +114,7 @@ impl Clients {
         }
     }
 
+    /// Adds a caller, evicting the oldest one if there are too many, and sends it the greeting and the latest state.
     fn greet(&mut self, stream: UnixStream) {
         if stream.set_nonblocking(true).is_err() {
             return;

@@ -22,7 +22,7 @@ const RESERVED_BYTES: u64 = 4 << 10;
 
 /// Reserves space for the exit record, so that it can be written even if the disk is full later.
 pub(crate) fn reserve(directory: &ContainerDir) -> Result<(), Failure> {
-    let made = open_draft(&draft(directory.path())).and_then(|file| {
+    let reserved = open_draft(&draft(directory.path())).and_then(|file| {
         match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES) {
             // Some filesystems don't support it.
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
@@ -30,7 +30,7 @@ pub(crate) fn reserve(directory: &ContainerDir) -> Result<(), Failure> {
         }
     });
     let what = format_args!("can't reserve space for the exit record in {}", directory.path().display());
-    made.or_failure(Stage::Prepare, what)
+    reserved.or_failure(Stage::Prepare, what)
 }
 
 /// Whether a keeper has called [`reserve`], which it does before it creates any process. True if that can't be
@@ -47,31 +47,34 @@ pub(crate) fn finish(
     directory: &ContainerDir,
     cgroups: Option<&Cgroups>,
 ) -> ContainerOutcome {
-    let mut left = Vec::new();
+    let mut errors = Vec::new();
     if let Err(error) = write_record(directory.path(), &outcome) {
-        left.push(format!("the exit record could not be written: {error}"));
+        errors.push(format!("the exit record could not be written: {error}"));
     }
     if let Some(cgroups) = cgroups
         && !cgroups.remove_empty()
     {
         if let Err(error) = cgroups.kill() {
-            left.push(chain(&error));
+            errors.push(chain(&error));
         }
         match cgroups.remove(CGROUP_REMOVAL_TIMEOUT) {
             Ok(()) => reap_all(),
             // A process that hangs in the kernel may never exit, so there is no wait for it.
-            Err(error) => left.push(chain(&error)),
+            Err(error) => errors.push(chain(&error)),
         }
     }
     match fs::remove_file(directory.join(ContainerDir::SOCKET)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => left.push(error.to_string()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => errors.push(error.to_string()),
         _ => {}
     }
-    for line in &left {
+    for line in &errors {
         tracing::warn!(line, "left behind");
     }
-    if let (ContainerOutcome::Exited(record), false) = (&mut outcome, left.is_empty()) {
-        record.left_behind = left;
+    // Write the record again, now with the errors of the cleanup.
+    if !errors.is_empty()
+        && let ContainerOutcome::Exited(record) = &mut outcome
+    {
+        record.left_behind = errors;
         if let Err(error) = write_record(directory.path(), &outcome) {
             tracing::error!(%error, "the exit record could not be written");
         }

@@ -41,26 +41,27 @@ pub(super) fn spawn(
     let (report, report_end) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
             .or_failure(Stage::Prepare, "failed to create a socket")?;
-    let no_pipes = "failed to create the pipes of the command's input and output";
-    let (outputs, mut ends) = output::open(&request.spec).or_failure(Stage::Output, no_pipes)?;
-    let (input, end) = input::open(request.spec.stdin).or_failure(Stage::Output, no_pipes)?;
+    let pipes_error = "failed to create the pipes of the command's input and output";
+    let (outputs, mut ends) = output::open(&request.spec).or_failure(Stage::Output, pipes_error)?;
+    let (input, end) = input::open(request.spec.stdin).or_failure(Stage::Output, pipes_error)?;
     ends.stdin = end;
     let notify_socket = NotifySocket::new(request.config.directory(&request.spec.id).path())?;
     let cgroup = cgroups.open_for_clone().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)?;
-    let as_first = request.spec.isolation.pid;
+    let has_pid_namespace = request.spec.isolation.pid;
     // A parent in another pid namespace appears as pid 0.
-    let keeper_pid = if as_first { 0 } else { rustix::process::getpid().as_raw_nonzero().get() };
-    let forked = linux::fork_into(cgroup.as_fd(), as_first);
+    let keeper_pid = if has_pid_namespace { 0 } else { rustix::process::getpid().as_raw_nonzero().get() };
+    let forked = linux::fork_into(cgroup.as_fd(), has_pid_namespace);
     let Some(first) = forked.or_failure(Stage::Prepare, "failed to create the container's first process")?
     else {
+        // This is the child, which never returns.
         linux::close_in_clone(foreign);
         drop((cgroup, ours, report, outputs, input));
         Builder { request, cgroups, hooks, notify_socket: &notify_socket, keeper_pid }
             .run(parents, theirs, report_end, ends)
     };
     drop((theirs, report_end));
-    let runs_commands = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
-    let errors = if runs_commands { ends.stderr } else { None };
+    let has_command_checks = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
+    let errors = if has_command_checks { ends.stderr } else { None };
     ours.set_nonblocking(true).or_failure(Stage::Prepare, "failed to create a socket")?;
     Ok(StartingContainer { notify_socket, first, stream: ours, report, outputs, input, errors })
 }

@@ -116,7 +116,7 @@ impl JoinedCommand {
             return Some(JoinEvent::Terminal(terminal));
         }
         let message = &bytes[..length];
-        let last = match init::decode(message) {
+        let final_event = match init::decode(message) {
             Some(InitReport::Running { pid }) => {
                 self.has_run = true;
                 return Some(JoinEvent::Running { pid });
@@ -129,7 +129,7 @@ impl JoinedCommand {
             None => self.without_report(message),
         };
         self.reports = None;
-        Some(last)
+        Some(final_event)
     }
 
     /// The event for a message that isn't a report of the init, or for a closed connection: all processes of the

@@ -69,6 +69,7 @@ pub fn supervise_main(plugin: Option<NetworkPlugin>) -> ! {
         Filter::of(&Capability::defaults());
         zygote::serve(socket)
     });
+    // `serve` returns `Some` in a newly forked keeper, and `None` when the zygote is done.
     match served {
         Ok(Some(fds)) => linux::exit_immediately(run_keeper(fds, plugin)),
         Ok(None) => linux::exit_immediately(0),
@@ -168,7 +169,7 @@ fn supervise(
     foreign.push(signals.as_raw_fd());
     foreign.extend(hooks.iter().flat_map(|hooks| hooks.descriptors()).map(AsRawFd::as_raw_fd));
     let builder = first_process::spawn(&request, parents, cgroups, hooks.as_deref(), &foreign)?;
-    // The builder has them, and secrets must not stay in memory twice.
+    // The builder has its own copy of the volumes. Drop this one, as it may contain secrets.
     request.spec.volumes.clear();
     let (layout, root) = (request.layout, request.config.cgroups_root);
     let delayed_steps = Box::new(move || finish_setup(&layout, &root));

@@ -59,7 +59,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
         let files = vec![OutputFile::of_spec(spec, path, rotation.stdout, None)?];
         return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
     }
-    // `/proc/1/fd` of a command that is PID 1 shows its own descriptors.
+    // FIFOs stand in for `/proc/1/fd` of tepui's init. A command that is PID 1 itself has its real descriptors there.
     if spec.isolation.pid && !spec.own_init {
         ends.directory = Some(Linux.tmpfs_for(2)?);
     }
@@ -68,14 +68,14 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
         ("1", &spec.stdout, rotation.stdout, &mut ends.stdout),
         ("2", &spec.stderr, rotation.stderr, &mut ends.stderr),
     ];
-    for (number, path, by, end) in outputs {
+    for (number, path, rotate_by, end) in outputs {
         let Some(path) = path else { continue };
-        let (pipe, theirs) = match &ends.directory {
+        let (pipe, command_end) = match &ends.directory {
             Some(directory) => make_fifo(directory, number)?,
             None => pipe_with(PipeFlags::CLOEXEC)?,
         };
-        files.push(OutputFile::of_spec(spec, path, by, Some(pipe))?);
-        *end = Some(theirs);
+        files.push(OutputFile::of_spec(spec, path, rotate_by, Some(pipe))?);
+        *end = Some(command_end);
     }
     let times = spec.stdout.as_ref().map(|path| times(spec, path)).transpose()?.unwrap_or_default();
     Ok((OutputFiles { files, times }, ends))
@@ -83,7 +83,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
 
 /// The time index for the output at this path. There is none if rotation changes the offsets.
 fn times(spec: &ContainerSpec, output: &Path) -> io::Result<OutputTimes> {
-    let by = match spec.rotation {
+    let rotate_by = match spec.rotation {
         None => UNROTATED,
         Some(Rotation { keeps_offsets: false, .. }) => return Ok(OutputTimes::default()),
         Some(Rotation { stdout, stderr, .. }) => {
@@ -91,7 +91,7 @@ fn times(spec: &ContainerSpec, output: &Path) -> io::Result<OutputTimes> {
             RotateBy { max_bytes, keep: MAX_TIMES_SEGMENTS }
         }
     };
-    OutputFile::of_spec(spec, &output.with_file_name(OUTPUT_TIMES), by, None).map(OutputTimes::new)
+    OutputFile::of_spec(spec, &output.with_file_name(OUTPUT_TIMES), rotate_by, None).map(OutputTimes::new)
 }
 
 /// Creates a FIFO and returns its two ends, the keeper's first.
@@ -181,6 +181,7 @@ impl OutputFile {
         Ok(OutputFile { segments, ..OutputFile::new(path, spec.sandbox_inode, by, pipe)? })
     }
 
+    /// Copies up to `chunks` reads from the pipe to the file, without blocking on the pipe.
     fn pump(&mut self, chunks: usize, times: &mut OutputTimes) {
         let mut bytes = [0; CHUNK];
         for _ in 0..chunks {
@@ -232,6 +233,7 @@ impl OutputFile {
         self.file.take().map_or_else(|| self.open(), Ok)
     }
 
+    /// Appends output, and rotates the file first if the output would exceed its size limit.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         let open = self.take_file()?;
@@ -303,12 +305,17 @@ impl OutputFile {
                 return self.open();
             }
         } else if self.by.keep > 0 {
-            let old = |n: u32| format!("{}.{n}", self.name);
+            let numbered_name = |n: u32| format!("{}.{n}", self.name);
             for n in (1..self.by.keep).rev() {
                 // Most of these don't exist yet. Renaming never follows a link.
-                let _ = rustix::fs::renameat(&self.directory, old(n), &self.directory, old(n + 1));
+                let _ = rustix::fs::renameat(
+                    &self.directory,
+                    numbered_name(n),
+                    &self.directory,
+                    numbered_name(n + 1),
+                );
             }
-            let _ = rustix::fs::renameat(&self.directory, &self.name, &self.directory, old(1));
+            let _ = rustix::fs::renameat(&self.directory, &self.name, &self.directory, numbered_name(1));
         }
         // Removes the full file if no old one is kept, or an entry that the command has put there.
         let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());

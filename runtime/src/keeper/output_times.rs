@@ -31,12 +31,13 @@ impl OutputTimes {
         OutputTimes { file: Some(file), ..OutputTimes::default() }
     }
 
-    /// Called before something is written to `output`.
+    /// Adds an index line for the next write to `output`, unless the last line still covers it. Then removes the segments of
+    /// the index that describe only deleted output.
     pub(crate) fn record(&mut self, output: &mut OutputFile) {
         let Some(file) = &mut self.file else { return };
-        let is_known =
+        let is_covered =
             |(last, since): &(String, Instant)| last == output.name() && since.elapsed() < PRECISION;
-        if self.last.as_ref().is_some_and(is_known) {
+        if self.last.as_ref().is_some_and(is_covered) {
             return;
         }
         let Ok(offset) = output.next_offset() else { return };

@@ -102,6 +102,7 @@ impl Sessions {
 }
 
 impl Session {
+    /// Returns true once no process is left. The descendants of a detached command are left running, not killed.
     fn clean_up(&mut self) -> bool {
         if self.caller.is_some() { self.command.clean_up() } else { self.command.clean_up_if_empty() }
     }
@@ -168,7 +169,7 @@ fn start(
         Some(size) => (Stdio::Terminal(size), Vec::new()),
         None => pipes().or_failure(Stage::Prepare, "failed to create pipes")?,
     };
-    // The caller gets pipes that are already closed.
+    // A detached command has no stdio. Its ends are dropped here, so the caller gets pipes that are already closed.
     let stdio = if request.detach { Stdio::Files([None, None, None]) } else { stdio };
     Ok((command_in(container, cgroups, request, function, stdio)?, ends))
 }

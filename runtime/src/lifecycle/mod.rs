@@ -132,6 +132,7 @@ impl Lifecycle {
     }
 }
 
+/// Begins to stop the container: with SIGTERM, or with SIGKILL if there is no grace period.
 fn end(now: Uptime, why: KillReason, grace: Duration, out: &mut Vec<Effect>) -> State {
     out.push(Effect::Announce { why, grace });
     if grace.is_zero() {

@@ -61,7 +61,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
     }
 }
 
-/// Directories with links to open descriptors are a common way out of a container (CVE-2024-21626).
+/// Refuses a working directory that is relative or in `/proc`, whose descriptor links allow an escape (CVE-2024-21626).
 pub(crate) fn check_cwd(cwd: &Path) -> Result<(), Failure> {
     if cwd.is_absolute() && !lies_in(cwd, Path::new("/proc")) {
         return Ok(());
@@ -86,7 +86,7 @@ fn sysctl(spec: &ContainerSpec, name: &str) -> Result<(), Failure> {
     let isolation = &spec.isolation;
     let is_ipc =
         ["fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"].iter().any(|start| name.starts_with(start));
-    let (kind, is_own) = match name {
+    let (kind, has_private_namespace) = match name {
         _ if name.contains('/') => return Err(refused(format!("{name:?} is not the name of a sysctl"))),
         _ if is_ipc => ("IPC", isolation.ipc && spec.shares_ipc_with.is_none()),
         _ if name.starts_with("net.") => {
@@ -95,14 +95,14 @@ fn sysctl(spec: &ContainerSpec, name: &str) -> Result<(), Failure> {
         "kernel.domainname" => ("UTS", isolation.uts && isolation.network.parent().is_none()),
         _ => return Err(refused(format!("the sysctl {name} would change the whole host"))),
     };
-    if is_own {
+    if has_private_namespace {
         return Ok(());
     }
     Err(refused(format!("the sysctl {name} needs a container with its own {kind} namespace")))
 }
 
-/// Without an image, the host's files would have no valid owner inside. And root of a user namespace can only mount
-/// filesystems of namespaces that belong to it.
+/// Refuses a user namespace that can't work. Without an image, the host's files would have no valid owner inside. And root
+/// of a user namespace can only mount filesystems of namespaces that belong to it.
 fn user_namespace(spec: &ContainerSpec) -> Result<(), Failure> {
     let Some(ids) = spec.user_namespace else { return Ok(()) };
     let has_ipc = spec.isolation.ipc || spec.shares_ipc_with.is_some();

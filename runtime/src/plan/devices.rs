@@ -12,8 +12,8 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     let nodes = edits.nodes.iter().map(|node| (&node.path, misplaced_node(spec, &node.path)));
     let files =
         edits.mounts.iter().map(|mount| &mount.target).chain(edits.links.iter().map(|link| &link.path));
-    let mut all = nodes.chain(files.map(|path| (path, misplaced_file(path))));
-    match all.find_map(|(path, why)| Some((path, why?))) {
+    let mut problems = nodes.chain(files.map(|path| (path, misplaced_file(path))));
+    match problems.find_map(|(path, why)| Some((path, why?))) {
         Some((path, why)) => {
             let message = format!("the device node can't be created at {}: {why}", path.display());
             Err(Failure::refused(Stage::Prepare, message))
@@ -34,13 +34,13 @@ fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
 }
 
 fn misplaced_file(path: &Path) -> Option<&'static str> {
-    let is_own = CONTAINER_ENTRIES.iter().any(|name| lies_in(path, &Path::new("/dev").join(name)))
+    let is_reserved = CONTAINER_ENTRIES.iter().any(|name| lies_in(path, &Path::new("/dev").join(name)))
         || ["/proc", "/sys"].iter().any(|mount_point| lies_in(path, Path::new(mount_point)))
         || lies_in(Path::new("/dev"), path);
     if !path.is_absolute() || climbs(path) {
         Some("the path must be absolute and without ..")
     } else {
-        is_own.then_some("the container has its own files there")
+        is_reserved.then_some("the container has its own files there")
     }
 }
 

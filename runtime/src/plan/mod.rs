@@ -41,21 +41,25 @@ pub(crate) fn variable(name: &str, value: &str) -> Vec<u8> {
 
 /// The environment of a command. Of variables with the same name the last one counts. `PATH`, `HOME` and on a terminal
 /// `TERM` are added when missing or empty.
-pub(crate) fn environment(given: Vec<Vec<u8>>, identity: &ExecUser, has_terminal: bool) -> Vec<Vec<u8>> {
+pub(crate) fn environment(
+    assignments: Vec<Vec<u8>>,
+    identity: &ExecUser,
+    has_terminal: bool,
+) -> Vec<Vec<u8>> {
     let mut names = BTreeSet::new();
-    let mut all: Vec<Vec<u8>> =
-        given.into_iter().rev().filter(|given| names.insert(name_of(given).to_vec())).collect();
-    all.reverse();
+    let mut variables: Vec<Vec<u8>> =
+        assignments.into_iter().rev().filter(|entry| names.insert(name_of(entry).to_vec())).collect();
+    variables.reverse();
     let terminal = has_terminal.then_some(("TERM", DEFAULT_TERMINAL));
     let defaults = [("PATH", DEFAULT_PATH), ("HOME", identity.home.as_str())].into_iter().chain(terminal);
     for (name, value) in defaults {
         let empty = variable(name, "");
-        all.retain(|given| *given != empty);
-        if !all.iter().any(|given| given.starts_with(&empty)) {
-            all.push(variable(name, value));
+        variables.retain(|entry| *entry != empty);
+        if !variables.iter().any(|entry| entry.starts_with(&empty)) {
+            variables.push(variable(name, value));
         }
     }
-    all
+    variables
 }
 
 fn name_of(variable: &[u8]) -> &[u8] {
@@ -84,7 +88,7 @@ fn process(spec: &ContainerSpec, identity: &ExecUser) -> Result<Process, Failure
 /// libcontainer doesn't support one of the capabilities.
 pub(crate) fn oci_spec(spec: &ContainerSpec, identity: &ExecUser) -> Result<Spec, Failure> {
     let mut linux = Linux::default();
-    // They exist already: the mounts need them, and the seccomp filter forbids creating any.
+    // The namespaces exist already: the mounts need them, and the seccomp filter forbids creating any.
     linux.set_namespaces(None);
     let mut oci = Spec::default();
     oci.set_process(Some(process(spec, identity)?)).set_linux(Some(linux)).set_annotations(None);

@@ -23,6 +23,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Why a volume can't be mounted at `path`, if it can't.
 fn misplaced(spec: &ContainerSpec, volume: &Volume, path: &Path) -> Option<&'static str> {
     let taken = ["/proc", "/sys"].iter().any(|taken| lies_in(path, Path::new(taken)));
     if climbs(&volume.target) {
@@ -52,6 +53,7 @@ fn may_mislead(spec: &ContainerSpec) -> bool {
     !spec.rootfs.is_image() && !spec.isolation.no_new_privileges && spec.user.is_some()
 }
 
+/// Why the source of a volume is invalid, if it is.
 fn unusable(spec: &ContainerSpec, source: &VolumeSource) -> Option<&'static str> {
     match source {
         VolumeSource::Host(path) if !path.is_absolute() || climbs(path) => {

@@ -83,20 +83,20 @@ impl Builder<'_> {
     ) -> Result<Infallible, Failure> {
         let spec = &self.request.spec;
         process::leave_keeper(self.keeper_pid, self.cgroups, spec)?;
-        let no_network = "can't set up the container's network (it needs CAP_NET_ADMIN)";
+        let network_error = "can't set up the container's network (it needs CAP_NET_ADMIN)";
         let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
-        let host = has_own_network
+        let host_network = has_own_network
             .then(NetworkNamespace::current)
             .transpose()
-            .or_failure(Stage::Build, no_network)?;
+            .or_failure(Stage::Build, network_error)?;
         let shared = parents::join(&Linux, &parents)?;
         let joined = parents::kinds(&parents) | join_prepared(&spec.isolation.network)?;
-        let users = make_namespaces(spec, joined)?;
+        let user_namespace = make_namespaces(spec, joined)?;
         drop(parents);
         let scratch = ScratchDirs::new(Path::new(CGROUPS));
-        let (identity, files, root) = self.mount(&scratch, users.as_ref(), ends, shared)?;
-        if let Some(host) = host {
-            network::connect(spec, self.hooks, &host).or_failure(Stage::Build, no_network)?;
+        let (identity, files, root) = self.mount(&scratch, user_namespace.as_ref(), ends, shared)?;
+        if let Some(host_network) = host_network {
+            network::connect(spec, self.hooks, &host_network).or_failure(Stage::Build, network_error)?;
         }
         sysctls::apply(spec)?;
         let process = ContainerProcess {
@@ -108,7 +108,7 @@ impl Builder<'_> {
             limits: rlimits::raise(spec)?,
             identity,
         };
-        leave_host(root, users)?;
+        leave_host(root, user_namespace)?;
         process.run(spec, self.notify_socket)
     }
 
@@ -123,17 +123,17 @@ impl Builder<'_> {
         let spec = &self.request.spec;
         let mounts = &Linux;
         let create_mount_points = |root: BorrowedFd<'_>| create_mount_points(spec, root);
-        let assembly = RootfsMounter {
+        let rootfs_mounter = RootfsMounter {
             mounts,
             mount: Path::new(CGROUPS),
             users,
             create_mount_points: &create_mount_points,
         };
-        assembly.enter(&spec.rootfs)?;
+        rootfs_mounter.enter(&spec.rootfs)?;
         let limits = filesystems::open_limits(mounts, spec, self.cgroups);
         let copies = volumes::open(mounts, spec)?;
-        let finished = assembly.mount(&spec.rootfs)?;
-        let root = finished.as_fd();
+        let rootfs = rootfs_mounter.mount(&spec.rootfs)?;
+        let root = rootfs.as_fd();
         let identity = identity(spec, root)?;
         userns::check(spec.user_namespace, &identity)?;
         if spec.rootfs.is_image() {
@@ -145,7 +145,7 @@ impl Builder<'_> {
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
         drivers.install_in_dev()?;
-        // Before the volumes, so that no link in one of them is replaced.
+        // Prepare the files for name resolution before volumes are mounted, so that no link in a volume is replaced.
         match &spec.isolation.network {
             _ if !spec.rootfs.is_image() => {}
             Network::Container(_) => host_files::prepare(root, shared.files.iter().map(|(name, _)| *name))?,
@@ -155,7 +155,7 @@ impl Builder<'_> {
         }
         let mounter =
             VolumeMounter { mounts, spec, users, identity: &identity, root, directory: &scratch.files };
-        let own_devices = mounter.mount(copies, || {
+        let volume_devices = mounter.mount(copies, || {
             match &spec.isolation.network {
                 Network::Container(_) => network_files::bind_shared(mounts, &shared.files, root)?,
                 _ if network_files::are_needed(spec) => {
@@ -166,7 +166,7 @@ impl Builder<'_> {
             show_sandbox(mounts, spec, root, users)
         })?;
         let mut nodes = hosts_devices(spec)?;
-        nodes.extend(own_devices);
+        nodes.extend(volume_devices);
         devices::make(root, nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
         if !spec.own_init && rustix::process::getpid().is_init() {
             let owner = stdio::on_host(spec, &identity);
@@ -180,7 +180,7 @@ impl Builder<'_> {
             done.or_failure(Stage::Rootfs, "can't make the root filesystem read-only")?;
         }
         let files = stdio::open(spec, &identity, ends)?;
-        Ok((identity, Stdio::Files(files), finished))
+        Ok((identity, Stdio::Files(files), rootfs))
     }
 }
 
@@ -203,7 +203,9 @@ fn make_namespaces(spec: &ContainerSpec, joined: CloneFlags) -> Result<Option<Us
         linux::create_namespaces(kinds)
             .or_failure(Stage::Build, "failed to create the container's namespaces")?;
     }
-    if let (true, Some(name)) = (kinds.contains(CloneFlags::CLONE_NEWUTS), &spec.hostname) {
+    if kinds.contains(CloneFlags::CLONE_NEWUTS)
+        && let Some(name) = &spec.hostname
+    {
         let what = format_args!("can't set the host name {name:?} (Linux takes at most 64 bytes)");
         rustix::system::sethostname(name.as_bytes()).or_failure(Stage::Build, what)?;
     }
@@ -225,12 +227,12 @@ fn leave_host(root: OwnedFd, users: Option<UserNamespace>) -> Result<(), Failure
 
 fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Failure> {
     // Without an image, the container's files are the host's.
-    let host = spec.rootfs.is_image().then(|| File::open("/")).transpose();
-    let host = host.or_failure(Stage::User, "can't open the host's /")?;
-    let wanted = spec.user.as_deref();
-    let host = host.as_ref().map(AsFd::as_fd);
-    let found = user::permit(user::resolve(root, host, wanted)?, wanted, &spec.forbidden_users)?;
-    user::add_groups(found, user::resolve_groups(root, host, &spec.extra_groups)?, &spec.forbidden_users)
+    let host_root = spec.rootfs.is_image().then(|| File::open("/")).transpose();
+    let host_root = host_root.or_failure(Stage::User, "can't open the host's /")?;
+    let user_name = spec.user.as_deref();
+    let host_root = host_root.as_ref().map(AsFd::as_fd);
+    let found = user::permit(user::resolve(root, host_root, user_name)?, user_name, &spec.forbidden_users)?;
+    user::add_groups(found, user::resolve_groups(root, host_root, &spec.extra_groups)?, &spec.forbidden_users)
 }
 
 /// Creates missing mount points of a root filesystem, and checks them.
@@ -246,16 +248,17 @@ fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(),
 /// Creates directories that commands need and images may lack, as Docker does: the working directory, data directories, and
 /// `/etc` for the files of name resolution. Obstacles are only logged here, and reported when the command starts.
 fn make_missing_dirs(spec: &ContainerSpec, root: BorrowedFd<'_>, owner: Option<u32>) {
-    let all = [Path::new("/etc"), spec.cwd.as_path()]
+    let required = [Path::new("/etc"), spec.cwd.as_path()]
         .into_iter()
         .chain(spec.directories.iter().map(PathBuf::as_path));
-    for directory in all {
+    for directory in required {
         if let Err(obstacle) = directories::make(Top::root(root), directory, owner) {
             tracing::warn!(?obstacle, directory = %directory.display(), "a directory of the image is missing");
         }
     }
 }
 
+/// Mounts the container's sandbox in its image. Without an image, hides the other sandboxes among the host's files.
 fn show_sandbox(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,

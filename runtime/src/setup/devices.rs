@@ -75,16 +75,16 @@ pub(super) fn list(dev: &Path) -> Result<Vec<DeviceNode>, Failure> {
     Ok(devices)
 }
 
-fn collect(directory: &Path, shown: &Path, devices: &mut Vec<DeviceNode>) -> io::Result<()> {
+fn collect(directory: &Path, container_path: &Path, devices: &mut Vec<DeviceNode>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let (path, shown) = (entry.path(), shown.join(entry.file_name()));
-        if CONTAINER_ENTRIES.iter().any(|name| shown == Path::new("/dev").join(name)) {
+        let (path, container_path) = (entry.path(), container_path.join(entry.file_name()));
+        if CONTAINER_ENTRIES.iter().any(|name| container_path == Path::new("/dev").join(name)) {
             continue;
         }
         match entry.metadata() {
-            Ok(found) if found.is_dir() => collect(&path, &shown, devices)?,
-            Ok(found) => devices.extend(DeviceNode::found(&found, shown)),
+            Ok(metadata) if metadata.is_dir() => collect(&path, &container_path, devices)?,
+            Ok(metadata) => devices.extend(DeviceNode::found(&metadata, container_path)),
             // The device was removed meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),

@@ -84,36 +84,36 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
         )
     };
     let mut found = Found { directory: open(Path::new(""))?, path: PathBuf::new() };
-    let mut ahead = parts(path);
+    let mut remaining = parts(path);
     let mut links = 0;
-    while let Some(name) = ahead.pop() {
+    while let Some(name) = remaining.pop() {
         if name == ".." {
             // The parent of the top is the top itself.
             found.path.pop();
             found.directory = open(&found.path)?;
             continue;
         }
-        let next = match openat(&found.directory, &name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
+        let entry = match openat(&found.directory, &name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
             Err(Errno::NOENT) => {
                 make_one(top, &found, &name, owner)?;
-                ahead.push(name);
+                remaining.push(name);
                 continue;
             }
-            next => next?,
+            entry => entry?,
         };
-        match file_type(&next)? {
+        match file_type(&entry)? {
             FileType::Directory => {
                 found.path.push(&name);
-                found.directory = next;
+                found.directory = entry;
             }
             FileType::Symlink if links < MAX_LINKS => {
                 links += 1;
                 let target =
-                    PathBuf::from(OsString::from_vec(readlinkat(&next, "", Vec::new())?.into_bytes()));
+                    PathBuf::from(OsString::from_vec(readlinkat(&entry, "", Vec::new())?.into_bytes()));
                 if target.is_absolute() {
                     found = Found { directory: open(Path::new(""))?, path: PathBuf::new() };
                 }
-                ahead.extend(parts(&target));
+                remaining.extend(parts(&target));
             }
             FileType::Symlink => return Err(Obstacle::Loop),
             _ => return Err(Obstacle::File),
@@ -133,7 +133,7 @@ pub(crate) fn mount_point(
         return Err(refused(what, path, "the path has a .. in it"));
     }
     let found = make(top, path, owner).map_err(|obstacle| obstacle.failure(what, path))?;
-    // `what` would replace the whole root filesystem, which was checked before.
+    // A mount on the top directory would replace the root filesystem after it has been checked.
     if found.path.as_os_str().is_empty() {
         return Err(refused(what, path, "the path contains a symlink to the image's root"));
     }
@@ -178,16 +178,16 @@ fn parts(path: &Path) -> Vec<OsString> {
     names
 }
 
-fn make_one(top: Top<'_>, at: &Found, name: &OsStr, owner: Option<u32>) -> Result<(), Obstacle> {
-    if let Some(covered) = top.covered.iter().find(|covered| at.path.starts_with(covered)) {
+fn make_one(top: Top<'_>, parent: &Found, name: &OsStr, owner: Option<u32>) -> Result<(), Obstacle> {
+    if let Some(covered) = top.covered.iter().find(|covered| parent.path.starts_with(covered)) {
         return Err(Obstacle::Covered(covered));
     }
-    match mkdirat(&at.directory, name, Mode::from_raw_mode(0o755)) {
+    match mkdirat(&parent.directory, name, Mode::from_raw_mode(0o755)) {
         // Another process created it meanwhile.
         Err(Errno::EXIST) => return Ok(()),
         made => made?,
     }
-    let changed = owner.map_or(Ok(()), |owner| chown(&at.directory, name, (owner, owner)));
+    let changed = owner.map_or(Ok(()), |owner| chown(&parent.directory, name, (owner, owner)));
     changed.map_err(|error| Obstacle::Host(Errno::from_io_error(&error).unwrap_or(Errno::IO)))
 }
 

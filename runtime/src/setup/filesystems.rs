@@ -63,7 +63,7 @@ pub(super) fn mount(
         let attached = mounted.and_then(|mount| attach(mounts, mount.as_fd(), root, filesystem.at));
         attached.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{}", filesystem.at))?;
     }
-    let shared = match memory {
+    let shm_mounted = match memory {
         Some(memory) => attach(mounts, memory.as_fd(), root, SHM),
         None if spec.isolation.ipc => Ok(()),
         None => mounts.clone_tree(&Path::new("/").join(SHM)).and_then(|shm| {
@@ -71,16 +71,16 @@ pub(super) fn mount(
             attach(mounts, shm.as_fd(), root, SHM)
         }),
     };
-    shared.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{SHM}"))?;
-    let shown = output.map_or(Ok(()), |output| attach(mounts, output.as_fd(), root, OUTPUT));
-    // The two are independent: one may fail without the other.
-    if let Err(error) = mount_limits(mounts, spec, root, limits).and(shown) {
-        // The container can run without them.
+    shm_mounted.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{SHM}"))?;
+    let output_mounted = output.map_or(Ok(()), |output| attach(mounts, output.as_fd(), root, OUTPUT));
+    // Mount the limits even if the output failed to mount. The container can run without either.
+    if let Err(error) = mount_limits(mounts, spec, root, limits).and(output_mounted) {
         tracing::warn!(%error, "/{OUTPUT} or /{CGROUPS} could not be fully set up in the container");
     }
     Ok(())
 }
 
+/// Mounts the cgroup directories at `/sys/fs/cgroup`: the only one directly on v2, and one for each controller on v1.
 fn mount_limits(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
@@ -106,15 +106,15 @@ fn mount_limits(
 }
 
 /// Attaches a mount to a directory below `root`, and creates the last component of the path if missing.
-fn attach(mounts: &dyn Mounts, mount: BorrowedFd<'_>, root: BorrowedFd<'_>, at: &str) -> io::Result<()> {
-    let open = |at: &str| {
-        openat2(root, at, O_DIRECTORY, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS)
+fn attach(mounts: &dyn Mounts, mount: BorrowedFd<'_>, root: BorrowedFd<'_>, path: &str) -> io::Result<()> {
+    let open = |path: &str| {
+        openat2(root, path, O_DIRECTORY, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS)
     };
-    let target = match open(at) {
+    let target = match open(path) {
         Err(Errno::NOENT) => {
-            let (above, name) = at.rsplit_once('/').unwrap_or((".", at));
-            mkdirat(open(above)?, name, Mode::from_raw_mode(0o755))?;
-            open(at)?
+            let (parent, name) = path.rsplit_once('/').unwrap_or((".", path));
+            mkdirat(open(parent)?, name, Mode::from_raw_mode(0o755))?;
+            open(path)?
         }
         found => found?,
     };

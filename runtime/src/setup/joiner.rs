@@ -38,7 +38,8 @@ pub(crate) struct RunningContainer {
 }
 
 impl RunningContainer {
-    /// The command's environment is not stored: it can be read from our init. Other programs overwrite theirs.
+    /// Drops the parts of the spec that joining doesn't need. The environment can be read from tepui's init later, so it is
+    /// kept only for a command that is its own init, which may overwrite it.
     pub(crate) fn new(
         mut spec: ContainerSpec,
         identity: ExecUser,
@@ -73,7 +74,7 @@ impl Joiner<'_> {
         // Never freed: the process becomes the command, or exits.
         let reports: &'static OwnedFd = Box::leak(Box::new(reports));
         linux::set_process_name(c"tepui-join");
-        // The keeper's log is among the descriptors that are closed.
+        // Turn logging off: the descriptor of the keeper's log is about to be closed.
         let _quiet = tracing::subscriber::set_default(NoSubscriber::new());
         let Err(mut failure) = self.enter(stdio, reports, keeper);
         failure.message = failure.message.chars().take(MAX_REASON).collect();
@@ -123,7 +124,7 @@ impl Joiner<'_> {
     fn identity(&self) -> Result<ExecUser, Failure> {
         let RunningContainer { pid, spec, identity: container_user, .. } = self.container;
         let forbidden = &self.request.forbidden_users;
-        let Some(wanted) = self.request.user.as_deref() else {
+        let Some(user_name) = self.request.user.as_deref() else {
             return user::permit(container_user.clone(), None, forbidden);
         };
         let open = |path: &str| {
@@ -131,15 +132,16 @@ impl Joiner<'_> {
         };
         let host = spec.rootfs.is_image().then(|| open("/")).transpose()?;
         let root = open(&format!("/proc/{pid}/root"))?;
-        let identity = user::resolve(root.as_fd(), host.as_ref().map(AsFd::as_fd), Some(wanted))?;
-        let identity = user::permit(identity, Some(wanted), forbidden)?;
+        let identity = user::resolve(root.as_fd(), host.as_ref().map(AsFd::as_fd), Some(user_name))?;
+        let identity = user::permit(identity, Some(user_name), forbidden)?;
         let groups = user::resolve_groups(root.as_fd(), host.as_ref().map(AsFd::as_fd), &spec.extra_groups)?;
         let identity = user::add_groups(identity, groups, forbidden)?;
         userns::check(spec.user_namespace, &identity)?;
-        if container_user.uid != 0 && (identity.uid, identity.gid) != (container_user.uid, container_user.gid)
-        {
+        let changes_user = (identity.uid, identity.gid) != (container_user.uid, container_user.gid);
+        let runs_as_root = container_user.uid == 0;
+        if changes_user && !runs_as_root {
             let message = format!(
-                "the container's own command runs as user {}, so exec can't run as {wanted:?}: choosing a \
+                "the container's own command runs as user {}, so exec can't run as {user_name:?}: choosing a \
                  user requires a container that runs as root",
                 container_user.uid
             );
@@ -188,9 +190,9 @@ impl Joiner<'_> {
 /// command's own cgroup: so it sees the same view of cgroups as the container's command.
 fn join_namespaces(container: &RunningContainer) -> io::Result<()> {
     let isolated = namespaces::own(&container.spec);
-    let mut others = (isolated - CloneFlags::CLONE_NEWCGROUP) | CloneFlags::CLONE_NEWNS;
-    others.set(CloneFlags::CLONE_NEWUSER, container.spec.user_namespace.is_some());
-    others.set(CloneFlags::CLONE_NEWPID, container.spec.isolation.pid);
-    setns(&container.pidfd, others)?;
+    let mut joined_kinds = (isolated - CloneFlags::CLONE_NEWCGROUP) | CloneFlags::CLONE_NEWNS;
+    joined_kinds.set(CloneFlags::CLONE_NEWUSER, container.spec.user_namespace.is_some());
+    joined_kinds.set(CloneFlags::CLONE_NEWPID, container.spec.isolation.pid);
+    setns(&container.pidfd, joined_kinds)?;
     linux::create_namespaces(isolated & CloneFlags::CLONE_NEWCGROUP)
 }

@@ -20,7 +20,7 @@ use crate::kernel::linux::{self, Fork};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::{Capability, ContainerSpec};
 
-/// Ubuntu's `ldconfig` is a script that runs the first one.
+/// Candidates in order of preference. On Ubuntu, `ldconfig` is a script that runs `ldconfig.real`.
 const PROGRAMS: [&str; 2] = ["/sbin/ldconfig.real", "/sbin/ldconfig"];
 /// Directories that images of Red Hat use, and Debian's program doesn't search.
 const OTHER_DIRS: [&str; 2] = ["/lib64", "/usr/lib64"];
@@ -99,7 +99,7 @@ fn execute(
         Filter::of(&Capability::defaults()).load()?;
     }
     alarm::set(TIMEOUT_SECONDS);
-    // The cache works without it, and images with musl lack the directory.
+    // Errors are ignored: the cache works without the config file, and images with musl lack the directory.
     let _ = list_directories(directories);
     Ok(fexecve::<CString, CString>(program.as_raw_fd(), args, &[])?)
 }

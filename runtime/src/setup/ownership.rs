@@ -52,9 +52,9 @@ pub(super) fn on_disk(spec: &ContainerSpec, user: &ExecUser) -> ExecUser {
 pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUser) -> io::Result<()> {
     let is_root = user.uid == 0;
     let user = on_disk(spec, user);
-    let found = fstat(volume)?;
-    if FileType::from_raw_mode(found.st_mode) != FileType::Directory {
-        return if found.st_uid == spec.root_on_disk() {
+    let stat = fstat(volume)?;
+    if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+        return if stat.st_uid == spec.root_on_disk() {
             chown(volume, "", (user.uid, user.gid))
         } else {
             Ok(())
@@ -64,19 +64,20 @@ pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUs
     if !is_root && fstat(&directory)?.st_uid == user.uid {
         return Ok(());
     }
-    // The containers of a pod start at the same time.
+    // Lock the directory, because the containers of a pod start at the same time.
     let _ = wait_until(LOCK_TIMEOUT, || {
         (flock(&directory, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK)).then_some(())
     });
-    let found = fstat(&directory)?;
-    if !is_root && [spec.root_on_disk(), user.uid].contains(&found.st_uid) {
+    let stat = fstat(&directory)?;
+    if !is_root && [spec.root_on_disk(), user.uid].contains(&stat.st_uid) {
         return chown(&directory, "", (user.uid, user.gid));
     }
-    if !Mode::from_raw_mode(found.st_mode).contains(Mode::XOTH) {
+    let is_open_to_others = Mode::from_raw_mode(stat.st_mode).contains(Mode::XOTH);
+    if !is_open_to_others {
         return Ok(());
     }
-    match add_acl_entry(&directory, found.st_mode, user.uid) {
-        // Without ACLs only one user can write. Mesos: it is that of the latest task.
+    match add_acl_entry(&directory, stat.st_mode, user.uid) {
+        // Without ACLs only one user can write. Mesos: the user of the latest task.
         Err(Errno::OPNOTSUPP) => chown(&directory, "", (user.uid, user.gid)),
         added => Ok(added?),
     }

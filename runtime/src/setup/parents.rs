@@ -78,7 +78,7 @@ pub(super) fn join(mounts: &dyn Mounts, parents: &[Parent]) -> Result<SharedMoun
 /// Opens the network namespace of a container's first process.
 pub(crate) fn open_network(first: &FirstProcess, config: &RuntimeConfig) -> io::Result<File> {
     let namespace = File::open(format!("/proc/{}/ns/net", first.pid))?;
-    // Last: until the namespace was open, the pid could be reused.
+    // Verify the pid after opening the namespace: until then it could have been reused.
     if is_first_process(first, config)? { Ok(namespace) } else { Err(Errno::SRCH.into()) }
 }
 
@@ -92,7 +92,7 @@ impl Parent {
         let pid = Pid::from_raw(first.pid).ok_or(Errno::SRCH)?;
         let process = pidfd_open(pid, PidfdFlags::empty())?;
         let isolated = own_namespaces(first.pid)?;
-        // Last: until the process was open, its pid could be reused.
+        // Verify the pid after opening the pidfd: until then it could have been reused.
         if !is_first_process(first, config)? {
             return Err(Errno::SRCH.into());
         }
@@ -100,11 +100,13 @@ impl Parent {
         Ok(Self { container: first.container.clone(), process, kinds })
     }
 
+    /// Joins the parent's namespaces. Its mount namespace is entered only to copy the shared mounts, and then left again.
     fn join(&self, mounts: &dyn Mounts, shared: &mut SharedMounts) -> io::Result<()> {
-        let (home, root) = (File::open("/proc/thread-self/ns/mnt")?, open_dir(Path::new("/"))?);
+        let (own_mount_namespace, root) =
+            (File::open("/proc/thread-self/ns/mnt")?, open_dir(Path::new("/"))?);
         setns(&self.process, self.kinds | CloneFlags::CLONE_NEWNS)?;
         let copied = self.copy_mounts(mounts, shared);
-        setns(&home, CloneFlags::CLONE_NEWNS)?;
+        setns(&own_mount_namespace, CloneFlags::CLONE_NEWNS)?;
         // The root of this process may be another one than that of its mount namespace.
         fchdir(&root)?;
         chroot(".")?;
@@ -135,7 +137,7 @@ impl Parent {
     }
 }
 
-/// The kinds of namespaces of a process that aren't the host's, which this process has.
+/// The kinds of namespaces in which a process differs from the calling one, which is in the host's.
 fn own_namespaces(pid: i32) -> io::Result<CloneFlags> {
     let mut isolated = CloneFlags::empty();
     for (kind, name) in KINDS {

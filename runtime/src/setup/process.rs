@@ -191,7 +191,8 @@ impl ContainerProcess {
         linux::exit_immediately(1)
     }
 
-    /// A container must not run without a keeper that knows of it. From here on it may outlive the keeper.
+    /// In the first process, reports the start to the keeper: a container must not run unless its keeper knows of it. From
+    /// here on the container may outlive the keeper.
     fn announce(&self) -> io::Result<()> {
         let Role::First { keeper } = self.role else { return Ok(()) };
         rustix::process::set_parent_process_death_signal(None)?;
@@ -202,9 +203,9 @@ impl ContainerProcess {
     /// starts.
     fn enter_dir(&self) -> Result<(), Failure> {
         let configured = self.cwd.as_path();
-        let is_closed = matches!(self.role, Role::Joined { may_start_in_root: true })
+        let falls_back_to_root = matches!(self.role, Role::Joined { may_start_in_root: true })
             && access(configured, Access::EXEC_OK).is_err();
-        let cwd = if is_closed { Path::new("/") } else { configured };
+        let cwd = if falls_back_to_root { Path::new("/") } else { configured };
         plan::check_cwd(cwd).and_then(|()| program::enter(cwd))
     }
 

@@ -18,16 +18,16 @@ pub(super) fn protect(
     read_only: &[String],
 ) -> Result<(), Failure> {
     for path in read_only {
-        let done = find(root, path).and_then(|found| {
+        let result = find(root, path).and_then(|found| {
             let Some(found) = found else { return Ok(()) };
-            let same = mounts.clone_found(found.as_fd())?;
-            mounts.restrict(same.as_fd(), NODEV_NOSUID_NOEXEC | RDONLY)?;
-            mounts.attach(same.as_fd(), found.as_fd())
+            let clone = mounts.clone_found(found.as_fd())?;
+            mounts.restrict(clone.as_fd(), NODEV_NOSUID_NOEXEC | RDONLY)?;
+            mounts.attach(clone.as_fd(), found.as_fd())
         });
-        done.or_failure(Stage::Rootfs, format_args!("can't make the container's {path} read-only"))?;
+        result.or_failure(Stage::Rootfs, format_args!("can't make the container's {path} read-only"))?;
     }
     for path in masked {
-        let done = find(root, path).and_then(|found| {
+        let result = find(root, path).and_then(|found| {
             let Some(found) = found else { return Ok(()) };
             let cover = if file_type(&found)? == FileType::Directory {
                 mounts.filesystem("tmpfs", &[("mode", "0755")], NODEV_NOSUID_NOEXEC | RDONLY)?
@@ -36,7 +36,7 @@ pub(super) fn protect(
             };
             mounts.attach(cover.as_fd(), found.as_fd())
         });
-        done.or_failure(Stage::Rootfs, format_args!("can't hide {path} from the container"))?;
+        result.or_failure(Stage::Rootfs, format_args!("can't hide {path} from the container"))?;
     }
     Ok(())
 }

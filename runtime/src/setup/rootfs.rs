@@ -67,7 +67,7 @@ impl RootfsMounter<'_> {
             Rootfs::Directory(path) => Some(self.directory(path)?),
             Rootfs::Empty => Some(mounts.tmpfs(0o755).map_err(|error| failed("make a tmpfs", error))?),
             Rootfs::Host => {
-                // The tmpfs also covers them, but a process that may unmount could uncover them.
+                // Unmount the host's cgroups. The tmpfs also covers them, but a process that may unmount could uncover them.
                 mounts.unmount_tree(self.mount).map_err(|error| failed("hide the host's cgroups", error))?;
                 Some(copy(mounts, Path::new("/"))?)
             }
@@ -165,7 +165,7 @@ fn attach(mounts: &dyn Mounts, mount: &OwnedFd, target: &Path) -> io::Result<()>
     mounts.attach(mount.as_fd(), target.as_fd())
 }
 
-/// Finds the missing directory, which the kernel's own error doesn't name.
+/// Checks that the directories of a root filesystem exist. The kernel's mount error wouldn't name the missing one.
 fn check_dirs(rootfs: &Rootfs) -> Result<(), Failure> {
     let directories: Vec<&PathBuf> = match rootfs {
         Rootfs::Overlay { lower, .. } if lower.is_empty() => {

@@ -94,19 +94,19 @@ impl VolumeMounter<'_> {
         copies: Vec<Option<OwnedFd>>,
         mount_own: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<Vec<DeviceNode>, Failure> {
-        let mut all = Vec::new();
+        let mut volumes = Vec::new();
         for (number, (volume, copy)) in self.spec.volumes.iter().zip(copies).enumerate() {
-            all.push(self.prepare(number, volume, copy)?);
+            volumes.push(self.prepare(number, volume, copy)?);
         }
         if let Some(sandbox) = &self.spec.sandbox {
-            // After `prepare`, which creates the missing sources of volumes there.
+            // Remap the sandbox only after `prepare`, which creates the missing sources of volumes there.
             super::sandbox::open(&sandbox.source, self.spec.sandbox_inode)
                 .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
                 .or_failure(Stage::Rootfs, "can't chown the sandbox to the container's root")?;
         }
-        all.sort_by_key(|volume| volume.target.components().count());
+        volumes.sort_by_key(|volume| volume.target.components().count());
         let is_device = |volume: &ReadyVolume| is_in_dev(&volume.target, DEVICES.map(|(name, ..)| name));
-        let (devices, all): (Vec<_>, Vec<_>) = all.into_iter().partition(is_device);
+        let (devices, volumes): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_device);
         let is_image = self.spec.rootfs.is_image();
         let has_network_files = |volume: &ReadyVolume| {
             is_image && volume.target == Path::new("/etc") && network_files::are_needed(self.spec)
@@ -114,11 +114,12 @@ impl VolumeMounter<'_> {
         let sandbox_in = |volume: &ReadyVolume| {
             self.spec.sandbox_path().filter(|sandbox| lies_in(sandbox, &volume.target))
         };
-        let is_around = |volume: &ReadyVolume| has_network_files(volume) || sandbox_in(volume).is_some();
-        let (around, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_around);
-        around.iter().try_for_each(|volume| self.attach(volume))?;
+        // Volumes that contain the sandbox or the network's files must be mounted before those.
+        let is_enclosing = |volume: &ReadyVolume| has_network_files(volume) || sandbox_in(volume).is_some();
+        let (enclosing, others): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_enclosing);
+        enclosing.iter().try_for_each(|volume| self.attach(volume))?;
         if is_image {
-            for volume in &around {
+            for volume in &enclosing {
                 self.as_root(|| {
                     if has_network_files(volume) {
                         network_files::add_mount_points(volume.mount.as_fd());
@@ -131,11 +132,11 @@ impl VolumeMounter<'_> {
         }
         mount_own()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;
-        if is_image && around.iter().chain(&others).any(|volume| lies_in(&self.spec.cwd, &volume.target)) {
+        if is_image && enclosing.iter().chain(&others).any(|volume| lies_in(&self.spec.cwd, &volume.target)) {
             // Docker creates the working directory in a volume too. An obstacle is reported when the command starts.
             self.as_root(|| Ok(directories::make(Top::root(self.root), &self.spec.cwd, None).is_ok()))?;
         }
-        for volume in around.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
+        for volume in enclosing.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
             self.mounts
                 .make_read_only(volume.mount.as_fd())
                 .map_err(|error| failed(&volume.target, &error))?;
@@ -151,6 +152,7 @@ impl VolumeMounter<'_> {
         }
     }
 
+    /// Creates the detached mount of a volume, with its owners and restrictions. `copy` is the mount of a host path.
     fn prepare(&self, number: usize, volume: &Volume, copy: Option<OwnedFd>) -> Result<ReadyVolume, Failure> {
         let target = self.spec.volume_path(volume);
         let failed = |error: io::Error| failed(&target, &error);
@@ -272,6 +274,7 @@ impl VolumeMounter<'_> {
         fs::write(&file, content)?;
         fs::set_permissions(&file, Permissions::from_mode(mode))?;
         let is_mapped = |id: u32| id < self.spec.user_namespace.map_or(u32::MAX, |ids| ids.length);
+        // The configured owner applies if it is fixed or the command runs as root, and only if its ids exist in the container.
         let owner = match self.spec.secret_owners.get(&volume.target) {
             Some(owner)
                 if (owner.is_fixed || self.identity.uid == 0)
@@ -328,13 +331,13 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
     }
     let failed = |errno: Errno| failed(target, &errno.into());
     let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let mut at = target.to_owned();
+    let mut current = target.to_owned();
     for _ in 0..=directories::MAX_LINKS {
-        let (above, name) = (at.parent().unwrap_or(target), at.file_name().unwrap_or_default());
+        let (parent, name) = (current.parent().unwrap_or(target), current.file_name().unwrap_or_default());
         let refused = |obstacle: directories::Obstacle| obstacle.failure(VOLUME, target);
-        let above = directories::make(top, above, None).map_err(refused)?;
-        let found = match openat(&above.directory, name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
-            Err(Errno::NOENT) => openat(&above.directory, name, create, Mode::from_raw_mode(0o644)),
+        let parent = directories::make(top, parent, None).map_err(refused)?;
+        let found = match openat(&parent.directory, name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
+            Err(Errno::NOENT) => openat(&parent.directory, name, create, Mode::from_raw_mode(0o644)),
             found => found,
         };
         let found = match found {
@@ -343,7 +346,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
             found => found.map_err(failed)?,
         };
         if file_type(&found).map_err(failed)? != FileType::Symlink {
-            let path = above.path.join(name);
+            let path = parent.path.join(name);
             // Images replace log files by links to `/dev/stdout`, and a volume may be mounted over such a log.
             if !is_in_dev(&Path::new("/").join(&path), LINKS.map(|(name, _)| name)) {
                 top.check(&path).map_err(refused)?;
@@ -352,7 +355,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
         }
         // Images without time zones have a dangling link at /etc/localtime: the file is created at its target.
         let link = readlinkat(&found, "", Vec::new()).map_err(failed)?;
-        at = above.path.join(OsStr::from_bytes(link.as_bytes()));
+        current = parent.path.join(OsStr::from_bytes(link.as_bytes()));
     }
     Err(failed(Errno::LOOP))
 }

@@ -94,12 +94,12 @@ impl Limits {
     /// Refuses limits that no kernel accepts.
     pub fn check(&self) -> Result<(), InvalidLimits> {
         for (name, list) in [("CPUs", &self.cpuset_cpus), ("memory nodes", &self.cpuset_mems)] {
-            let plain = |list: &&String| {
+            let is_valid_list = |list: &&String| {
                 !list.is_empty()
                     && list.len() <= MAX_LIST
                     && list.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-' || byte == b',')
             };
-            if let Some(list) = list.as_ref().filter(|list| !plain(list)) {
+            if let Some(list) = list.as_ref().filter(|list| !is_valid_list(list)) {
                 let shown: String = list.chars().take(80).collect();
                 return Err(InvalidLimits::List { shown, name });
             }
@@ -107,8 +107,8 @@ impl Limits {
         if let Some(weight) = self.io_weight.filter(|weight| !IO_WEIGHTS.contains(weight)) {
             return Err(InvalidLimits::IoWeight(weight));
         }
-        if let Some(few) = self.pids_max.filter(|most| *most < MIN_PIDS) {
-            return Err(InvalidLimits::TooFewPids(few));
+        if let Some(pids_max) = self.pids_max.filter(|most| *most < MIN_PIDS) {
+            return Err(InvalidLimits::TooFewPids(pids_max));
         }
         if self.io_max.len() > MAX_LIMITS || self.hugetlb.len() > MAX_LIMITS {
             return Err(InvalidLimits::TooManyLimits);

@@ -150,7 +150,8 @@ impl Writer<'_> {
             }
             memory.set_memswap_limit(if self.is_v2 && bytes != NO_LIMIT { 0 } else { bytes })
         };
-        // That sum can't be below the memory limit, so it is raised first, and lowered from "no limit" last.
+        // An existing limit is never lowered. The memory+swap limit can't be below the memory limit, so it is written first
+        // when an existing limit is raised, and last when there was none.
         match self.mode {
             Mode::Update { memory_limit: Some(current) } if wanted.is_some_and(|new| new < current) => Ok(()),
             Mode::Update { memory_limit: Some(_) } => limit_swap().and_then(|()| memory.set_limit(bytes)),

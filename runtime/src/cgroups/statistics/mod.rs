@@ -84,24 +84,25 @@ pub struct Statistics {
 impl Cgroups {
     /// Reads the container's current usage.
     pub fn statistics(&self) -> Result<Statistics, Error> {
-        let mut all = Statistics::default();
-        let Some(mut v2_path) = Directory::open(&self.v2_path())? else { return Ok(all) };
+        let mut statistics = Statistics::default();
+        let Some(mut v2_directory) = Directory::open(&self.v2_path())? else { return Ok(statistics) };
         if self.layout.is_hybrid() {
-            self.read_v1(&mut all)?;
-            all.processes = v2_path.lines("cgroup.procs")?;
-            all.threads =
-                all.pids_current.map_or_else(|| v2_path.lines("cgroup.threads"), |n| Ok(Some(n)))?;
+            self.read_v1(&mut statistics)?;
+            statistics.processes = v2_directory.lines("cgroup.procs")?;
+            statistics.threads = statistics
+                .pids_current
+                .map_or_else(|| v2_directory.lines("cgroup.threads"), |n| Ok(Some(n)))?;
         } else {
-            v2::read(&mut v2_path, &mut all)?;
+            v2::read(&mut v2_directory, &mut statistics)?;
         }
-        pressure::read(&mut v2_path, &mut all)?;
-        Ok(all)
+        pressure::read(&mut v2_directory, &mut statistics)?;
+        Ok(statistics)
     }
 
-    fn read_v1(&self, all: &mut Statistics) -> Result<(), Error> {
+    fn read_v1(&self, statistics: &mut Statistics) -> Result<(), Error> {
         for mount in self.layout.v1_mounts(v1::CONTROLLERS) {
             if let Some(mut directory) = Directory::open(&mount.join(&self.root).join(&self.id))? {
-                v1::read(&mut directory, all)?;
+                v1::read(&mut directory, statistics)?;
             }
         }
         Ok(())

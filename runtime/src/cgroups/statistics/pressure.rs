@@ -32,10 +32,10 @@ pub struct PressureLine {
     pub total_us: u64,
 }
 
-pub(super) fn read(directory: &mut Directory, all: &mut Statistics) -> Result<(), Error> {
-    all.psi_cpu = directory.text("cpu.pressure")?.and_then(parse);
-    all.psi_memory = directory.text("memory.pressure")?.and_then(parse);
-    all.psi_io = directory.text("io.pressure")?.and_then(parse);
+pub(super) fn read(directory: &mut Directory, statistics: &mut Statistics) -> Result<(), Error> {
+    statistics.psi_cpu = directory.text("cpu.pressure")?.and_then(parse);
+    statistics.psi_memory = directory.text("memory.pressure")?.and_then(parse);
+    statistics.psi_io = directory.text("io.pressure")?.and_then(parse);
     Ok(())
 }
 
@@ -46,17 +46,17 @@ pub(super) fn parse(text: &str) -> Option<Pressure> {
 }
 
 fn parse_line(line: &str) -> Option<PressureLine> {
-    let mut all = PressureLine::default();
+    let mut pressure = PressureLine::default();
     for (key, value) in line.split_whitespace().filter_map(|word| word.split_once('=')) {
         match key {
-            "avg10" => all.avg10_centi = hundredths(value)?,
-            "avg60" => all.avg60_centi = hundredths(value)?,
-            "avg300" => all.avg300_centi = hundredths(value)?,
-            "total" => all.total_us = value.parse().ok()?,
+            "avg10" => pressure.avg10_centi = hundredths(value)?,
+            "avg60" => pressure.avg60_centi = hundredths(value)?,
+            "avg300" => pressure.avg300_centi = hundredths(value)?,
+            "total" => pressure.total_us = value.parse().ok()?,
             _ => {}
         }
     }
-    Some(all)
+    Some(pressure)
 }
 
 /// Parses a percentage with the two decimals that the kernel writes.
@@ -75,7 +75,7 @@ pub(crate) struct Counters {
 
 impl Counters {
     /// Adds the current counts to the statistics.
-    pub(crate) fn fill(&mut self, all: &mut Statistics) {
+    pub(crate) fn fill(&mut self, statistics: &mut Statistics) {
         for (fd, count) in &mut self.levels {
             let mut new = [0; 8];
             if let Ok(8) = rustix::io::read(&*fd, &mut new) {
@@ -83,7 +83,8 @@ impl Counters {
             }
         }
         let [low, medium, critical] = [0, 1, 2].map(|level| Some(self.levels[level].1));
-        (all.pressure_low, all.pressure_medium, all.pressure_critical) = (low, medium, critical);
+        (statistics.pressure_low, statistics.pressure_medium, statistics.pressure_critical) =
+            (low, medium, critical);
     }
 }
 

@@ -50,6 +50,7 @@ fn panic(_: &PanicInfo<'_>) -> ! {
 extern "C" fn begin(stack: *const usize) -> ! {
     // SAFETY: `stack` is the initial stack pointer, so argc words follow the count, and then a NULL.
     let (argc, argv) = unsafe { (*stack, stack.add(1).cast::<*const u8>()) };
+    // The report descriptor is required, and a program must come with its argv0.
     if argc < 2 || argc == 3 {
         sys::exit(EXIT_BROKEN);
     }
@@ -58,7 +59,7 @@ extern "C" fn begin(stack: *const usize) -> ! {
     if argc == 2 {
         run_without_task(report);
     }
-    // SAFETY: as above; the environment starts after argv's NULL.
+    // SAFETY: argv entries below argc are strings; the environment starts after argv's NULL.
     let (program, args, env) = unsafe { (*argv.add(2), argv.add(3), argv.add(argc + 1)) };
     run(report, program, args, env)
 }
@@ -83,15 +84,15 @@ fn run_without_task(report: i32) -> ! {
     close_stdio();
     let keeper = sys::getppid();
     send(report, STARTED, sys::getpid().cast_unsigned(), 0);
-    let mut ends_all = false;
+    let mut is_stopping = false;
     loop {
-        let (_, alone) = reap(NO_TASK, None);
-        if ends_all && alone {
+        let (_, is_last_process) = reap(NO_TASK, None);
+        if is_stopping && is_last_process {
             break;
         }
         match sys::wait_signal() {
             Some(signal) if signal.number == sys::SIGTERM => break,
-            Some(signal) if signal.number == sys::END_ALL && signal.sender == keeper => ends_all = true,
+            Some(signal) if signal.number == sys::END_ALL && signal.sender == keeper => is_stopping = true,
             _ => {}
         }
     }
@@ -141,26 +142,26 @@ fn await_exec(report: i32, errors: i32, task: i32) {
 fn supervise(report: i32, task: i32) -> ! {
     let init_pid = sys::getpid();
     let keeper = sys::getppid();
-    let (mut ended, mut ends_all) = (None, false);
+    let (mut task_status, mut is_stopping) = (None, false);
     loop {
         // Also before the first wait: the task may have exited before SIGCHLD was blocked.
-        let (status, alone) = reap(task, ended);
-        if let (None, Some(status)) = (ended, status) {
+        let (status, is_last_process) = reap(task, task_status);
+        if let (None, Some(status)) = (task_status, status) {
             send(report, ENDED, status.cast_unsigned(), 0);
         }
-        ended = status;
-        if let Some(status) = ended {
+        task_status = status;
+        if let Some(status) = task_status {
             // The keeper sends this signal before it stops the task.
             while let Some(signal) = sys::pending_signal(sys::END_ALL) {
-                ends_all |= signal.sender == keeper;
+                is_stopping |= signal.sender == keeper;
             }
-            if alone || !ends_all {
+            if is_last_process || !is_stopping {
                 sys::exit(code_of(status));
             }
         }
         match sys::wait_signal() {
-            Some(signal) if signal.number == sys::END_ALL && signal.sender == keeper => ends_all = true,
-            Some(signal) if ended.is_none() && is_for_the_task(&signal, init_pid) => {
+            Some(signal) if signal.number == sys::END_ALL && signal.sender == keeper => is_stopping = true,
+            Some(signal) if task_status.is_none() && is_for_the_task(&signal, init_pid) => {
                 sys::kill(task, signal.number)
             }
             _ => {}

@@ -189,15 +189,18 @@ pub fn getppid() -> i32 {
 
 /// Closes /proc/PID and ptrace(2) of this process to others of the same user (CVE-2016-9962).
 pub fn set_not_dumpable() {
-    prctl(4, 0);
+    const PR_SET_DUMPABLE: i32 = 4;
+    prctl(PR_SET_DUMPABLE, 0);
 }
 
 pub fn set_subreaper() {
-    prctl(36, 1);
+    const PR_SET_CHILD_SUBREAPER: i32 = 36;
+    prctl(PR_SET_CHILD_SUBREAPER, 1);
 }
 
 pub fn die_with_parent() {
-    prctl(1, SIGKILL);
+    const PR_SET_PDEATHSIG: i32 = 1;
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
 }
 
 fn prctl(option: i32, argument: i32) {
@@ -214,7 +217,7 @@ pub fn take_terminal() {
     let (mut size, mut group) = ([0u16; 4], 0i32);
     // SAFETY: a terminal writes its size, four numbers.
     let is_terminal = unsafe { call(number::IOCTL, [0, TIOCGWINSZ, address_mut(&mut size), 0, 0]) } == 0;
-    // SAFETY: that of this session writes the id of a group.
+    // SAFETY: the session's controlling terminal writes one process group id.
     let is_taken = unsafe { call(number::IOCTL, [0, TIOCGPGRP, address_mut(&mut group), 0, 0]) } == 0;
     if is_terminal && !is_taken {
         // SAFETY: no pointers.

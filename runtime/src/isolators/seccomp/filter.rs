@@ -60,13 +60,14 @@ impl Filter {
 
     fn compile(verdicts: &BTreeMap<&'static str, SyscallAction>) -> Self {
         let mut program = Assembler::default();
-        let mut other = program.verdict(KILL_PROCESS);
+        let mut next_architecture = program.verdict(KILL_PROCESS);
         for architecture in Architecture::SUPPORTED.into_iter().rev() {
             let search = program.search(&ranges(&by_number(verdicts, architecture)));
             let search = program.load(NUMBER_AT, search);
-            other = program.branch((JUMP_IF_EQUAL, architecture.audit_arch()), search, other);
+            next_architecture =
+                program.branch((JUMP_IF_EQUAL, architecture.audit_arch()), search, next_architecture);
         }
-        program.load(ARCHITECTURE_AT, other);
+        program.load(ARCHITECTURE_AT, next_architecture);
         Self { program: program.reversed.into_iter().rev().collect() }
     }
 
@@ -114,15 +115,15 @@ fn ranges(verdicts: &BTreeMap<u32, SyscallAction>) -> Vec<Range<'_>> {
         Some((start, last)) if *start == from => *last = verdict,
         _ => ranges.push((from, verdict)),
     };
-    let mut next = 0;
+    let mut next_number = 0;
     for (number, verdict) in verdicts {
-        if *number > next {
-            put(next, None);
+        if *number > next_number {
+            put(next_number, None);
         }
         put(*number, Some(verdict));
-        next = number + 1;
+        next_number = number + 1;
     }
-    put(next, None);
+    put(next_number, None);
     ranges
 }
 
@@ -146,10 +147,10 @@ impl Assembler {
         self.reversed.len() - 1 - target
     }
 
-    /// A position from which the program goes on as from `target`, and to which at most `most` are skipped.
-    fn within(&mut self, target: Label, most: usize) -> Label {
+    /// A label equivalent to `target` that is at most `max_distance` instructions away. Adds a jump or a copy if needed.
+    fn within(&mut self, target: Label, max_distance: usize) -> Label {
         let (Instruction { code, k, .. }, distance) = (self.reversed[target], self.distance(target));
-        if distance <= most {
+        if distance <= max_distance {
             target
         } else if code == RETURN {
             self.add(RETURN, k, (0, 0))
@@ -174,8 +175,8 @@ impl Assembler {
 
     /// Compares the loaded word. A comparison can skip at most 255 instructions.
     fn branch(&mut self, (code, k): (u16, u32), if_true: Label, if_false: Label) -> Label {
-        let most = usize::from(u8::MAX) - 1;
-        let targets = [if_true, if_false].map(|target| self.within(target, most));
+        let max_distance = usize::from(u8::MAX) - 1;
+        let targets = [if_true, if_false].map(|target| self.within(target, max_distance));
         let skips = targets.map(|target| u8::try_from(self.distance(target)).expect("both targets are near"));
         self.add(code, k, skips.into())
     }

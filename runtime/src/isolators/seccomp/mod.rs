@@ -54,9 +54,9 @@ enum SyscallAction {
 /// The policy for a container with these bounding capabilities: a verdict by name; missing calls return ENOSYS.
 fn verdicts(bounding: &BTreeSet<Capability>) -> BTreeMap<&'static str, SyscallAction> {
     let held: BTreeSet<String> = bounding.iter().map(ToString::to_string).collect();
-    let mut all = BTreeMap::new();
+    let mut by_name = BTreeMap::new();
     let mut set = |names: &[&'static str], verdict: SyscallAction| {
-        all.extend(names.iter().map(|name| (*name, verdict.clone())));
+        by_name.extend(names.iter().map(|name| (*name, verdict.clone())));
     };
     set(calls::ALLOWED, SyscallAction::Allow);
     set(calls::DENIED, SyscallAction::Deny);
@@ -73,7 +73,7 @@ fn verdicts(bounding: &BTreeSet<Capability>) -> BTreeMap<&'static str, SyscallAc
     // families are restricted here as well.
     set(&["socketpair"], SyscallAction::AllowValues(vec![UNIX_FAMILY]));
     set(&["personality"], SyscallAction::AllowKnownValues(PERSONALITIES.to_vec()));
-    all
+    by_name
 }
 
 /// Without a namespace flag clone(2) creates threads and processes. With one, this policy requires CAP_SYS_ADMIN: the

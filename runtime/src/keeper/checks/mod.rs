@@ -96,7 +96,7 @@ impl Checks {
         container: Option<&RunningContainer>,
         cgroups: &Cgroups,
     ) -> Option<&CheckResults> {
-        let mut is_news = false;
+        let mut has_changed = false;
         if let Some(container) = container {
             let context = CheckContext {
                 container,
@@ -109,21 +109,21 @@ impl Checks {
                 && let Some(health) = count.record(now, outcome.failure)
             {
                 self.results.health = Some(health);
-                is_news = true;
+                has_changed = true;
             }
             if let Some(check) = &mut self.other
                 && let Some(outcome) = check.step(now, &context, &mut self.exiting)
                 && self.results.finding != outcome.finding
             {
                 self.results.finding = outcome.finding;
-                is_news = true;
+                has_changed = true;
             }
         } else {
-            let all = self.health.iter_mut().map(|(check, _)| check).chain(&mut self.other);
-            all.for_each(|check| check.stop(now, &mut self.exiting));
+            let checks = self.health.iter_mut().map(|(check, _)| check).chain(&mut self.other);
+            checks.for_each(|check| check.stop(now, &mut self.exiting));
         }
         self.exiting.retain_mut(|command| !command.clean_up());
-        is_news.then_some(&self.results)
+        has_changed.then_some(&self.results)
     }
 }
 

@@ -7,7 +7,7 @@ use super::http::{Target, status};
 use crate::checks::{Check, Finding, Outcome, Probe};
 use crate::protocol::JoinRequest;
 
-/// The request with which [`run`] makes this check.
+/// The join request that passes this check to [`run`] in the container.
 pub(super) fn request(check: &Check) -> JoinRequest {
     let probe = serde_json::to_string(&(&check.probe, check.other_address)).unwrap_or_default();
     JoinRequest {

@@ -13,15 +13,18 @@ use crate::protocol::{Command, Report};
 use crate::spec::{Controller, Limits};
 
 impl EventLoop<'_> {
+    /// Reads and executes the commands of the caller at `index`. `Join` and `Attach` take over the caller's connection.
     pub(super) fn handle_commands(&mut self, index: usize) {
         for command in self.clients.read(index) {
             match command {
                 Command::Kill { grace_ms, why } => {
                     let grace = grace_ms.map_or(self.grace, Duration::from_millis);
-                    if matches!(
+                    // A repeated kill may shorten the grace period, but keeps the first reason.
+                    let is_first_kill = matches!(
                         self.lifecycle.state(),
                         State::Starting { sigkill_at: None } | State::Running { .. }
-                    ) {
+                    );
+                    if is_first_kill {
                         self.kill_reason = why;
                     }
                     self.step(Event::Kill { grace });
@@ -31,7 +34,7 @@ impl EventLoop<'_> {
                     self.clients.reply(index, &Report::Statistics { at_ms: unix_ms(), usage });
                 }
                 Command::Join(request) => {
-                    // Its start would block in the frozen cgroup.
+                    // Thaw a paused container first: the new process would block in the frozen cgroup.
                     self.thaw();
                     let is_running = matches!(self.lifecycle.state(), State::Running { .. });
                     let container = if is_running { self.container.as_ref() } else { None };
@@ -62,7 +65,7 @@ impl EventLoop<'_> {
                     let raised = self.raise_memory_limit(bytes);
                     self.clients.reply(index, &raised.map_or_else(Report::Refused, |()| Report::Resized {}));
                 }
-                // Signals for commands that joined are handled by the sessions.
+                // This signal is for the container's main command. Signals for exec sessions arrive in `Sessions`.
                 Command::Signal { signal } => {
                     let sent = self.send_signal(signal);
                     let report = sent.map_or_else(Report::Refused, |()| Report::Signalled {});
@@ -112,13 +115,13 @@ impl EventLoop<'_> {
         Err(Failure::refused(Stage::Cgroup, why))
     }
 
-    fn resize(&mut self, new: Limits) -> Result<(), Failure> {
-        new.check().map_err(|why| Failure::refused(Stage::Cgroup, why.to_string()))?;
-        let updated = self.cgroups.update(&new, &self.controllers);
+    fn resize(&mut self, limits: Limits) -> Result<(), Failure> {
+        limits.check().map_err(|why| Failure::refused(Stage::Cgroup, why.to_string()))?;
+        let updated = self.cgroups.update(&limits, &self.controllers);
         updated.or_failure(Stage::Cgroup, "can't change the container's limits")?;
-        // A lower limit of memory was not applied.
-        let memory = self.cgroups.memory_limit().unwrap_or(new.memory_limit_bytes);
-        self.limits = Limits { memory_limit_bytes: memory, ..new };
+        // Read the memory limit back, because `update` never lowers it.
+        let memory_limit = self.cgroups.memory_limit().unwrap_or(limits.memory_limit_bytes);
+        self.limits = Limits { memory_limit_bytes: memory_limit, ..limits };
         Ok(())
     }
 }

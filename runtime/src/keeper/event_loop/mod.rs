@@ -171,8 +171,8 @@ impl<'a> EventLoop<'a> {
                     Wake::FirstProcess => return self.on_exit(),
                     Wake::Report => self.read_reports(),
                     Wake::Signals => self.read_signals(),
-                    Wake::Output(at) => self.outputs.pump(at),
-                    Wake::Session(at) => self.sessions.handle_events(at),
+                    Wake::Output(source_index) => self.outputs.pump(source_index),
+                    Wake::Session(source_index) => self.sessions.handle_events(source_index),
                     // All checks are handled below.
                     Wake::Check => {}
                     Wake::Caller(Source::Listener) => self.clients.accept(),
@@ -212,19 +212,19 @@ impl<'a> EventLoop<'a> {
             watch(Wake::FirstProcess, self.first.pidfd.as_fd(), PollFlags::IN);
         }
         watch(Wake::Signals, self.signals.as_fd(), PollFlags::IN);
-        for (at, pipe) in self.outputs.sources() {
-            watch(Wake::Output(at), pipe, PollFlags::IN);
+        for (index, pipe) in self.outputs.sources() {
+            watch(Wake::Output(index), pipe, PollFlags::IN);
         }
-        for (at, fd) in self.sessions.sources() {
-            watch(Wake::Session(at), fd, PollFlags::IN);
+        for (index, fd) in self.sessions.sources() {
+            watch(Wake::Session(index), fd, PollFlags::IN);
         }
         if self.pause.is_none() {
             for fd in self.checks.sources() {
                 watch(Wake::Check, fd, PollFlags::IN);
             }
         }
-        for (source, fd, writing) in self.clients.sources() {
-            let room = if writing { PollFlags::OUT } else { PollFlags::empty() };
+        for (source, fd, has_backlog) in self.clients.sources() {
+            let room = if has_backlog { PollFlags::OUT } else { PollFlags::empty() };
             watch(Wake::Caller(source), fd, PollFlags::IN | room);
         }
         match poll(&mut fds, self.poll_timeout().as_ref()) {
@@ -252,6 +252,7 @@ impl<'a> EventLoop<'a> {
         Some(Timespec::try_from(left).unwrap_or(Timespec { tv_sec: i64::from(i32::MAX), tv_nsec: 0 }))
     }
 
+    /// Reads the builder's result. Fails if the builder reports an error, or closes its connection without a result.
     fn read_builder(&mut self) -> Result<(), Failure> {
         let Some(builder) = &self.builder else { return Ok(()) };
         let is_open = read_available(builder, &mut self.builder_decoder);
@@ -290,6 +291,7 @@ impl<'a> EventLoop<'a> {
         Failure::new(Stage::Build, FailureKind::Host, message)
     }
 
+    /// The resource that the container has run out of, if any.
     fn shortage(&self, oom_kills: u64) -> Option<Shortage> {
         if oom_kills > 0 {
             // If the cause can't be determined, assume the container's own limit, the usual case.
@@ -300,21 +302,23 @@ impl<'a> EventLoop<'a> {
             }
             return Some(Shortage::HostMemory);
         }
-        let refused = self.cgroups.refused_threads().unwrap_or(0) > 0;
-        if refused { self.limits.pids_max.map(Shortage::Threads) } else { None }
+        let hit_pids_limit = self.cgroups.refused_threads().unwrap_or(0) > 0;
+        if hit_pids_limit { self.limits.pids_max.map(Shortage::Threads) } else { None }
     }
 
-    /// Replaces the failure if the start was killed on request, which is not the container's fault.
+    /// The failure to report for a start that didn't complete: `Killed` if a kill had begun, which is not the container's
+    /// fault, and otherwise `failure` unchanged.
     fn not_started(&self, failure: Failure) -> Failure {
-        match self.lifecycle.state() {
-            State::Starting { sigkill_at: None } | State::Running { .. } | State::Ended { why: None, .. } => {
-                failure
-            }
-            _ => {
-                let message = "it was killed before the command ran";
-                Failure::new(failure.stage, FailureKind::Killed, message)
-            }
+        let was_killed = match self.lifecycle.state() {
+            State::Starting { sigkill_at } => sigkill_at.is_some(),
+            State::Running { .. } => false,
+            State::Ending { .. } | State::Killing { .. } => true,
+            State::Ended { why, .. } => why.is_some(),
+        };
+        if !was_killed {
+            return failure;
         }
+        Failure::new(failure.stage, FailureKind::Killed, "it was killed before the command ran")
     }
 
     fn on_exit(&mut self) -> ContainerOutcome {
@@ -330,9 +334,9 @@ impl<'a> EventLoop<'a> {
         let mut effects = Vec::new();
         self.lifecycle.step(self.begin.elapsed(), event, &mut effects);
         for effect in effects {
-            // Each effect is part of a stop.
+            // Every effect belongs to stopping the container, so a pause has to end first.
             self.thaw();
-            let done = match effect {
+            let result = match effect {
                 Effect::Announce { why, grace } => {
                     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
                     self.clients.broadcast(&Report::Killing { reason: why, grace_ms });
@@ -343,7 +347,7 @@ impl<'a> EventLoop<'a> {
                 Effect::Finish => Ok(()),
             };
             // A failed kill is repeated; a failed SIGTERM is followed by SIGKILL.
-            if let Err(error) = done {
+            if let Err(error) = result {
                 tracing::warn!(%error, ?effect, "a signal could not be sent");
             }
         }
@@ -351,18 +355,18 @@ impl<'a> EventLoop<'a> {
 
     /// Sends the stop signal to the main process or to all processes, once.
     fn terminate(&mut self) -> io::Result<()> {
-        let spared = (!self.own_init).then_some(self.first.pid);
-        if spared.is_some() {
-            // Announced before any process exits: otherwise PID 1 would exit with the command's own process, and the
+        let init_pid = (!self.own_init).then_some(self.first.pid);
+        if init_pid.is_some() {
+            // Tell the init before any process exits: otherwise PID 1 would exit with the command's own process, and the
             // kernel would kill all others.
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
         if self.stops_main_process && self.last_report.is_none() {
             self.awaits_main_process = true;
-            // The init forwards it.
+            // The init forwards the stop signal to the main process.
             return linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal);
         }
-        self.cgroups.terminate(self.stop_signal, spared.as_slice()).or_else(|error| {
+        self.cgroups.terminate(self.stop_signal, init_pid.as_slice()).or_else(|error| {
             tracing::warn!(error = chain(&error), "only the command's main process is signalled");
             linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal)
         })
@@ -380,11 +384,12 @@ impl<'a> EventLoop<'a> {
     /// Sends SIGKILL to every process of the container.
     fn kill_all(&self) -> io::Result<()> {
         // PID 1 first: the kernel then kills its pid namespace, even if the cgroup can't be used.
-        let first = pidfd_send_signal(&self.first.pidfd, Signal::KILL);
+        let init_killed = pidfd_send_signal(&self.first.pidfd, Signal::KILL);
         self.cgroups.kill().map_err(|error| io::Error::other(chain(&error)))?;
-        first.or_else(|errno| if errno == rustix::io::Errno::SRCH { Ok(()) } else { Err(errno.into()) })
+        init_killed.or_else(|errno| if errno == rustix::io::Errno::SRCH { Ok(()) } else { Err(errno.into()) })
     }
 
+    /// Handles all pending messages of PID 1: its terminal, its reports, and the end of the stream.
     fn read_reports(&mut self) {
         let mut bytes = [0; init::REPORT_SIZE];
         while let Some(report) = &self.report {
@@ -397,6 +402,7 @@ impl<'a> EventLoop<'a> {
                 }
                 Ok((0, _)) => {
                     self.report = None;
+                    // Without tepui's init, the socket closes when the command's `execve` succeeds.
                     if self.own_init && self.last_report.is_none() {
                         self.on_running();
                     }

@@ -122,7 +122,7 @@ pub(crate) fn fork_into(cgroup: BorrowedFd<'_>, as_first: bool) -> io::Result<Op
     if pid == 0 {
         return Ok(None);
     }
-    // SAFETY: the kernel has just made it for us.
+    // SAFETY: `clone3` has just created the pidfd, and nothing else owns it.
     let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
     Ok(Some(Child { pid: libc::pid_t::try_from(pid).map_err(io::Error::other)?, pidfd }))
 }

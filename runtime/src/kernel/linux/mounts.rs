@@ -139,9 +139,10 @@ fn set_attributes(
     mount: BorrowedFd<'_>,
     scope: libc::c_int,
     set: MountAttrFlags,
-    users: Option<BorrowedFd<'_>>,
+    user_namespace: Option<BorrowedFd<'_>>,
 ) -> io::Result<()> {
-    let userns_fd = users.map_or(0, |users| u64::from(users.as_raw_fd().unsigned_abs()));
+    let userns_fd =
+        user_namespace.map_or(0, |user_namespace| u64::from(user_namespace.as_raw_fd().unsigned_abs()));
     let attributes = libc::mount_attr { attr_set: set.bits().into(), attr_clr: 0, propagation: 0, userns_fd };
     let flags = (scope | libc::AT_EMPTY_PATH).unsigned_abs();
     let size = size_of::<libc::mount_attr>();
@@ -177,20 +178,20 @@ const OVERLAY_SETTINGS: [(&str, &str); 3] =
     [("redirect_dir", "nofollow"), ("metacopy", "off"), ("index", "off")];
 
 /// Adds the layers one by one if the kernel supports it, otherwise all at once.
-fn overlay_as_possible(layers: &Overlay<'_>, layer: &str) -> io::Result<OwnedFd> {
-    match overlay_by_parts(layers, layer)? {
+fn overlay_as_possible(layers: &Overlay<'_>, layer_option: &str) -> io::Result<OwnedFd> {
+    match overlay_by_parts(layers, layer_option)? {
         Some(mount) => Ok(mount),
         None => overlay_by_options(layers),
     }
 }
 
 /// `None` when the kernel doesn't accept the first layer.
-fn overlay_by_parts(layers: &Overlay<'_>, layer: &str) -> io::Result<Option<OwnedFd>> {
+fn overlay_by_parts(layers: &Overlay<'_>, layer_option: &str) -> io::Result<Option<OwnedFd>> {
     let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(fs.as_fd(), "source", "overlay")?;
     for (number, path) in layers.lower.iter().enumerate() {
         let part = Part::new(path, true)?;
-        match fsconfig_set_string(fs.as_fd(), layer, part.text.as_c_str()) {
+        match fsconfig_set_string(fs.as_fd(), layer_option, part.text.as_c_str()) {
             Err(Errno::INVAL) if number == 0 => return Ok(None),
             set => set?,
         }

@@ -24,13 +24,14 @@ pub(crate) fn id_map_without_root(ids: IdRange) -> io::Result<OwnedFd> {
     let IdRange { base, length } = ids;
     let mut map = format!("{base} {base} 1");
     // The ranges of a map must not overlap.
-    let others = length.min(base) - 1;
-    if others > 0 {
-        map.push_str(&format!("\n1 {} {others}", base + 1));
+    let other_id_count = length.min(base) - 1;
+    if other_id_count > 0 {
+        map.push_str(&format!("\n1 {} {other_id_count}", base + 1));
     }
     create(&map, CloneFlags::empty())
 }
 
+/// Creates a user namespace with an id map, through a short-lived child process, and joins its namespaces of `kinds`.
 fn create(map: &str, kinds: CloneFlags) -> io::Result<OwnedFd> {
     let (mut ours, theirs) = UnixStream::pair()?;
     // SAFETY: one thread, so the child may use all of this process; it leaves by _exit.
@@ -68,19 +69,19 @@ fn join_namespaces(
     map: &str,
     kinds: CloneFlags,
 ) -> io::Result<OwnedFd> {
-    let number = receive_result(child)?;
+    let proc_pid = receive_result(child)?;
     for file in ["uid_map", "gid_map"] {
-        fs::write(format!("/proc/{number}/{file}"), map)?;
+        fs::write(format!("/proc/{proc_pid}/{file}"), map)?;
     }
-    let users = File::open(format!("/proc/{number}/ns/user"))?;
+    let user_namespace = File::open(format!("/proc/{proc_pid}/ns/user"))?;
     if kinds.is_empty() {
-        return Ok(users.into());
+        return Ok(user_namespace.into());
     }
     child.write_all(&[0])?;
     receive_result(child)?;
     let pid = pid.ok_or(io::ErrorKind::InvalidData)?;
     setns(pidfd_open(pid, PidfdFlags::empty())?, kinds)?;
-    Ok(users.into())
+    Ok(user_namespace.into())
 }
 
 /// This process' pid in `/proc`, which may belong to another pid namespace.

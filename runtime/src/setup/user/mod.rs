@@ -82,19 +82,20 @@ pub(crate) fn permit(
     forbidden: &[u32],
 ) -> Result<ExecUser, Failure> {
     let forbids_root = forbidden.contains(&0);
-    if forbids_root && user.groups == [0] && wanted == Some(&user.uid.to_string()) {
-        // A bare uid gets the group 0 without asking for it.
+    let is_bare_uid = wanted == Some(&user.uid.to_string());
+    if forbids_root && is_bare_uid && user.groups == [0] {
+        // A bare uid has the group 0 only by default, so give it a group of its own number instead of refusing it.
         user.gid = user.uid;
         user.groups = vec![user.uid];
     }
-    let id = if forbidden.contains(&user.uid) {
+    let violation = if forbidden.contains(&user.uid) {
         format!("has the uid {}", user.uid)
     } else if forbids_root && user.groups.contains(&0) {
         "is in the group 0".to_owned()
     } else {
         return Ok(user);
     };
-    let why = format!("it {id}, which run_tasks in the ACL file forbids; choose another user");
+    let why = format!("it {violation}, which run_tasks in the ACL file forbids; choose another user");
     Err(refused(&wanted.map_or_else(|| user.uid.to_string(), str::to_owned), why))
 }
 
