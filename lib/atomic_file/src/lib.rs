@@ -91,7 +91,8 @@ impl<'a> AtomicFile<'a> {
             if !created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists) {
                 return created;
             }
-            // A crash has left the named file. A unique name may belong to another host that shares the directory.
+            // A file named by `via` is left over from a crash, and is removed. A generated name may belong to another host that
+            // shares the directory, so the loop tries the next one instead.
             self.temporary.iter().try_for_each(fs::remove_file)?;
         }
     }
