@@ -12,10 +12,10 @@ pub fn pick(offered: &Resources, wanted: &Resources) -> Option<Resources> {
     plain.sort_by_key(|r| std::cmp::Reverse(r.kind.reservations.len()));
     let mut picked = Resources::none();
     for want in wanted.iter() {
-        let named = plain.iter().copied().filter(|have| have.name == want.name);
+        let candidates = plain.iter().copied().filter(|resource| resource.name == want.name);
         match &want.amount {
-            Amount::Scalar(amount) => pick_scalar(named, *amount, &mut picked)?,
-            Amount::Ranges(ranges) => pick_ranges(named, ranges, &mut picked)?,
+            Amount::Scalar(amount) => pick_scalar(candidates, *amount, &mut picked)?,
+            Amount::Ranges(ranges) => pick_ranges(candidates, ranges, &mut picked)?,
             Amount::Set(_) => return None,
         }
     }
@@ -23,14 +23,14 @@ pub fn pick(offered: &Resources, wanted: &Resources) -> Option<Resources> {
 }
 
 fn pick_scalar<'a>(
-    have: impl Iterator<Item = &'a Resource>,
+    candidates: impl Iterator<Item = &'a Resource>,
     amount: Milli,
     picked: &mut Resources,
 ) -> Option<()> {
     let mut missing = amount;
-    for resource in have {
-        let Amount::Scalar(there) = resource.amount else { continue };
-        let part = there.min(missing);
+    for resource in candidates {
+        let Amount::Scalar(available) = resource.amount else { continue };
+        let part = available.min(missing);
         picked.add_one(&Resource { amount: Amount::Scalar(part), ..resource.clone() });
         missing = missing - part;
         if missing <= Milli::ZERO {
@@ -42,11 +42,12 @@ fn pick_scalar<'a>(
 
 /// Picks ranges, which must all come from one resource.
 fn pick_ranges<'a>(
-    mut have: impl Iterator<Item = &'a Resource>,
+    mut candidates: impl Iterator<Item = &'a Resource>,
     ranges: &Ranges,
     picked: &mut Resources,
 ) -> Option<()> {
-    let from = have.find(|r| matches!(&r.amount, Amount::Ranges(there) if there.contains(ranges)))?;
+    let from =
+        candidates.find(|r| matches!(&r.amount, Amount::Ranges(available) if available.contains(ranges)))?;
     picked.add_one(&Resource { amount: Amount::Ranges(ranges.clone()), ..from.clone() });
     Some(())
 }

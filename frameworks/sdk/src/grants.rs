@@ -80,7 +80,7 @@ impl GrantsCopy {
     pub async fn access_policy(&self) -> Result<AccessPolicy, UnknownGrants> {
         let mut state = self.0.subscribe();
         let has_result = state.wait_for(|state| state.last_request != RequestResult::None);
-        // Without an answer the result names the cause.
+        // A timeout needs no handling: without an answer, the policy is an error that names the cause.
         let _ = tokio::time::timeout(FIRST_ANSWER_TIMEOUT, has_result).await.is_ok();
         self.current_access_policy()
     }
@@ -169,7 +169,7 @@ impl GrantsCopy {
         self.0.send_modify(|state| {
             let was_refused = matches!(state.last_request, RequestResult::Refused(_));
             match &result {
-                // Keep the last known grants.
+                // A failed request doesn't clear an earlier refusal.
                 RequestResult::Failed(_) if was_refused => return,
                 RequestResult::Refused(why) if !was_refused => {
                     tracing::error!("{}", UnknownGrants::Refused(why.clone()));

@@ -67,15 +67,15 @@ pub struct HostVolume {
 impl CommandTask {
     /// Builds the `TaskInfo` for `agent`, with the resources that were picked from its offer (see
     /// [`crate::fit::pick`]).
-    pub fn to_task_info(&self, agent: &AgentId, given: &Resources) -> TaskInfo {
+    pub fn to_task_info(&self, agent: &AgentId, resources: &Resources) -> TaskInfo {
         let task = TaskDescription { base: self.clone(), ..TaskDescription::default() };
-        task.into_task_info(agent, given)
+        task.into_task_info(agent, resources)
     }
 
     /// Former name of [`CommandTask::to_task_info`].
     #[deprecated(note = "renamed to `to_task_info`")]
-    pub fn on(&self, agent: &AgentId, given: &Resources) -> TaskInfo {
-        self.to_task_info(agent, given)
+    pub fn on(&self, agent: &AgentId, resources: &Resources) -> TaskInfo {
+        self.to_task_info(agent, resources)
     }
 }
 
@@ -107,7 +107,7 @@ impl TaskDescription {
 
     /// Builds the `TaskInfo` for `agent`, with the resources that were picked from its offer (see
     /// [`crate::fit::pick`]).
-    pub fn into_task_info(mut self, agent: &AgentId, given: &Resources) -> TaskInfo {
+    pub fn into_task_info(mut self, agent: &AgentId, resources: &Resources) -> TaskInfo {
         self.complete_container();
         let TaskDescription { base, options, .. } = self;
         // Mesos: without a shell `value` is the program and `arguments[0]` its argv[0]; without a value the image's
@@ -123,7 +123,7 @@ impl TaskDescription {
             name: base.name,
             task_id: v1::TaskId { value: base.id },
             agent_id: agent.clone(),
-            resources: given.to_wire(),
+            resources: resources.to_wire(),
             limits: base
                 .limits
                 .into_iter()

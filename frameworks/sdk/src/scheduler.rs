@@ -223,7 +223,7 @@ impl Driver {
         };
         let is_lost = matches!(&failed, Some(SchedulerEvent::Refused { error, .. }) if has_no_answer(error));
         self.backlog.extend(failed);
-        if let (true, Some((connection, _))) = (is_lost, &self.stream) {
+        if is_lost && let Some((connection, _)) = &self.stream {
             let why = "a call was not answered".to_owned();
             self.step(Event::Closed { connection: *connection, why, for_good: false });
         }
@@ -321,8 +321,9 @@ async fn read(
     let (why, for_good) = match client.subscribe(&leader, &subscribe).await {
         Ok(stream) => (forward_events(stream, &events, connection).await, false),
         Err(error) => {
-            let known = subscribe.framework_id.is_some();
-            (error_chain(&error), error.is_final() && !(known && error.is_about_login()))
+            // A framework that has registered before keeps retrying after an authentication failure.
+            let retries_login = subscribe.framework_id.is_some() && error.is_about_login();
+            (error_chain(&error), error.is_final() && !retries_login)
         }
     };
     // This fails only if the background task has ended.

@@ -282,11 +282,11 @@ impl Session {
         }
     }
 
-    fn opened(&mut self, of: u64, at: HostPort, stream_id: String) {
+    fn opened(&mut self, opened_connection: u64, address: HostPort, stream_id: String) {
         if let Phase::Connecting { connection, leader, stream, .. } = &mut self.phase
-            && *connection == of
+            && *connection == opened_connection
         {
-            *leader = at;
+            *leader = address;
             *stream = Some(stream_id);
         }
     }
