@@ -46,10 +46,11 @@ pub fn describe(command: Command) -> Command {
         .arg(extra_arguments())
 }
 
-/// A new agent would take the address of a server's own agent, without its volumes.
+/// Fails if this host has the volumes of a server's agent. A new agent would take over its address without its volumes.
 fn refuse_beside_server_volumes() -> Result<(), CommandError> {
     let volumes = Layout::new(cluster::SERVER_DIR).agent().join("volumes");
-    let has_entries = |kind: &str| volumes.join(kind).read_dir().is_ok_and(|mut all| all.next().is_some());
+    let has_entries =
+        |kind: &str| volumes.join(kind).read_dir().is_ok_and(|mut entries| entries.next().is_some());
     if has_entries("named") || has_entries("roles") {
         return Err(failed(anyhow!(
             "this host has the volumes of a server in {}; to keep them, run `tepui server --agent --join=TOKEN` with \
@@ -72,7 +73,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     raise_open_files();
     command_line::process::forbid_core_files();
     let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
-    // Before the host joins a cluster or installs a service.
+    // Check the flags before the host joins a cluster or installs a service.
     agent::refuse_unsupported(&flags.values)?;
     let has_mesos_configuration = invocation.legacy.is_some() || !flags.from_mesos.is_empty();
     let naming = MesosNaming::from_flags(&flags.typed(), has_mesos_configuration)?;
@@ -81,7 +82,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         (master.text().is_none() || has_mesos_master)
             && Membership::read(&layout).is_ok_and(|member| member.is_some())
     };
-    if token.is_some() && work_dir.path().is_none() && !layout.root().join("meta").exists() {
+    let joins_with_default_dir = token.is_some() && work_dir.path().is_none();
+    if joins_with_default_dir && !layout.root().join("meta").exists() {
         refuse_beside_server_volumes()?;
     }
     if token.is_some() || has_joined() {
@@ -174,7 +176,9 @@ async fn serve_joined(
         let address = SocketAddr::new(membership.address, flags.port.get()?);
         let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
         let former = former.map(|port| SocketAddr::new(membership.address, port));
-        if former != Some(address) && !installer.listening_ports().contains(&address.port()) {
+        let is_port_held_by_service =
+            former == Some(address) || installer.listening_ports().contains(&address.port());
+        if !is_port_held_by_service {
             ports::check_tcp(address, flags.port.name()).map_err(failed)?;
         }
         let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
@@ -185,7 +189,7 @@ async fn serve_joined(
     Box::pin(serve(config, follower.detector(), Some(&membership), follower.ended())).await
 }
 
-/// This is only logged, since an agent's problems reach `tepui status` through a master.
+/// Logs the masters that a firewall blocks. `tepui status` can't show them: an agent reports problems through a master.
 fn warn_of_blocked_masters(member: &Membership) {
     if !member.external.is_empty() {
         return;
@@ -201,7 +205,7 @@ fn warn_of_blocked_masters(member: &Membership) {
     }
 }
 
-/// `removal` is ready when the host is no longer a member of the cluster.
+/// Runs the agent until it exits or a signal arrives. `removal` is ready when the host is no longer a member of the cluster.
 async fn serve(
     config: Config,
     detector: Arc<dyn LeaderDetector>,
@@ -214,7 +218,7 @@ async fn serve(
     let mut leave = signal(SignalKind::user_defined1()).map_err(failed)?;
     // A supervisor such as systemd restarts an agent that the master has removed, but not one that has finished on
     // request.
-    let mut is_done = config.recover == Recover::Cleanup;
+    let mut is_exit_requested = config.recover == Recover::Cleanup;
     let mut running = Running::default();
     let agent = Some(AgentPart { config: config.clone(), master: detector });
     running.start(Box::new(process::Config { agent, ..process::Config::default() })).await.map_err(failed)?;
@@ -222,7 +226,7 @@ async fn serve(
     let error = loop {
         tokio::select! {
             ended = running.ended() => match ended {
-                Ok(()) if !is_done => {
+                Ok(()) if !is_exit_requested => {
                     running.agents.clear();
                     break failed(anyhow!("the master has removed this agent; see the log above for the reason and the remedy"));
                 }
@@ -232,7 +236,7 @@ async fn serve(
                 tracing::info!("shutting down; tasks of checkpointing frameworks keep running");
                 return running.stop().await;
             }
-            error = &mut removal, if !is_done => {
+            error = &mut removal, if !is_exit_requested => {
                 if let Err(error) = running.stop().await {
                     tracing::warn!("the agent has failed to stop cleanly: {error:?}");
                 }
@@ -240,7 +244,7 @@ async fn serve(
             }
             _ = leave.recv() => {
                 tracing::info!("killing all tasks, then unregistering");
-                is_done = true;
+                is_exit_requested = true;
                 running.agents.iter().for_each(agent::Running::shut_down);
             }
         }

@@ -197,12 +197,12 @@ fn report(flags: &Flags, value: &Value, text: &str) -> CommandResult {
 fn token(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let names = Names::try_from(all_values(matches, "names")).map_err(|why| usage(why.to_string()))?;
     let token_flags: TokenFlags = flags.typed();
-    let valid = duration(&token_flags.valid, 1, 30 * DAY)?;
+    let lifetime = duration(&token_flags.valid, 1, 30 * DAY)?;
     let authority = Authority::open(&path(&token_flags.work_dir)?).map_err(failed)?;
-    let token = authority.create_token(names, valid).map_err(failed)?.reveal();
+    let token = authority.create_token(names, lifetime).map_err(failed)?.reveal();
     if io::stdout().is_terminal() {
-        let valid = format_duration(valid);
-        print::note(format_args!("Run `tepui ca join` on that host within {valid}, and paste this line:"));
+        let lifetime = format_duration(lifetime);
+        print::note(format_args!("Run `tepui ca join` on that host within {lifetime}, and paste this line:"));
     }
     report(flags, &json!({ "token": token }), &token)
 }

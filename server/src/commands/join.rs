@@ -104,7 +104,7 @@ fn cluster_services(view: &ClusterView) -> Vec<SocketAddr> {
     view.addresses().into_iter().map(|server| SocketAddr::new(server, view.settings.ports.cluster)).collect()
 }
 
-/// Servers behind NAT connect to this host from their `external` addresses.
+/// Keeps `servers` in line with the view. Servers behind NAT connect to this host from their `external` addresses.
 async fn follow_servers(
     servers: network::ServerList,
     mut view: watch::Receiver<ClusterView>,
@@ -112,13 +112,13 @@ async fn follow_servers(
 ) {
     loop {
         let port = view.borrow_and_update().settings.ports.cluster;
-        let mut all = Vec::new();
+        let mut addresses = Vec::new();
         for server in &external {
             let found = tokio::net::lookup_host((server.host.clone(), server.port.unwrap_or(port))).await;
-            all.extend(found.into_iter().flatten());
+            addresses.extend(found.into_iter().flatten());
         }
-        all.extend(cluster_services(&view.borrow()));
-        servers.set(all);
+        addresses.extend(cluster_services(&view.borrow()));
+        servers.set(addresses);
         if view.changed().await.is_err() {
             return;
         }

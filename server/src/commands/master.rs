@@ -47,8 +47,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     process::run(|| {
         let mut part = MasterPart::new(config);
         if let Some(client) = console::client(part.config.tls.as_ref()) {
-            let named = |flag| console::scheduler(flag, &client, part.config.tls.as_ref());
-            let schedulers = [named(&server.marathon)?, named(&server.chronos)?];
+            let scheduler_of = |flag| console::scheduler(flag, &client, part.config.tls.as_ref());
+            let schedulers = [scheduler_of(&server.marathon)?, scheduler_of(&server.chronos)?];
             let pages = console::of_master(&part.config, part.election.leader(), client, schedulers);
             part.config.console = Some(pages.merge(single_sign_on));
         }

@@ -84,8 +84,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             "{root} already has a server; give another --work_dir"
         );
         let is_default = layout.root() == Path::new(cluster::SERVER_DIR);
-        let usual = Some(PathBuf::from(AGENT_DIR)).filter(|dir| is_default && dir.join("meta").is_dir());
-        let agent_dir = adopt_flags.agent_dir.path().or(usual);
+        let default_agent_dir =
+            Some(PathBuf::from(AGENT_DIR)).filter(|dir| is_default && dir.join("meta").is_dir());
+        let agent_dir = adopt_flags.agent_dir.path().or(default_agent_dir);
         if let Some(dir) = &agent_dir {
             ensure!(dir.join("meta").is_dir(), "{} is not the --work_dir of an agent", dir.display());
             ensure!(!layout.agent().exists(), "{root} already has an agent; give another --work_dir");
@@ -124,14 +125,14 @@ async fn prepare(
         let contents = contents.with_context(|| format!("failed to read --{}_state", component.name()))?;
         replace_contents(&mut FileStore::open(&component.file(layout))?, contents).await?;
     }
-    let secrets = master::registry::prepare_for_server(&layout.store(Component::Master.name())).await?;
+    let secret_count = master::registry::prepare_for_server(&layout.store(Component::Master.name())).await?;
     let default_key = flags.master_state.trimmed().map(|dir| Path::new(dir).join("secrets.key"));
     match flags.secrets_key_file.path().or(default_key.filter(|key| key.exists())) {
         Some(file) => {
             let key = authority::files::read(&file)?;
             authority::files::replace(&layout.key(KeyFile::Secrets), &key, authority::files::PRIVATE)?;
         }
-        None => ensure!(secrets == 0, "the registry has secrets; give the master's --secrets_key_file"),
+        None => ensure!(secret_count == 0, "the registry has secrets; give the master's --secrets_key_file"),
     }
     Ok(member)
 }

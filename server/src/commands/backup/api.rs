@@ -45,7 +45,7 @@ pub(super) async fn fetch_snapshot(handle: &Handle, stores: &Stores) -> anyhow::
     };
     let unreachable =
         || format!("the server {holder}, which has the cluster's state, doesn't answer; start it");
-    // Otherwise a lost host would be noticed only after the long timeout of a snapshot.
+    // Probe first, or a lost host would be noticed only after the long timeout of a snapshot.
     ensure!(handle.is_reachable(holder).await, unreachable());
     let to = HostPort { host: holder.to_string(), port: handle.ports().cluster };
     let response = handle.client().send_request(&to, &snapshot_request()).await.with_context(unreachable)?;

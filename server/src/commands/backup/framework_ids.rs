@@ -21,7 +21,7 @@ fn path(layout: &Layout, scheduler: Component) -> PathBuf {
     layout.store(scheduler.name()).join("framework.json")
 }
 
-/// Runs for as long as this server has the embedded stores.
+/// Keeps the copies of the framework ids up to date for as long as this server has the embedded stores.
 pub async fn keep_copies(handle: Handle, stores: Stores) {
     let has_stores = || handle.view().borrow().storage.embedded_server() == Some(handle.address());
     while has_stores() {

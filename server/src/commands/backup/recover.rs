@@ -84,7 +84,7 @@ async fn stored_membership(layout: &Layout) -> Option<Membership> {
     })
 }
 
-/// Another server that runs would make a second cluster, and may have newer state.
+/// Fails if any server of the cluster runs: it would form a second cluster, and may have newer state.
 async fn require_stopped(member: &Membership) -> anyhow::Result<()> {
     ensure!(
         !stopped::is_running(member).await,

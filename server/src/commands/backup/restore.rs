@@ -156,14 +156,14 @@ pub(super) async fn restore(
     let known_address = known_address.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
     let host = HostOptions { ip: host.ip.or(known_address), ..host.clone() };
     let member = write_all(snapshot, &staging.layout(), &host).await?;
-    // This only adds to what the host has.
+    // The image list needs no staging: restoring it only adds to what the host has.
     image_registry::restore(&layout.image_registry(&member.view.id), snapshot.images.clone())
         .context("failed to restore the list of images")?;
     let member = staging.commit(member)?;
     let agent = Membership::read(&Layout::new(AGENT_DIR)).ok().flatten();
-    if agent.is_some_and(|agent| agent.address == member.address && agent.view.id == member.view.id)
-        && !layout.agent().exists()
-    {
+    let has_separate_agent =
+        agent.is_some_and(|agent| agent.address == member.address && agent.view.id == member.view.id);
+    if has_separate_agent && !layout.agent().exists() {
         link_agent(layout, Path::new(AGENT_DIR))?;
     }
     Ok(member)

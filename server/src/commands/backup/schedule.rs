@@ -85,9 +85,9 @@ impl Schedule {
         let mut pause = START_DELAY;
         loop {
             tokio::time::sleep(pause).await;
-            let next = self.back_up_if_due(&series, &handle, &stores).await;
-            serving::problems::set("scheduled backup", next.as_ref().err().map(failure));
-            pause = next.unwrap_or(self.interval).min(CHECK_INTERVAL);
+            let until_next = self.back_up_if_due(&series, &handle, &stores).await;
+            serving::problems::set("scheduled backup", until_next.as_ref().err().map(failure));
+            pause = until_next.unwrap_or(self.interval).min(CHECK_INTERVAL);
         }
     }
 
@@ -177,5 +177,6 @@ pub(super) fn time_until_due(times: &[u64], interval: Duration, now: u64) -> Dur
 
 /// The backups to delete once a new one is written.
 pub(super) fn outdated(times: &[u64], keep: usize, now: u64) -> impl Iterator<Item = u64> {
+    // The new backup counts towards `keep`, and 0 keeps all.
     past(times, now).skip(keep.checked_sub(1).unwrap_or(usize::MAX))
 }

@@ -100,8 +100,8 @@ fn pairs(store: &StoreContents) -> impl Iterator<Item = (&str, &[u8])> {
     store.records.iter().map(|(key, value)| (key.as_str(), value.as_slice()))
 }
 
-/// ZooKeeper has no snapshot reads, but two equal reads amount to one. A store that never rests must be saved too: its
-/// last read has whole records that are moments apart, and [`Snapshot::summary`] checks that they fit together.
+/// Reads a store until two reads are equal, since ZooKeeper has no snapshot reads. If the store keeps changing, the last
+/// read is used: its records are whole but moments apart, and [`Snapshot::summary`] checks that they fit together.
 async fn read_stable(store: &mut dyn FencedStore) -> anyhow::Result<StoreContents> {
     let mut last = store.read().await?;
     for _ in 0..MAX_REREADS {

@@ -42,6 +42,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     commands::backup::run_with(invocation, matches, read_if_stopped)
 }
 
+/// The encoded snapshot of this host's stopped server. `None` if there is none, it runs, or a context is selected.
 fn read_if_stopped(flags: &Flags) -> Result<Option<Vec<u8>>, CommandError> {
     let ClusterApiFlags { work_dir, .. } = flags.typed();
     let layout = Layout::new(work_dir.path().unwrap_or_else(server_dir));
@@ -73,7 +74,7 @@ pub(super) async fn has_server_at(member: &Membership, address: IpAddr) -> bool 
     matches!(fetched, Ok(_) | Err(ClusterError::Clock { .. }))
 }
 
-/// Older versions hold no lock, and a server that has lost its address doesn't answer.
+/// Checks both the lock and the port: older versions hold no lock, and a server that has lost its address doesn't answer.
 pub(super) async fn is_running(member: &Membership) -> bool {
     is_serving(&member.layout) || has_server_at(member, member.address).await
 }
@@ -138,6 +139,7 @@ async fn read_files(layout: &Layout, damage: Damage) -> anyhow::Result<Contents>
     Ok(stores)
 }
 
+/// Reads the stores from a ZooKeeper member's data, through a temporary ZooKeeper on a copy of it.
 async fn read_member(data_dir: &Path, keys: &Keys, flags: &ZooKeeperFlags) -> anyhow::Result<Contents> {
     let installation = Installation::find(flags.java.path().as_deref(), flags.zookeeper.path().as_deref())?;
     let scratch = tempfile::tempdir().context("failed to create a temporary directory; set TMPDIR")?;

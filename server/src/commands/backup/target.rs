@@ -56,9 +56,10 @@ impl Timing {
     }
 
     fn is_due(&self, now: u64, interval: u64, last_volume_backup: u64) -> bool {
-        let is_outdated = |(time, volumes): (u64, u64)| {
-            now >= time.saturating_add(interval)
-                || last_volume_backup > volumes && self.used_until < now + BURST * SPACING
+        let is_outdated = |(saved_at, known_volume_backup): (u64, u64)| {
+            let has_interval_passed = now >= saved_at.saturating_add(interval);
+            let has_newer_volume_backup = last_volume_backup > known_volume_backup;
+            has_interval_passed || (has_newer_volume_backup && self.used_until < now + BURST * SPACING)
         };
         now >= self.retry_at && self.saved.is_none_or(is_outdated)
     }
@@ -69,7 +70,7 @@ impl Timing {
     }
 }
 
-/// Never returns.
+/// Saves the cluster's backup in the current target whenever one is due. Never returns.
 pub async fn keep_saving(
     cadence: Cadence,
     targets: watch::Receiver<Option<ClusterTarget>>,
@@ -77,21 +78,21 @@ pub async fn keep_saving(
     stores: Stores,
 ) {
     let mut timing = Timing::default();
-    let mut last = None;
+    let mut last_destination = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let current = targets.borrow().clone();
-        let volumes = current.as_ref().map_or(0, |current| current.last_volume_backup);
-        let place = current.and_then(|current| Some((current.target, current.passphrase?)));
-        if place != last {
+        let last_volume_backup = current.as_ref().map_or(0, |current| current.last_volume_backup);
+        let destination = current.and_then(|current| Some((current.target, current.passphrase?)));
+        if destination != last_destination {
             serving::problems::clear(PROBLEM_SOURCE);
             timing = Timing::default();
-            last.clone_from(&place);
+            last_destination.clone_from(&destination);
         }
         let now = authority::now();
         timing.observe(now);
-        let Some((target, passphrase)) = place else { continue };
-        if !timing.is_due(now, cadence.interval.as_secs(), volumes) {
+        let Some((target, passphrase)) = destination else { continue };
+        if !timing.is_due(now, cadence.interval.as_secs(), last_volume_backup) {
             continue;
         }
         let keep = (cadence.keep > 0 && now >= timing.expired + DAY).then_some(cadence.keep);
@@ -101,8 +102,10 @@ pub async fn keep_saving(
             timing.retry_at = authority::now() + RETRY;
             continue;
         }
-        timing.on_saved(now, volumes);
-        timing.expired = if keep.is_some() { now } else { timing.expired };
+        timing.on_saved(now, last_volume_backup);
+        if keep.is_some() {
+            timing.expired = now;
+        }
         let backup =
             Backup { time: now, server: handle.address(), interval: Some(cadence.interval.as_secs()) };
         if let Err(error) = handle.record_backup(backup).await {
@@ -117,7 +120,7 @@ fn failure(error: &anyhow::Error) -> Problem {
     Problem::critical(ProblemKind::BackupFailed, Subject::this_host(), cause, remedy)
 }
 
-/// With `keep`, it then lets older backups expire.
+/// Uploads a backup of the cluster with restic. With `keep`, older backups are then expired.
 async fn save(
     handle: &Handle,
     stores: &Stores,
@@ -135,7 +138,7 @@ async fn save(
         archive::write(&dir.join(FILE), &json, &passphrase)?;
         let backup = ["backup", "--json", &host, FILE];
         if let Err(error) = run(REPOSITORY, &backup) {
-            // Without the root repository, the target is not mounted here.
+            // The repository may not exist yet. Create it only if the root repository exists: otherwise the target isn't mounted.
             run(ROOT_REPOSITORY, &["cat", "config", "--no-lock"])?;
             run(REPOSITORY, &["init"]).map_err(|_| error)?;
             run(REPOSITORY, &backup)?;
@@ -172,11 +175,12 @@ struct Saved {
 }
 
 /// The latest backup of the cluster whose id begins with `cluster`. A new cluster may have been given the same target.
-fn choose(mut all: Vec<Saved>, cluster: &str) -> anyhow::Result<Saved> {
-    all.sort_unstable_by_key(|saved| saved.time.parse::<jiff::Timestamp>().ok());
+fn choose(mut backups: Vec<Saved>, cluster: &str) -> anyhow::Result<Saved> {
+    backups.sort_unstable_by_key(|saved| saved.time.parse::<jiff::Timestamp>().ok());
     let mut latest = BTreeMap::new();
     latest.extend(
-        all.into_iter()
+        backups
+            .into_iter()
             .filter(|saved| saved.hostname.starts_with(cluster))
             .map(|saved| (saved.hostname.clone(), saved)),
     );

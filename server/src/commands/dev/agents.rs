@@ -33,11 +33,12 @@ impl AgentPlan {
     /// Plans `normal` normal agents and `public` public ones.
     pub fn all(normal: u8, public: u8) -> Vec<AgentPlan> {
         let kind = |is_public: bool, count: u8| (1..=count).map(move |number| (is_public, number));
-        let of = u32::from(normal) + u32::from(public);
+        let agent_count = u32::from(normal) + u32::from(public);
         let plan = |(place, (is_public, number))| AgentPlan {
             is_public,
             number,
-            place: (place, of),
+            place: (place, agent_count),
+            // The first public agent gets them, or the first normal one if there is no public agent.
             has_low_ports: number == 1 && is_public == (public > 0),
         };
         (0..).zip(kind(false, normal).chain(kind(true, public))).map(plan).collect()
@@ -83,20 +84,20 @@ impl AgentPlan {
 
     /// The agent's `--resources`: all processors, and its share of memory, disk and ports. Resources from the user
     /// apply to each agent, except ports, which are shared out.
-    pub fn resources(&self, given: &str, host: &Resources) -> String {
-        if given.trim_start().starts_with('[') || given.trim().contains('\n') {
+    pub fn resources(&self, flag_value: &str, host: &Resources) -> String {
+        if flag_value.trim_start().starts_with('[') || flag_value.trim().contains('\n') {
             // JSON or the content of a file, which the agent parses itself.
-            return given.to_owned();
+            return flag_value.to_owned();
         }
-        let parts = given.split(';').map(str::trim).filter(|part| !part.is_empty());
+        let parts = flag_value.split(';').map(str::trim).filter(|part| !part.is_empty());
         let mut parts: Vec<String> = parts.map(|part| self.with_own_ports(part)).collect();
-        let named = names(given);
-        let missing = ["mem", "disk"].into_iter().filter(|name| !named.contains(*name));
+        let user_resources = names(flag_value);
+        let missing = ["mem", "disk"].into_iter().filter(|name| !user_resources.contains(*name));
         parts.extend(missing.map(|name| {
             let amount = host.scalar(name).as_f64() / f64::from(self.place.1);
             format!("{name}:{}", amount.floor())
         }));
-        if !named.contains("ports") {
+        if !user_resources.contains("ports") {
             let (first, last) = (u64::from(*RANDOM_PORTS.start()), u64::from(*RANDOM_PORTS.end()));
             let mut ports = self.share_of(&Ranges::one(first, last));
             if self.has_low_ports {
@@ -109,8 +110,8 @@ impl AgentPlan {
 
     /// A resource as the user gave it; ports are reduced to this agent's share.
     fn with_own_ports(&self, part: &str) -> String {
-        let given = parse(part, &Role::star()).unwrap_or_default();
-        let ranges = given.iter().find_map(|resource| match &resource.amount {
+        let parsed = parse(part, &Role::star()).unwrap_or_default();
+        let ranges = parsed.iter().find_map(|resource| match &resource.amount {
             Amount::Ranges(ranges) => Some(ranges),
             _ => None,
         });
@@ -123,9 +124,13 @@ impl AgentPlan {
     /// This agent's share of some ports. The shares of all agents differ by at most one port.
     fn share_of(&self, ports: &Ranges) -> Ranges {
         let count: u64 = ports.pairs().iter().map(|(begin, end)| end - begin + 1).sum();
-        let (place, of) = (u64::from(self.place.0), u64::from(self.place.1));
-        let (from, to) = ((count * place).div_ceil(of), (count * (place + 1)).div_ceil(of));
-        let (mut before, mut part) = (0, Vec::new());
+        let index = u64::from(self.place.0);
+        let agent_count = u64::from(self.place.1);
+        // With all ports numbered from 0 across their ranges, this agent gets those in `from..to`.
+        let from = (count * index).div_ceil(agent_count);
+        let to = (count * (index + 1)).div_ceil(agent_count);
+        let mut before = 0;
+        let mut part = Vec::new();
         for &(begin, end) in ports.pairs() {
             let after = before + end - begin + 1;
             let (first, last) = (from.max(before), to.min(after));

@@ -329,7 +329,7 @@ async fn start_agent(
     let file = format!("{name}_port");
     let port = Port { flag: &flags.agent_port, file: &file, default: AGENT_PORT, is_fixed };
     let candidates = port.candidates(work)?;
-    let default_runtime_dir = !flags.runtime_dir.is_given();
+    let has_default_runtime_dir = !flags.runtime_dir.is_given();
     for candidate in &candidates {
         let mut config = {
             let mut plan_flags = agent_flags(flags, work, *candidate, plan, host);
@@ -355,9 +355,10 @@ async fn start_agent(
                 if source.kind() == ErrorKind::AddrInUse => {}
             // The default runtime directory has the port in its name. An agent with this port uses it, or did until it
             // was killed.
-            Err(StartError::Agent(AgentError::InUse { flag: "runtime_dir", .. })) if default_runtime_dir => {}
+            Err(StartError::Agent(AgentError::InUse { flag: "runtime_dir", .. }))
+                if has_default_runtime_dir => {}
             Err(StartError::Agent(AgentError::ForeignContainers { .. }))
-                if default_runtime_dir && candidates.len() > 1 => {}
+                if has_default_runtime_dir && candidates.len() > 1 => {}
             Err(
                 error @ StartError::Agent(AgentError::InUse { .. } | AgentError::ForeignContainers { .. }),
             ) => {

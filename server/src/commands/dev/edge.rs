@@ -116,7 +116,7 @@ pub async fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Running, Co
     let port =
         Port { flag: &flags.ensemble_port, file: "ensemble_port", default: ZOOKEEPER_PORT, is_fixed: false };
     let candidates = port.candidates(work)?;
-    // ZooKeeper can't choose one itself.
+    // ZooKeeper can't choose a free port itself.
     let is_free = |port: &&u16| TcpListener::bind((Ipv4Addr::LOCALHOST, **port)).is_ok();
     let start = async {
         let free = candidates.iter().find(is_free).context("its port is in use")?;

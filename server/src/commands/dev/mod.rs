@@ -129,7 +129,7 @@ fn work_dir(flags: &DevFlags) -> Result<PathBuf, CommandError> {
 /// Both stay unless they are empty: a container may have survived, or its exit record is still unread.
 fn remove_leftovers(agent: &agent::Config, default_runtime_dir: bool) {
     let directory = &agent.runtime_dir;
-    // Another agent may have started to use it.
+    // Another agent may have started to use the directory.
     let Ok(_lock) = agent::lock_runtime_dir(directory) else { return };
     let removed = runtime::cgroups::Layout::host().and_then(|layout| layout.remove_root(&agent.cgroups_root));
     if let Err(error) = removed {

@@ -93,7 +93,8 @@ pub async fn start_on_free<const N: usize>(
     loop {
         let chosen: [u16; N] = std::array::from_fn(|index| candidates[index][tried[index]]);
         let config = Box::new(configure(chosen)?);
-        let taken = match Box::pin(running.start(config)).await {
+        // The index of the port that is in use: 1 for the DNS server's HTTP port and for the ingress port, otherwise 0.
+        let busy_index = match Box::pin(running.start(config)).await {
             Ok(()) => {
                 ports.iter().zip(chosen).for_each(|(port, number)| port.save(work, number));
                 return Ok(chosen);
@@ -104,9 +105,9 @@ pub async fn start_on_free<const N: usize>(
                 usize::from(matches!(error, StartError::Gateway(gateway::GatewayError::Ingress(_))))
             }
         };
-        tried[taken] += 1;
-        if tried[taken] == candidates[taken].len() {
-            return Err(ports[taken].in_use(Ipv4Addr::LOCALHOST.into(), chosen[taken]));
+        tried[busy_index] += 1;
+        if tried[busy_index] == candidates[busy_index].len() {
+            return Err(ports[busy_index].in_use(Ipv4Addr::LOCALHOST.into(), chosen[busy_index]));
         }
     }
 }

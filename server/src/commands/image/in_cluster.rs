@@ -41,13 +41,13 @@ pub(super) fn extend(command: Command) -> Command {
         .mut_arg("context", |context| context.requires("cluster"))
 }
 
-/// None if the command is for the local store or another registry.
+/// Runs a command on the servers' registry. `None` if it is for the local store or another registry.
 pub(super) fn run(invocation: &Invocation, verb: &str, matches: &ArgMatches) -> Option<CommandResult> {
     let member = COMMANDS.iter().find(|member| member.name == verb)?;
-    let is_own = |argument| model::cluster_images::split(text(matches, argument)).is_some();
+    let names_cluster_image = |argument| model::cluster_images::split(text(matches, argument)).is_some();
     let table = match verb {
-        "push" if is_own("destination") => &PUSH,
-        "tags" if is_own("repository") => &PUSH,
+        "push" if names_cluster_image("destination") => &PUSH,
+        "tags" if names_cluster_image("repository") => &PUSH,
         "list" | "delete" if matches.get_flag("cluster") => &SHOW,
         "prune" if matches.get_flag("cluster") => &PRUNE,
         "quota" => &member.flags,

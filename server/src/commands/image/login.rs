@@ -132,8 +132,8 @@ pub fn logout(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// The registry's host and port. Like `docker login`, this also accepts a URL or a repository.
 fn registry(matches: &ArgMatches) -> Result<String, CommandError> {
-    let given = matches.get_one::<String>("registry").map_or("", |text| text.trim()).to_ascii_lowercase();
-    let rest = format!("{}/", given.split_once("://").map_or(given.as_str(), |(_, rest)| rest));
+    let argument = matches.get_one::<String>("registry").map_or("", |text| text.trim()).to_ascii_lowercase();
+    let rest = format!("{}/", argument.split_once("://").map_or(argument.as_str(), |(_, rest)| rest));
     let host = registry_of(&rest).filter(|host| secret_name(host).parse::<SecretPath>().is_ok());
     // The text isn't quoted: a URL may contain a password.
     host.map(str::to_owned)

@@ -86,11 +86,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if as_json {
             print::json(&json!({"image": request.image, "agents": results}))?;
         }
-        let lacking = results.iter().filter(|pull| pull.state != PullState::Present).count();
+        let failed_count = results.iter().filter(|pull| pull.state != PullState::Present).count();
         match results.len() {
             0 => bail!("the cluster has no agents"),
-            all if lacking > 0 => {
-                bail!("{lacking} of {all} agents could not pull {}", visible(&request.image))
+            total if failed_count > 0 => {
+                bail!("{failed_count} of {total} agents could not pull {}", visible(&request.image))
             }
             _ => Ok(ExitCode::SUCCESS),
         }

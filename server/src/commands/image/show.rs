@@ -61,48 +61,48 @@ fn seconds(time: SystemTime) -> u64 {
 }
 
 pub fn inspect(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<(), CommandError> {
-    let found = store.inspect(name).map_err(failed)?;
+    let image = store.inspect(name).map_err(failed)?;
     if as_json {
-        return print::json(&document(&found)).map_err(failed);
+        return print::json(&document(&image)).map_err(failed);
     }
-    let config = &found.config;
-    let set = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
+    let config = &image.config;
+    let text_if = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
     let rows = [
-        ("digest", found.manifest_digest.to_string()),
-        ("index", set(found.top_digest != found.manifest_digest, &found.top_digest.to_string())),
-        ("configuration", found.config_digest.to_string()),
-        ("media type", found.media_type.clone().unwrap_or_default()),
-        ("platform", found.platform.clone()),
-        ("created", found.created.clone().unwrap_or_default()),
-        ("author", found.author.clone().unwrap_or_default()),
+        ("digest", image.manifest_digest.to_string()),
+        ("index", text_if(image.top_digest != image.manifest_digest, &image.top_digest.to_string())),
+        ("configuration", image.config_digest.to_string()),
+        ("media type", image.media_type.clone().unwrap_or_default()),
+        ("platform", image.platform.clone()),
+        ("created", image.created.clone().unwrap_or_default()),
+        ("author", image.author.clone().unwrap_or_default()),
         ("entrypoint", config.entrypoint.join(" ")),
         ("command", config.cmd.join(" ")),
         ("working directory", config.working_dir.clone().unwrap_or_default()),
         ("user", config.user.clone().unwrap_or_default()),
         ("stop signal", config.stop_signal.clone().unwrap_or_default()),
-        ("pulled", ago(found.pulled_at)),
-        ("used", ago(found.used_at)),
-        ("pinned", set(found.pinned, "yes")),
-        ("private", set(found.is_private, "yes: only for pulls with the same credentials")),
+        ("pulled", ago(image.pulled_at)),
+        ("used", ago(image.used_at)),
+        ("pinned", text_if(image.pinned, "yes")),
+        ("private", text_if(image.is_private, "yes: only for pulls with the same credentials")),
     ];
-    let mut table = TextTable::of_properties(["IMAGE", &found.name], rows);
+    let mut table = TextTable::of_properties(["IMAGE", &image.name], rows);
     for (name, value) in &config.env {
         table.row(["environment".to_owned(), format!("{name}={value}")]);
     }
-    for layer in &found.layers {
+    for layer in &image.layers {
         let unpacked =
             layer.unpacked.map_or("not here".to_owned(), |bytes| format!("{} unpacked", print::bytes(bytes)));
         let text = format!("{} {}, {unpacked}", layer.layer.digest, print::bytes(layer.layer.size));
         table.row(["layer".to_owned(), text]);
     }
-    for dir in &found.used_by {
+    for dir in &image.used_by {
         table.row(["used by".to_owned(), dir.display().to_string()]);
     }
     table.print().map_err(failed)
 }
 
-fn document(found: &Inspection) -> Value {
-    let layers = found.layers.iter().map(|layer| {
+fn document(image: &Inspection) -> Value {
+    let layers = image.layers.iter().map(|layer| {
         json!({
             "digest": layer.layer.digest.to_string(),
             "diff_id": layer.layer.diff_id.to_string(),
@@ -110,17 +110,17 @@ fn document(found: &Inspection) -> Value {
             "unpacked": layer.unpacked,
         })
     });
-    let config = &found.config;
+    let config = &image.config;
     let env = config.env.iter().map(|(name, value)| format!("{name}={value}"));
     json!({
-        "name": found.name,
-        "digest": found.manifest_digest.to_string(),
-        "top_digest": found.top_digest.to_string(),
-        "config_digest": found.config_digest.to_string(),
-        "media_type": found.media_type,
-        "platform": found.platform,
-        "created": found.created,
-        "author": found.author,
+        "name": image.name,
+        "digest": image.manifest_digest.to_string(),
+        "top_digest": image.top_digest.to_string(),
+        "config_digest": image.config_digest.to_string(),
+        "media_type": image.media_type,
+        "platform": image.platform,
+        "created": image.created,
+        "author": image.author,
         "config": {
             "env": env.collect::<Vec<_>>(),
             "entrypoint": config.entrypoint,
@@ -130,18 +130,18 @@ fn document(found: &Inspection) -> Value {
             "stop_signal": config.stop_signal,
         },
         "layers": layers.collect::<Vec<_>>(),
-        "pulled_at": seconds(found.pulled_at),
-        "used_at": seconds(found.used_at),
-        "pinned": found.pinned,
-        "private": found.is_private,
-        "used_by": found.used_by,
+        "pulled_at": seconds(image.pulled_at),
+        "used_at": seconds(image.used_at),
+        "pinned": image.pinned,
+        "private": image.is_private,
+        "used_by": image.used_by,
     })
 }
 
 /// Shows the build steps of an image, newest first, as `docker history` does.
 pub fn history(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<(), CommandError> {
-    let found = store.inspect(name).map_err(failed)?;
-    let steps = steps(&found);
+    let image = store.inspect(name).map_err(failed)?;
+    let steps = steps(&image);
     if as_json {
         let row = |(step, layer): &(HistoryEntry, Option<BuiltLayer>)| {
             json!({
@@ -171,13 +171,13 @@ pub fn history(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
 type BuiltLayer = (String, u64);
 
 /// Pairs each build step with its layer. Layers that the history lacks count as the newest.
-fn steps(found: &Inspection) -> Vec<(HistoryEntry, Option<BuiltLayer>)> {
-    let made = |layer: &images::LayerInspection| {
+fn steps(image: &Inspection) -> Vec<(HistoryEntry, Option<BuiltLayer>)> {
+    let built_layer = |layer: &images::LayerInspection| {
         (layer.layer.digest.to_string(), layer.unpacked.unwrap_or(layer.layer.size))
     };
-    let mut layers = found.layers.iter().map(made);
+    let mut layers = image.layers.iter().map(built_layer);
     let mut steps: Vec<(HistoryEntry, Option<BuiltLayer>)> = Vec::new();
-    for step in &found.history {
+    for step in &image.history {
         let layer = if step.empty_layer { None } else { layers.next() };
         steps.push((step.clone(), layer));
     }

@@ -28,18 +28,18 @@ pub const TABLE: FlagSet = FlagSet::of::<VerifyFlags>();
 /// Verifies the store and prints the problems. The exit code is 1 if a problem remains.
 pub async fn run(store: &ImageStore, flags: &Flags) -> CommandResult {
     let verify_flags: VerifyFlags = flags.typed();
-    let found = store.verify(verify_flags.repair.get()?).await.map_err(failed)?;
+    let report = store.verify(verify_flags.repair.get()?).await.map_err(failed)?;
     if flags.json()? {
-        print::json(&document(&found)).map_err(failed)?;
+        print::json(&document(&report)).map_err(failed)?;
     } else {
-        print_report(&found).map_err(failed)?;
+        print_report(&report).map_err(failed)?;
     }
-    let sound = found.problems.iter().all(|problem| problem.repaired == Some(true));
-    Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let is_sound = report.problems.iter().all(|problem| problem.repaired == Some(true));
+    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn document(found: &Verification) -> serde_json::Value {
-    let problems = found.problems.iter().map(|problem| {
+fn document(report: &Verification) -> serde_json::Value {
+    let problems = report.problems.iter().map(|problem| {
         json!({
             "what": problem.what,
             "why": problem.why,
@@ -49,18 +49,18 @@ fn document(found: &Verification) -> serde_json::Value {
         })
     });
     json!({
-        "images": found.names,
-        "documents": found.documents,
-        "layers": found.layers,
-        "bytes": found.bytes,
+        "images": report.names,
+        "documents": report.documents,
+        "layers": report.layers,
+        "bytes": report.bytes,
         "problems": problems.collect::<Vec<_>>(),
     })
 }
 
-fn print_report(found: &Verification) -> std::io::Result<()> {
-    if !found.problems.is_empty() {
+fn print_report(report: &Verification) -> std::io::Result<()> {
+    if !report.problems.is_empty() {
         let mut table = TextTable::new(&["DAMAGED", "WHY", "IMAGES", "NOW"]);
-        for problem in &found.problems {
+        for problem in &report.problems {
             table.row([
                 problem.what.clone(),
                 problem.why.clone(),
@@ -70,14 +70,14 @@ fn print_report(found: &Verification) -> std::io::Result<()> {
         }
         table.print()?;
     }
-    let read = print::bytes(found.bytes);
+    let read = print::bytes(report.bytes);
     writeln!(
         print::Stdout,
         "{} images, {} layers ({read}) and {} documents checked: {} problems",
-        found.names,
-        found.layers,
-        found.documents,
-        found.problems.len()
+        report.names,
+        report.layers,
+        report.documents,
+        report.problems.len()
     )
 }
 

@@ -71,12 +71,13 @@ pub(super) struct Installation {
 
 /// Whether a unit can name this file, only root can replace it, and it will be there after a reboot.
 fn is_fit_for_service(binary: &Path) -> bool {
-    let is_roots =
-        |path: &Path| path.metadata().is_ok_and(|found| found.uid() == 0 && found.mode() & 0o022 == 0);
+    let is_root_only = |path: &Path| {
+        path.metadata().is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o022 == 0)
+    };
     binary.to_string_lossy().chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c))
         // SELinux lets no service run from a home directory.
         && !["/home", "/root", "/run"].iter().any(|dir| binary.starts_with(dir))
-        && binary.ancestors().all(is_roots)
+        && binary.ancestors().all(is_root_only)
 }
 
 impl Installation {
@@ -104,9 +105,9 @@ impl Installation {
 
     pub(super) fn add_proxy(&mut self, unit: Unit) -> anyhow::Result<()> {
         let path = PathBuf::from(format!("/{}.env", unit.config_dir()));
-        let given = proxy::given();
-        if !given.is_empty() {
-            let text = proxy::merge(&fs::read_to_string(&path).unwrap_or_default(), &given)?;
+        let variables = proxy::given();
+        if !variables.is_empty() {
+            let text = proxy::merge(&fs::read_to_string(&path).unwrap_or_default(), &variables)?;
             self.notes.push(format!("the service's proxy settings are in {}", path.display()));
             // A proxy's URL may have a password.
             self.changes.write(path, text, 0o600);

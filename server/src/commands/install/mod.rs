@@ -155,7 +155,7 @@ impl Installer {
     }
 }
 
-/// Problems don't fail the installation: the service repeats the check, and recovers once they are fixed.
+/// Prints the result of the host check. Problems don't fail the installation: the service recovers once they are fixed.
 fn report_host_check(flags: &agent::Flags, since: SystemTime) -> anyhow::Result<()> {
     if flags.host_check.is_given() && !flags.host_check.get()? {
         return Ok(());
@@ -197,7 +197,7 @@ pub(super) fn keep_work_dir(unit: Unit, flags: &mut Flags) {
     }
 }
 
-/// The flags in the service's configuration directory. None if they are unreadable, which the new ones may repair.
+/// The flags in the service's configuration directory. Empty if they are unreadable, which the new flags may repair.
 fn installed_flags(unit: Unit, table: &FlagSet) -> FlagValues {
     let matches = table.add_to(clap::Command::new("tepui")).get_matches_from(["tepui"]);
     let directories = [Path::new("/").join(unit.config_dir())];

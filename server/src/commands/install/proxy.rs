@@ -11,30 +11,31 @@ fn is_proxy_variable(name: &str) -> bool {
 
 /// The proxy variables of this process, with their values.
 pub(super) fn given() -> Vec<(String, String)> {
-    let all = std::env::vars_os()
+    let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    all.filter(|(name, _)| is_proxy_variable(name)).collect()
+    variables.filter(|(name, _)| is_proxy_variable(name)).collect()
 }
 
 /// Whether the parent process has a proxy, as sudo does when it withholds the user's variables.
 pub(super) fn is_set_in_parent() -> bool {
     let path = format!("/proc/{}/environ", std::os::unix::process::parent_id());
-    let all = std::fs::read(path).unwrap_or_default();
-    let all = String::from_utf8_lossy(&all);
-    all.split('\0')
+    let environ = std::fs::read(path).unwrap_or_default();
+    let environ = String::from_utf8_lossy(&environ);
+    environ
+        .split('\0')
         .filter_map(|entry| entry.split_once('='))
         .any(|(name, value)| is_proxy_variable(name) && !value.is_empty())
 }
 
 /// Updates the text of an `EnvironmentFile`. An empty value removes its variable.
-pub(super) fn merge(installed: &str, given: &[(String, String)]) -> anyhow::Result<String> {
-    let is_given = |line: &str| {
+pub(super) fn merge(installed: &str, variables: &[(String, String)]) -> anyhow::Result<String> {
+    let is_replaced = |line: &str| {
         line.split_once('=')
-            .is_some_and(|(key, _)| given.iter().any(|(name, _)| name.eq_ignore_ascii_case(key)))
+            .is_some_and(|(key, _)| variables.iter().any(|(name, _)| name.eq_ignore_ascii_case(key)))
     };
     let mut text: String =
-        installed.lines().filter(|line| !is_given(line)).flat_map(|line| [line, "\n"]).collect();
-    for (name, value) in given {
+        installed.lines().filter(|line| !is_replaced(line)).flat_map(|line| [line, "\n"]).collect();
+    for (name, value) in variables {
         let value = value.trim().replace('\\', "\\\\").replace('"', "\\\"");
         ensure!(
             !value.contains(char::is_control),

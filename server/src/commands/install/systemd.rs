@@ -17,7 +17,7 @@ pub(super) fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Returns its output.
+/// Runs `systemctl`, and returns its standard output.
 pub(super) fn systemctl(arguments: &[&str]) -> anyhow::Result<String> {
     run("systemctl", arguments)
 }
@@ -49,7 +49,9 @@ pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Resul
         let shown = systemctl(&["show", "--property=MainPID,StatusText,NotifyAccess", service])?;
         let property = |prefix: &str| shown.lines().find_map(|line| line.strip_prefix(prefix));
         let pid = property("MainPID=").unwrap_or_default();
-        if pid == "0" || *first_pid.get_or_insert_with(|| pid.to_owned()) != pid {
+        // A new pid means that systemd has restarted the service after an exit.
+        let has_exited = pid == "0" || *first_pid.get_or_insert_with(|| pid.to_owned()) != pid;
+        if has_exited {
             bail!(
                 "{}",
                 last_error(service).unwrap_or_else(|| format!("it exited; see `journalctl -u {service}`"))

@@ -109,12 +109,14 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
     work_dirs.insert(CONFIG_DIR.into());
     let has_files = |dir: &&PathBuf| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
     let kept: Vec<String> = work_dirs.iter().filter(has_files).map(|dir| dir.display().to_string()).collect();
-    match kept.join(", ") {
-        kept if kept.is_empty() => {}
-        kept if deletes_data => print::line(&format!("kept other files in {kept}"))?,
-        kept => print::line(&format!(
-            "kept the data and flags in {kept}; `tepui uninstall --purge` deletes them"
-        ))?,
+    let kept = kept.join(", ");
+    if !kept.is_empty() {
+        let message = if deletes_data {
+            format!("kept other files in {kept}")
+        } else {
+            format!("kept the data and flags in {kept}; `tepui uninstall --purge` deletes them")
+        };
+        print::line(&message)?;
     }
     Ok(print::line(&format!(
         "the program remains: remove its package, or {}",
@@ -134,7 +136,7 @@ fn configured(flag: &str) -> BTreeSet<PathBuf> {
     DAEMONS.iter().filter_map(find).collect()
 }
 
-/// A package's units stay, disabled.
+/// Stops and disables all units, and removes those that `--install` has written. A package's units stay.
 fn remove_services() -> anyhow::Result<()> {
     let services = DAEMONS.map(|name| format!("tepui-{name}.service"));
     let units = Path::new("/").join(UNIT_DIR);
@@ -155,7 +157,7 @@ fn remove_services() -> anyhow::Result<()> {
     systemctl(&["reset-failed", "tepui*"]).map(drop)
 }
 
-/// Also removes the two directories that `--install` may have created for it, if they are empty.
+/// Removes the rule, and the two directories that `--install` may have created for it if they are empty.
 fn remove_needrestart_rule() -> anyhow::Result<()> {
     let path = Path::new("/").join(NEEDRESTART_FILE);
     remove(&path)?;
@@ -197,7 +199,7 @@ fn has_other_containers() -> bool {
     })
 }
 
-/// Gives each container the grace period of its task.
+/// Stops and removes all containers. Each gets the grace period of its task.
 fn stop_containers(runtime: &Runtime) -> anyhow::Result<()> {
     let containers = runtime.containers();
     let connect = |id: &runtime::ContainerId| Some(KeeperHandle::new(id.clone(), runtime.connect(id).ok()?));
@@ -215,7 +217,7 @@ fn stop_containers(runtime: &Runtime) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Other servers still count on this host.
+/// The command that removes this host from its cluster, if other servers still count it as a member.
 fn removal_hint(work_dir: &Path) -> Option<String> {
     let Membership { address, kind, view, .. } = Membership::read(&Layout::new(work_dir)).ok()??;
     let noun = if kind == HostKind::Server { "servers" } else { "agents" };
