@@ -53,10 +53,10 @@ impl ClusterView {
         self.servers.iter().map(|server| host_port(server.address, port)).collect()
     }
 
-    /// Those of `given` that are not among [`ClusterView::endpoints`].
-    pub fn external_addresses(&self, given: &[HostPort], port: u16) -> Vec<ServerAddress> {
+    /// The `addresses` that are not among [`ClusterView::endpoints`].
+    pub fn external_addresses(&self, addresses: &[HostPort], port: u16) -> Vec<ServerAddress> {
         let endpoints = self.endpoints(port);
-        given
+        addresses
             .iter()
             .filter(|address| !endpoints.contains(address))
             .cloned()

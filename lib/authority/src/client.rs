@@ -164,7 +164,8 @@ impl Servers {
         .await
     }
 
-    /// Returns the first success or final refusal, or else the most telling of the errors.
+    /// Returns the first success or final refusal, or else the most specific error. The servers are tried in parallel,
+    /// each one [`HEAD_START`] after the previous one.
     pub(crate) async fn race<T, F>(&self, attempt: impl Fn(HostPort) -> F) -> Result<T, ClusterError>
     where
         T: Send + 'static,
@@ -179,7 +180,7 @@ impl Servers {
             });
         }
         let mut causes = Vec::new();
-        let mut telling = None;
+        let mut specific_error = None;
         while let Some(outcome) = attempts.join_next().await {
             match outcome.unwrap_or(Err(ClusterError::Ended)) {
                 Ok(value) => return Ok(value),
@@ -187,11 +188,11 @@ impl Servers {
                 Err(ClusterError::Refused(refusal)) if refusal.reason != Reason::Unavailable => {
                     return Err(refusal.into());
                 }
-                Err(error) => telling = telling.or(Some(error)),
+                Err(error) => specific_error = specific_error.or(Some(error)),
             }
         }
         let port = self.addresses.first().map_or(0, |server| server.port);
-        Err(telling.unwrap_or(ClusterError::Unreachable { causes: causes.join("; "), port }))
+        Err(specific_error.unwrap_or(ClusterError::Unreachable { causes: causes.join("; "), port }))
     }
 }
 

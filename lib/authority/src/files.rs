@@ -59,11 +59,11 @@ pub fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, T)>, Ca
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
     paths.sort();
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     for path in paths {
-        all.extend(read_json(&path)?.map(|value| (path, value)));
+        records.extend(read_json(&path)?.map(|value| (path, value)));
     }
-    Ok(all)
+    Ok(records)
 }
 
 /// Replaces a file atomically and durably. The caller holds the directory's [`lock`].

@@ -162,6 +162,7 @@ impl Keys {
         self.0.get(ENSEMBLE_KEY).map_or(self.get(KeyFile::CaKey), String::as_str)
     }
 
+    /// Replaces the CA's key, after saving the key that certifies the members of ZooKeeper in its own file.
     pub fn replace_ca_key(layout: &Layout, key: &str) -> Result<(), ClusterError> {
         files::replace(
             &layout.keys().join(ENSEMBLE_KEY),
@@ -189,7 +190,7 @@ impl Keys {
         Ok(())
     }
 
-    /// The caller holds the lock of the work directory.
+    /// Writes all key files. The caller holds the lock of the work directory.
     pub fn write(&self, layout: &Layout) -> Result<(), ClusterError> {
         let dir = layout.keys();
         files::create_dir(&dir)?;

@@ -121,6 +121,7 @@ pub(crate) fn about_authority(error: ClusterError) -> ClusterError {
     }
 }
 
+/// Applies the size limit and timeout of requests to the CA.
 pub(crate) fn limited(request: HttpRequest) -> HttpRequest {
     HttpRequest { limit: MAX_ANSWER, timeout: REQUEST_TIMEOUT, ..request }
 }

@@ -87,8 +87,8 @@ impl FromStr for TokenKind {
     type Err = UnknownKind;
 
     fn from_str(text: &str) -> Result<TokenKind, UnknownKind> {
-        let mut all = [TokenKind::Agent, TokenKind::Server, TokenKind::User].into_iter();
-        all.find(|kind| kind.to_string().eq_ignore_ascii_case(text)).ok_or(UnknownKind)
+        let mut kinds = [TokenKind::Agent, TokenKind::Server, TokenKind::User].into_iter();
+        kinds.find(|kind| kind.to_string().eq_ignore_ascii_case(text)).ok_or(UnknownKind)
     }
 }
 
