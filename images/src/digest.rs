@@ -89,8 +89,8 @@ impl FromStr for Digest {
         let (name, hex) = text.split_once(':').ok_or_else(refuse)?;
         let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.as_str() == name);
         let algorithm = algorithm.ok_or_else(refuse)?;
-        let digits = hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        if hex.len() != algorithm.hex_len() || !digits {
+        let is_hex = hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        if hex.len() != algorithm.hex_len() || !is_hex {
             return Err(refuse());
         }
         Ok(Self { algorithm, hex: hex.into() })

@@ -210,7 +210,9 @@ impl Download<'_> {
         let status = response.status();
         if status == StatusCode::OK {
             self.start_file(&response).await?;
-        } else if self.got == 0 || !matches!(status.as_u16(), 206 | 416) {
+        } else if self.got == 0
+            || !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE)
+        {
             let after = retry_after(&response);
             return Err(DownloadError::Status { host: host(response.url()), status, after });
         } else if status != StatusCode::PARTIAL_CONTENT || !self.continues_file(&response) {
@@ -235,6 +237,7 @@ impl Download<'_> {
             self.restart().await?;
         }
         self.total = response.content_length();
+        // `If-Range` doesn't allow weak validators.
         let header = |name: HeaderName| {
             response.headers().get(name).filter(|value| !value.as_bytes().starts_with(b"W/"))
         };
@@ -289,7 +292,7 @@ impl Download<'_> {
             match next_url(&url, &response) {
                 None => return Ok(response),
                 Some(next) => {
-                    // First, so that the refusal names the rule of the fence.
+                    // The fence is checked before `follow`, so that the refusal names the fence's rule.
                     if let (Some(fence), Some(next)) = (&self.downloader.fence, &next)
                         && is_local(next)
                     {

@@ -72,11 +72,17 @@ impl ArchiveSource {
         .map(Some)
     }
 
-    fn span(&self, of: &Descriptor) -> Result<Span, LocalError> {
+    fn span(&self, descriptor: &Descriptor) -> Result<Span, LocalError> {
         let refuse = |why| LocalError::Unusable { path: self.path.clone(), why };
-        let span = self.blobs.get(&of.digest).ok_or_else(|| refuse(format!("it lacks {}", of.digest)))?;
-        if span.size != of.size {
-            return Err(refuse(format!("{} has {} bytes, {} are expected", of.digest, span.size, of.size)));
+        let span = self
+            .blobs
+            .get(&descriptor.digest)
+            .ok_or_else(|| refuse(format!("it lacks {}", descriptor.digest)))?;
+        if span.size != descriptor.size {
+            return Err(refuse(format!(
+                "{} has {} bytes, {} are expected",
+                descriptor.digest, span.size, descriptor.size
+            )));
         }
         Ok(*span)
     }
@@ -216,19 +222,23 @@ impl<'a> Archive<'a> {
     /// The image with this name, or the only image if no name is given.
     fn choose<'e>(&self, entries: &'e [Entry], reference: &ArchiveRef) -> Result<&'e Entry, LocalError> {
         let tags = |entry: &'e Entry| entry.repo_tags.as_deref().unwrap_or_default();
-        let by =
+        let find_by_name =
             |by_tag: bool| entries.iter().find(|e| tags(e).iter().any(|tag| reference.matches(tag, by_tag)));
         // An image may be listed once for each of its names.
-        let is_one =
+        let is_one_image =
             entries.iter().all(|e| (&e.config, &e.layers) == (&entries[0].config, &entries[0].layers));
         let found = match (&reference.image, entries) {
-            (None, [first, ..]) if is_one => Some(first),
+            (None, [first, ..]) if is_one_image => Some(first),
             (None, _) => None,
-            (Some(_), _) => by(false).or_else(|| by(true)),
+            (Some(_), _) => find_by_name(false).or_else(|| find_by_name(true)),
         };
         found.ok_or_else(|| {
-            let all: Vec<&str> = entries.iter().flat_map(tags).map(String::as_str).take(20).collect();
-            LocalError::no_image(&LocalPath::Archive(self.path.into()), reference.image.as_deref(), &all)
+            let known_tags: Vec<&str> = entries.iter().flat_map(tags).map(String::as_str).take(20).collect();
+            LocalError::no_image(
+                &LocalPath::Archive(self.path.into()),
+                reference.image.as_deref(),
+                &known_tags,
+            )
         })
     }
 
@@ -274,17 +284,17 @@ impl BlobSource for ArchiveSource {
         Box::pin(async move { Ok(self.top.clone()) })
     }
 
-    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+    fn manifest<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
         Box::pin(async move {
-            let (span, file, path) = (self.span(of)?, self.file.clone(), self.path.clone());
+            let (span, file, path) = (self.span(descriptor)?, self.file.clone(), self.path.clone());
             let bytes = crate::pull::blocking(move || read(&file, &path, span)).await?;
-            Ok(RawDocument { bytes: bytes.into(), content_type: Some(of.media_type.clone()) })
+            Ok(RawDocument { bytes: bytes.into(), content_type: Some(descriptor.media_type.clone()) })
         })
     }
 
-    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
         Box::pin(async move {
-            let span = self.span(of)?;
+            let span = self.span(descriptor)?;
             let from = start.from.min(span.size);
             let path = LocalPath::Archive(self.path.clone());
             let body = FileBody { path, file: self.file.clone(), at: span.at + from, left: span.size - from };

@@ -45,12 +45,12 @@ impl LayoutSource {
         Ok(Self { root: Arc::new(root), choice, dir })
     }
 
-    async fn document(&self, of: &Descriptor) -> Result<RawDocument, LocalError> {
-        let (root, dir, of) = (self.root.clone(), self.dir.clone(), of.clone());
+    async fn document(&self, descriptor: &Descriptor) -> Result<RawDocument, LocalError> {
+        let (root, dir, descriptor) = (self.root.clone(), self.dir.clone(), descriptor.clone());
         let read = move || {
             let layout = Layout { dir: &dir, root: &root };
-            let bytes = layout.read_whole(&blob_path(&of.digest), of.size)?;
-            Ok(RawDocument { bytes: bytes.into(), content_type: Some(of.media_type) })
+            let bytes = layout.read_whole(&blob_path(&descriptor.digest), descriptor.size)?;
+            Ok(RawDocument { bytes: bytes.into(), content_type: Some(descriptor.media_type) })
         };
         crate::pull::blocking(read).await
     }
@@ -100,14 +100,14 @@ impl BlobSource for LayoutSource {
         Box::pin(async move { Ok(self.document(&self.choice.entry).await?) })
     }
 
-    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
-        Box::pin(async move { Ok(self.document(of).await?) })
+    fn manifest<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+        Box::pin(async move { Ok(self.document(descriptor).await?) })
     }
 
-    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
         Box::pin(async move {
             let (root, dir, name, expected) =
-                (self.root.clone(), self.dir.clone(), blob_path(&of.digest), of.size);
+                (self.root.clone(), self.dir.clone(), blob_path(&descriptor.digest), descriptor.size);
             let open = move || {
                 let (file, size) = Layout { dir: &dir, root: &root }.file(&name)?;
                 let path = dir.join(&name);

@@ -26,12 +26,12 @@ pub(super) fn choose(
         Document::Index(index) => index.manifests,
         Document::Manifest(_) => return Err(malformed("it is an image manifest".into())),
     };
-    let named = match name {
+    let matching = match name {
         Some(name) => by_name(&index, name),
         None if is_one_image(&index) => index.clone(),
         None => by_name(&index, "latest"),
     };
-    let Some(entry) = Platform::host().choose(&named).or(named.first()).cloned() else {
+    let Some(entry) = Platform::host().choose(&matching).or(matching.first()).cloned() else {
         let tags: Vec<&str> = index.iter().filter_map(Descriptor::ref_name).take(20).collect();
         return Err(LocalError::no_image(at, name, &tags));
     };
@@ -41,7 +41,7 @@ pub(super) fn choose(
             entry.size, limits.manifest_bytes
         )));
     }
-    Ok(Choice { entry, all: named })
+    Ok(Choice { entry, all: matching })
 }
 
 /// Entries with exactly this name; else with the image's name as Docker writes it beside a tag; else with its tag.

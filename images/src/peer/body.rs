@@ -71,6 +71,7 @@ impl PeerBody {
         }
     }
 
+    /// The next bytes from one parent: from the open response, or else from a new request at the current offset.
     async fn receive(&mut self, connection: &Arc<Connection>) -> Result<Bytes, ParentError> {
         if let Some(response) = &mut self.response
             && let Some(piece) = next_piece(response).await?

@@ -33,7 +33,7 @@ pub enum Served {
 }
 
 pub(crate) async fn serve(store: Arc<StoreState>, image: ImageId, blob: Digest, from: u64) -> Served {
-    // Subscribed first, so that a pull which finishes meanwhile is found in one of the two places.
+    // Subscribe before the store is searched, so that a pull which finishes meanwhile is found in one of the two.
     let transfer = lock(&store.peers.transfers).get(&image).and_then(Weak::upgrade);
     let offer = transfer.and_then(|transfer| Some(transfer.offer.as_ref()?.subscribe()));
     if let Some(served) = from_store(&store, &image, &blob, from).await {
@@ -75,7 +75,9 @@ async fn from_offer(
     loop {
         let offered = offer.borrow_and_update().as_ref().map(|blobs| blobs.get(blob).cloned());
         match offered {
+            // The pull doesn't know its blobs yet, or hasn't begun this one.
             None | Some(Some(OfferedBlob::Pending)) => {}
+            // The image has no such blob.
             Some(None) => return Some(Served::Missing),
             Some(Some(OfferedBlob::Document(bytes))) => return Some(document(bytes, from)),
             Some(Some(OfferedBlob::Stored { diff_id, size })) => {

@@ -47,7 +47,8 @@ impl PeerSource {
         Some(Resolver { store, login_key: tracker.login_key()?, tracker })
     }
 
-    /// Others prove their access only to the manifest. That is not enough if it is public and the blobs are not.
+    /// Whether other agents may get the image from this one. They prove access only to the manifest, which is not enough if
+    /// the manifest is public and the blobs are not.
     fn is_shareable(&self) -> bool {
         self.is_registry_down || !self.resolution.login.is_empty() || !self.registry.is_private()
     }
@@ -147,7 +148,7 @@ impl<'a> Resolver<'a> {
         PeerSource { registry, transfer, resolution, root: None, is_registry_down: false, limits }
     }
 
-    /// Without a key of the cluster, the store's own gives fingerprints that match on no other agent.
+    /// An HMAC of the credentials. If the cluster has no key, the store's key is used, so it matches on no other agent.
     fn fingerprint(&self, login: &str) -> String {
         let key =
             if self.login_key.is_empty() { &self.store.fingerprint_key[..] } else { &self.login_key[..] };
@@ -176,8 +177,8 @@ impl BlobSource for PeerSource {
         self.registry.is_private()
     }
 
-    fn has_blob<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, bool> {
-        Box::pin(async move { !self.is_registry_down && self.registry.has_blob(of).await })
+    fn has_blob<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, bool> {
+        Box::pin(async move { !self.is_registry_down && self.registry.has_blob(descriptor).await })
     }
 
     fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>> {
@@ -198,27 +199,27 @@ impl BlobSource for PeerSource {
         Box::pin(async move { self.expected_digest().cloned() })
     }
 
-    fn manifest<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
+    fn manifest<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, Result<RawDocument, SourceError>> {
         Box::pin(async move {
-            match self.transfer.document(&of.digest).await {
+            match self.transfer.document(&descriptor.digest).await {
                 Some(bytes) => Ok(RawDocument { bytes, content_type: None }),
-                None => self.registry.manifest(of).await,
+                None => self.registry.manifest(descriptor).await,
             }
         })
     }
 
-    fn config<'a>(&'a self, of: &'a Descriptor) -> BoxFuture<'a, Result<Bytes, SourceError>> {
+    fn config<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, Result<Bytes, SourceError>> {
         Box::pin(async move {
-            match self.transfer.document(&of.digest).await {
+            match self.transfer.document(&descriptor.digest).await {
                 Some(bytes) => Ok(bytes),
-                None => self.registry.config(of).await,
+                None => self.registry.config(descriptor).await,
             }
         })
     }
 
-    fn blob<'a>(&'a self, of: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
         Box::pin(async move {
-            let body = PeerBody::new(self.transfer.clone(), self.registry.clone(), of.clone(), start);
+            let body = PeerBody::new(self.transfer.clone(), self.registry.clone(), descriptor.clone(), start);
             Ok(Box::new(body) as _)
         })
     }

@@ -95,7 +95,8 @@ impl Transfer {
     async fn ask_tracker(&self, not_from: Vec<SocketAddr>) -> Option<Arc<Connection>> {
         let image = self.image.clone();
         let request = ParentRequest { image, is_private: self.is_private, not_from: not_from.clone() };
-        let parent = self.tracker.find_parent(request).await.filter(|it| !not_from.contains(&it.address))?;
+        let parent =
+            self.tracker.find_parent(request).await.filter(|parent| !not_from.contains(&parent.address))?;
         tracing::info!(image = %self.image.repository, agent = %parent.hostname, "pulling from another agent");
         let connection = Connection::new(parent, self.image.clone(), &self.limits);
         connection.inspect_err(|error| tracing::warn!(%error, "can't pull from other agents")).ok()
@@ -104,7 +105,7 @@ impl Transfer {
     /// Records that a parent didn't deliver a blob.
     pub(super) fn record_failure(&self, connection: &Connection, blob: &Digest, error: &ParentError) {
         let agent = &connection.parent.hostname;
-        // Not a fault: its cache has evicted the blob, or it had the layer from another one.
+        // A missing blob isn't a fault: the parent's cache has evicted it, or the parent got the layer from another blob.
         if matches!(error, ParentError::Missing) {
             tracing::debug!(%agent, %blob, "this agent doesn't have the blob");
             return;

@@ -57,17 +57,17 @@ pub(crate) struct Descriptor {
 impl TryFrom<&oci::Descriptor> for Descriptor {
     type Error = ManifestError;
 
-    fn try_from(of: &oci::Descriptor) -> Result<Self, ManifestError> {
+    fn try_from(descriptor: &oci::Descriptor) -> Result<Self, ManifestError> {
         Ok(Self {
-            media_type: of.media_type().to_string(),
-            digest: of.digest().as_ref().parse().map_err(malformed)?,
-            size: of.size(),
-            platform: of.platform().as_ref().map(|platform| Platform {
+            media_type: descriptor.media_type().to_string(),
+            digest: descriptor.digest().as_ref().parse().map_err(malformed)?,
+            size: descriptor.size(),
+            platform: descriptor.platform().as_ref().map(|platform| Platform {
                 os: platform.os().to_string(),
                 architecture: platform.architecture().to_string(),
                 variant: platform.variant().clone(),
             }),
-            annotations: of.annotations().clone(),
+            annotations: descriptor.annotations().clone(),
         })
     }
 }
@@ -168,7 +168,7 @@ impl Document {
         refuse_lookalikes(&outline.other_keys)?;
         let media_type = agreed_type(content_type, outline.media_type.as_deref())?;
         let descriptors =
-            |all: &[oci::Descriptor]| all.iter().map(Descriptor::try_from).collect::<Result<_, _>>();
+            |list: &[oci::Descriptor]| list.iter().map(Descriptor::try_from).collect::<Result<_, _>>();
         let document = match media::document(&media_type) {
             None => return Err(unsupported("a manifest", &media_type)),
             Some(DocumentKind::Manifest) => {
