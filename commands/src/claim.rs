@@ -54,13 +54,13 @@ fn describe_list(command: Command) -> Command {
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let answer = send(flags, &HttpRequest::get(PATH))?;
-    let all: WithJson<ClaimList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
+    let list: WithJson<ClaimList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
     let cells = |row: &ClaimRow| [row.name.clone(), row.path.clone(), row.source.clone()];
-    let mut rows: Vec<_> = all.claims.iter().map(cells).collect();
+    let mut rows: Vec<_> = list.claims.iter().map(cells).collect();
     rows.sort();
     let mut table = print::TextTable::new(&["CLAIM", "PATH", "SOURCE"]);
     rows.into_iter().for_each(|row| table.row(row));
-    finish(if as_json { print::json(&all.json) } else { table.print() })
+    finish(if as_json { print::json(&list.json) } else { table.print() })
 }
 
 fn describe_share(command: Command) -> Command {

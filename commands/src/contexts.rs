@@ -250,6 +250,7 @@ fn repeat_login(
     Ok(context)
 }
 
+/// Logs in and stores the result as a context. Fails if the wanted name belongs to another cluster.
 fn create(
     store: &ContextStore,
     known: &[ClusterContext],
@@ -268,16 +269,16 @@ fn create(
         let remedy = format!("give another --context, or run `tepui context delete {name}`");
         return Err(failed(anyhow!("the context '{name}' belongs to another cluster; {remedy}")));
     }
-    let taken = store.names().map_err(failed)?;
+    let taken_names = store.names().map_err(failed)?;
     let ca_file = store.staged_ca_file().map_err(failed)?;
     let login = block_on(async { login(&ca_file).await.map_err(failed) });
     let Login { name: user, jwt, until, view } =
         login.inspect_err(|_| drop(std::fs::remove_file(&ca_file)))?;
     // Without --context, only the same user's credentials for the same cluster are replaced.
-    let same =
+    let same_login =
         known.iter().find(|context| context.profile.view.id == view.id && context.profile.user == user);
-    let name = wanted.or_else(|| same.map(|context| context.name.clone()));
-    let name = name.unwrap_or_else(|| free_name(&taken, view.addresses().first().copied()));
+    let name = wanted.or_else(|| same_login.map(|context| context.name.clone()));
+    let name = name.unwrap_or_else(|| free_name(&taken_names, view.addresses().first().copied()));
     let external = view.external_addresses(&gateways, view.settings.ports.gateway);
     let profile =
         Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None, external };

@@ -90,11 +90,12 @@ fn show(explanation: &OfferExplanation) -> std::io::Result<()> {
     }
     // Agents on one host are told apart by their ids.
     let hosts: BTreeSet<_> = explanation.agents.iter().map(|row| (&row.hostname, &row.agent_id)).collect();
-    let has_twins = hosts.iter().zip(hosts.iter().skip(1)).any(|(host, next)| host.0 == next.0);
+    let has_shared_host = hosts.iter().zip(hosts.iter().skip(1)).any(|(host, next)| host.0 == next.0);
     let mut table = TextTable::new(&["AGENT", "ROLE", "OBSTACLE", "DETAILS"]).with_whole_last_column();
     for row in &explanation.agents {
         let number = row.agent_id.rsplit('-').next().unwrap_or_default();
-        let agent = if has_twins { format!("{} ({number})", row.hostname) } else { row.hostname.clone() };
+        let agent =
+            if has_shared_host { format!("{} ({number})", row.hostname) } else { row.hostname.clone() };
         table.row([agent, row.role.clone(), row.obstacle.clone(), row.message.clone()]);
     }
     table.print()

@@ -24,9 +24,9 @@ fn describe_list(command: Command) -> Command {
 }
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let all: WithJson<FrameworkList> =
+    let frameworks: WithJson<FrameworkList> =
         with_master(flags, async |master| Ok(master.get("/frameworks").await?))?;
-    finish(if flags.json()? { print::json(&all.json) } else { table(&all).print() })
+    finish(if flags.json()? { print::json(&frameworks.json) } else { table(&frameworks).print() })
 }
 
 fn table(answer: &FrameworkList) -> TextTable {

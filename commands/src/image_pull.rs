@@ -23,7 +23,7 @@ pub async fn follow(
     let mut outage: Option<Outage> = None;
     let mut last_note = String::new();
     // When all remaining agents were last reachable; none before the first response.
-    let mut reached: Option<Instant> = None;
+    let mut last_reachable: Option<Instant> = None;
     loop {
         let sent = send(masters, &request).await;
         // Only a pull that has begun waits for a failover.
@@ -33,13 +33,13 @@ pub async fn follow(
         };
         outage.get_or_insert_default();
         if let Some(response) = response {
-            let may_return = reached.is_some_and(|at| at.elapsed() < RECONNECT_TIMEOUT);
-            let is_open = |pull: &AgentPull| {
-                pull.state == PullState::Pulling || pull.state == PullState::Unreachable && may_return
+            let may_reconnect = last_reachable.is_some_and(|at| at.elapsed() < RECONNECT_TIMEOUT);
+            let is_pending = |pull: &AgentPull| {
+                pull.state == PullState::Pulling || (pull.state == PullState::Unreachable && may_reconnect)
             };
-            let (pulling, finished): (Vec<_>, Vec<_>) = response?.agents.into_iter().partition(is_open);
+            let (pulling, finished): (Vec<_>, Vec<_>) = response?.agents.into_iter().partition(is_pending);
             if pulling.iter().all(|pull| pull.state == PullState::Pulling) {
-                reached = Some(Instant::now());
+                last_reachable = Some(Instant::now());
             }
             if !is_quiet {
                 finished.iter().try_for_each(|pull| print::line(&visible(&describe(pull))))?;

@@ -76,8 +76,10 @@ fn key_of(matches: &ArgMatches) -> Result<RotatedKey, CommandError> {
 }
 
 fn state(info: &KeyInfo) -> String {
+    if !info.waiting_for.is_empty() {
+        return format!("waiting for {}", info.waiting_for.join(", "));
+    }
     match info.rotation.as_ref().map(Rotation::overlap_end) {
-        _ if !info.waiting_for.is_empty() => format!("waiting for {}", info.waiting_for.join(", ")),
         Some(Some(end)) => format!("the old key is valid until {}", utc(end)),
         Some(None) => "in progress".to_owned(),
         None => "-".to_owned(),
@@ -163,12 +165,12 @@ fn affected_tokens(flags: &Flags, key: RotatedKey) -> Result<Vec<String>, Comman
     let api = ClusterApi::connect(flags)?;
     block_on(Box::pin(async {
         let keys: Vec<KeyInfo> = api.get(KEYS_PATH).await.unwrap_or_default();
-        let since =
+        let rotated_at =
             keys.iter().find(|info| info.key == key).and_then(|info| Some(info.rotation.as_ref()?.since));
         let tokens = TokenApi::of_masters(api.masters()).issued().await.unwrap_or_default();
-        let working = tokens.iter().filter(|token| token.state.as_deref() != Some("retired-key"));
+        let valid_tokens = tokens.iter().filter(|token| token.state.as_deref() != Some("retired-key"));
         let mut lines = Vec::new();
-        for token in working.filter(|token| token.created < since && !token.is_current) {
+        for token in valid_tokens.filter(|token| token.created < rotated_at && !token.is_current) {
             if token.kind == "ci" && key == RotatedKey::Ca {
                 lines.push(token.line("stops working in TEPUI_TOKEN"));
             } else if token.kind == "ci" {

@@ -113,7 +113,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A cluster has two CAs during a rotation. More would be a system's bundle, whose CAs must not be trusted as its own.
+/// The fingerprint of the file's first CA. A cluster has two CAs during a rotation. A file with more is refused: it
+/// would be a system bundle, whose CAs must not be trusted as the cluster's.
 fn first_fingerprint(ca_file: &Path) -> Result<String, CommandError> {
     match &authority::fingerprints(&authority::files::read(ca_file).map_err(failed)?)[..] {
         [first] | [first, _] => Ok(first.clone()),

@@ -137,17 +137,17 @@ impl Destination {
         };
         // The instance may have been replaced, or another master may lead.
         let master = self.masters.leader().await?;
-        let next = match find_running(&master, &task.id).await {
+        let current_task = match find_running(&master, &task.id).await {
             Ok(same) if same.description.state == "TASK_RUNNING" => same,
             _ => pick_running(&master, &self.wanted).await?,
         };
-        let is_unchanged = next.id == task.id && next.agent.master() == task.agent.master();
+        let is_unchanged = current_task.id == task.id && current_task.agent.master() == task.agent.master();
         if is_unchanged {
             return Err(error);
         }
-        let next = Arc::new(next);
-        *self.task.lock().await = next.clone();
-        next.containers().forward(&next.container, port).await
+        let current_task = Arc::new(current_task);
+        *self.task.lock().await = current_task.clone();
+        current_task.containers().forward(&current_task.container, port).await
     }
 }
 

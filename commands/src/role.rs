@@ -34,8 +34,8 @@ fn describe_list(command: Command) -> Command {
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let all = with_master(flags, async |master| fetch_all(&master).await)?;
-    finish(if as_json { print::json(&json!(all)) } else { table(&all.roles).print() })
+    let role_list = with_master(flags, async |master| fetch_all(&master).await)?;
+    finish(if as_json { print::json(&json!(role_list)) } else { table(&role_list.roles).print() })
 }
 
 fn table(roles: &[RoleRow]) -> TextTable {

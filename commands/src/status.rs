@@ -93,23 +93,26 @@ pub fn screen(status: &Status) -> String {
     } else {
         summary(status)
     };
-    let all = [status.problems.as_slice(), &status.advice].concat();
-    if all.is_empty() {
+    let problems = [status.problems.as_slice(), &status.advice].concat();
+    if problems.is_empty() {
         lines.push("\nNothing needs attention.".to_owned());
     }
-    for section in all.chunk_by(|a, b| a.severity == b.severity) {
+    for section in problems.chunk_by(|a, b| a.severity == b.severity) {
         let heading = match section[0].severity {
             Severity::Critical => "Needs attention",
             Severity::Warning => "Warnings",
             Severity::Advice => "Advice",
         };
         lines.push(format!("\n{heading}:"));
-        for alike in section.chunk_by(|a, b| a.kind == b.kind) {
+        for same_kind in section.chunk_by(|a, b| a.kind == b.kind) {
             lines.extend(
-                alike.iter().take(MAX_LINES).map(|problem| format!("- {}", visible(&problem.to_string()))),
+                same_kind
+                    .iter()
+                    .take(MAX_LINES)
+                    .map(|problem| format!("- {}", visible(&problem.to_string()))),
             );
-            if alike.len() > MAX_LINES {
-                lines.push(format!("- {} more of this kind; --json lists them", alike.len() - MAX_LINES));
+            if same_kind.len() > MAX_LINES {
+                lines.push(format!("- {} more of this kind; --json lists them", same_kind.len() - MAX_LINES));
             }
         }
     }

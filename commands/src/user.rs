@@ -122,7 +122,8 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         api.issued().await?;
         let before = api.list().await?;
         check_name(&api, name, &before, force).await?;
-        // Taking them over first keeps running pipelines from being interrupted. Suspended ones may be a thief's.
+        // Tokens are adopted before the removal, so that running pipelines aren't interrupted. Suspended tokens are left
+        // out, since they may be a thief's.
         let is_adopted = |token: &&Token| {
             let is_theirs = token.kind == "ci" && token.maker.as_deref() == Some(name);
             adopts && is_theirs && !token.is_of(name) && !token.is_suspended() && !token.is_dead()

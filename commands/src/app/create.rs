@@ -84,7 +84,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
     let create_flags: CreateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
     let id = create_flags.id.text();
-    let Some(given) = read_file(matches)? else {
+    let Some(definition) = read_file(matches)? else {
         if !changes.has_program() {
             return Err(usage(
                 "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
@@ -96,29 +96,29 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         let implied = changes.apply(&mut app, &AppDefinition::default())?;
         return Ok(New::App { app, implied });
     };
-    if is_pod(&given) {
+    if is_pod(&definition) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a pod, to which flags such as --id don't apply"));
         }
-        refuse_unknown(&given, &POD)?;
-        return Ok(New::Pod(given));
+        refuse_unknown(&definition, &POD)?;
+        return Ok(New::Pod(definition));
     }
-    if defines_group(&given) {
+    if defines_group(&definition) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a group of apps, to which flags such as --id don't apply"));
         }
-        let id = PathId::new(&view::<IdOnly>(&given).id);
+        let id = PathId::new(&view::<IdOnly>(&definition).id);
         // Without an id this would replace the root group, and delete all apps that FILE doesn't have.
         if id.is_root() {
             return Err(usage("FILE defines a group of apps without an 'id', such as \"/shop\""));
         }
-        refuse_unknown(&given, &GROUP)?;
-        return Ok(New::Group(given, id));
+        refuse_unknown(&definition, &GROUP)?;
+        return Ok(New::Group(definition, id));
     }
-    refuse_unknown(&given, &APP)?;
-    let mut app = Box::new(AppDefinition::from_json(&given));
-    // Marathon reports the error in anything else.
-    if !given.is_object() {
+    refuse_unknown(&definition, &APP)?;
+    let mut app = Box::new(AppDefinition::from_json(&definition));
+    // A definition that isn't a JSON object is sent unchanged, so that Marathon reports the error.
+    if !definition.is_object() {
         return Ok(New::App { app, implied: None });
     }
     let implied = changes.apply(&mut app, &AppDefinition::default())?;

@@ -97,9 +97,9 @@ impl Changes {
         }
         // Only a persistent volume has a size.
         let volumes = all_values(matches, "volume").into_iter();
-        let (sized, mounts): (Vec<_>, Vec<_>) =
+        let (persistent, mounts): (Vec<_>, Vec<_>) =
             volumes.partition(|text| text.contains(',') || !text.contains(':'));
-        let named = crate::volume::sources::named_paths(&mounts, async || {
+        let named_paths = crate::volume::sources::named_paths(&mounts, async || {
             Some(
                 command_line::connection::Connection::new(flags)
                     .marathon()
@@ -126,8 +126,8 @@ impl Changes {
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
             constraints: constraints(&all_values(matches, "constraint"))?,
-            volumes: sized.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
-            mounts: Mount::parse_all(&mounts, &named)?,
+            volumes: persistent.iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
+            mounts: Mount::parse_all(&mounts, &named_paths)?,
             health: HealthChange::read(&definition_flags.health)?,
             auto_rollback: definition_flags.auto_rollback.get()?,
         })
@@ -188,8 +188,8 @@ impl Changes {
             ports.apply(definition, current);
         }
         if self.auto_rollback {
-            let (label, most) = FAILURES_LABEL;
-            definition.labels.edit_from(&current.labels).insert(label.to_owned(), most.into());
+            let (label, max_failures) = FAILURES_LABEL;
+            definition.labels.edit_from(&current.labels).insert(label.to_owned(), max_failures.into());
         }
         self.health.apply(definition, current)?;
         self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
@@ -199,7 +199,7 @@ impl Changes {
 
 /// None without the flag. Marathon checks operators and values.
 fn constraints(texts: &[String]) -> Result<Option<Vec<Vec<String>>>, CommandError> {
-    let mut all = Vec::new();
+    let mut parsed = Vec::new();
     for text in texts.iter().filter(|text| !text.trim().is_empty()) {
         let mut parts: Vec<String> = text.splitn(3, ':').map(|part| part.trim().to_owned()).collect();
         let Some(operator) = parts.get_mut(1) else {
@@ -208,9 +208,9 @@ fn constraints(texts: &[String]) -> Result<Option<Vec<Vec<String>>>, CommandErro
             )));
         };
         operator.make_ascii_uppercase();
-        all.push(parts);
+        parsed.push(parts);
     }
-    Ok((!texts.is_empty()).then_some(all))
+    Ok((!texts.is_empty()).then_some(parsed))
 }
 
 fn program(

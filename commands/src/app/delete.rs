@@ -38,7 +38,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let options = ChangeOptions::read(flags)?;
     let is_group = delete_flags.group.get()?;
     let is_dry_run = delete_flags.dry_run.get()?;
-    let to = if is_group { group_path(&id) } else { app_path(&id) };
+    let path = if is_group { group_path(&id) } else { app_path(&id) };
     run_async(async {
         let volumes =
             if is_group { marathon.volumes_below(&id).await } else { marathon.details(&id).await.volumes };
@@ -47,13 +47,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             .map(|volume| visible(&format!("the volume {} on {}", volume.persistence_id, volume.host)));
         if is_dry_run {
             // No DELETE is sent: a Marathon that ignores `dryRun` would carry it out.
-            marathon.get::<Value>(&to).await?;
+            marathon.get::<Value>(&path).await?;
             let text = names.fold(format!("{id} would be deleted"), |text, name| {
                 format!("{text}\n{name} would be destroyed")
             });
             return Ok(print::result(options.json, &json!({"destroysVolumes": volumes}), &text)?);
         }
-        let answer = marathon.send(Method::DELETE, &format!("{to}{}", options.query()), None).await?;
+        let answer = marathon.send(Method::DELETE, &format!("{path}{}", options.query()), None).await?;
         for name in names {
             print::note(format_args!(
                 "{id}: destroying {name}; `tepui volume restore` gets it back from the trash"

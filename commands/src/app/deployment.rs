@@ -39,7 +39,7 @@ const APPS_PER_POLL: usize = 5;
 const UNCHECKED_APP_DELAY: Duration = Duration::from_millis(500);
 /// Failing health checks are reported only after this time, because many programs need it to start.
 const CHECK_REPORT_DELAY: Duration = Duration::from_secs(5);
-/// Offers arrive within this time, and Marathon has read the quotas.
+/// Delay before Marathon is asked why an app waits. By then offers have arrived, and Marathon has read the quotas.
 const OFFER_DELAY: Duration = Duration::from_secs(3);
 
 /// Options of a change: force it, wait for it, print JSON.
@@ -119,7 +119,7 @@ impl Change {
         options: ChangeOptions,
         apps: &[PathId],
     ) -> anyhow::Result<()> {
-        let (mut wrong, mut found, mut has_waited) = (Vec::new(), Vec::new(), false);
+        let (mut problems, mut app_definitions, mut has_waited) = (Vec::new(), Vec::new(), false);
         for id in apps {
             let mut app = marathon.find_app(id).await?;
             if !has_waited && app.as_deref().is_some_and(status::runs_unchecked) {
@@ -139,22 +139,22 @@ impl Change {
                     }
                 }
                 Err(why) => {
-                    wrong.push(format!("{id}: {why}"));
+                    problems.push(format!("{id}: {why}"));
                     let is_unexplained = app.as_ref().is_some_and(|app| {
                         app.tasks_running < app.instances && app.failure_since(&self.version).is_none()
                     });
                     if is_unexplained && let Some(explained) = marathon.details(id).await.explanation {
-                        wrong.push(format!("{id}: {}; see `tepui app explain {id}`", explained.headline));
+                        problems.push(format!("{id}: {}; see `tepui app explain {id}`", explained.headline));
                     }
                 }
             }
-            found.extend(app.map(|app| app.json));
+            app_definitions.extend(app.map(|app| app.json));
         }
         if options.json {
-            print::json(&json!({ "apps": found }))?;
+            print::json(&json!({ "apps": app_definitions }))?;
         }
-        if !wrong.is_empty() {
-            bail!("{}", wrong.join("\n"));
+        if !problems.is_empty() {
+            bail!("{}", problems.join("\n"));
         }
         Ok(())
     }
@@ -172,9 +172,10 @@ impl Change {
                 }
                 for _ in 0..idle_polls {
                     tokio::time::sleep(POLL_INTERVAL).await;
-                    // The next round handles both errors and the end.
-                    let all: Vec<Deployment> = marathon.get("/v2/deployments").await.unwrap_or_default();
-                    if all.iter().all(|deployment| deployment.id != self.deployment) {
+                    // After an error or the deployment's end, stop idling: the outer loop handles both.
+                    let deployments: Vec<Deployment> =
+                        marathon.get("/v2/deployments").await.unwrap_or_default();
+                    if deployments.iter().all(|deployment| deployment.id != self.deployment) {
                         break;
                     }
                 }
@@ -191,11 +192,11 @@ impl Change {
         pulls: &Pulls,
         notes: &mut PrintedNotes,
     ) -> anyhow::Result<Option<Vec<(PathId, App)>>> {
-        let all: Vec<Deployment> = marathon.get("/v2/deployments").await?;
-        let Some(ours) = all.iter().find(|deployment| deployment.id == self.deployment) else {
+        let deployments: Vec<Deployment> = marathon.get("/v2/deployments").await?;
+        let Some(ours) = deployments.iter().find(|deployment| deployment.id == self.deployment) else {
             return Ok(None);
         };
-        let (problem, mut apps, mut waits) = (marathon.problem().await, Vec::new(), Vec::new());
+        let (problem, mut apps, mut waiting_apps) = (marathon.problem().await, Vec::new(), Vec::new());
         for action in &ours.current_actions {
             let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
             let Some(app) = marathon.find_app(&id).await? else {
@@ -207,8 +208,8 @@ impl Change {
                 notes.print_new(NoteKind::Reason, &id, problem.clone());
                 continue;
             }
-            let awaited = if app.old_count() > 0 { marathon.details(&id).await.pull } else { None };
-            let pull = match &awaited {
+            let awaited_pull = if app.old_count() > 0 { marathon.details(&id).await.pull } else { None };
+            let pull = match &awaited_pull {
                 Some(summary) => Some(summary.clone().rounded().to_string()),
                 None => pulls.of(marathon, &app).await,
             };
@@ -229,15 +230,15 @@ impl Change {
                 notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
             }
             // New instances may fit only once the old ones are gone.
-            if app.lacks_instances() && awaited.is_none() {
-                waits.push(id.clone());
+            if app.lacks_instances() && awaited_pull.is_none() {
+                waiting_apps.push(id.clone());
             }
             apps.push((id, app.typed));
         }
-        if !waits.is_empty() {
-            // Without the offers, of which a large cluster has many.
+        if !waiting_apps.is_empty() {
+            // The request doesn't embed the unused offers, because a large cluster has many.
             let queue: Queue = marathon.get("/v2/queue").await?;
-            for id in waits {
+            for id in waiting_apps {
                 let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
                 // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
                 let details = if queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
@@ -245,11 +246,12 @@ impl Change {
                 } else {
                     Default::default()
                 };
-                let by_offers = queued.and_then(offers::summary);
-                let is_hidden = details.waits_for_quota_or_volumes.unwrap_or(by_offers.is_none());
+                let offer_summary = queued.and_then(offers::summary);
+                let is_hidden_from_offers =
+                    details.waits_for_quota_or_volumes.unwrap_or(offer_summary.is_none());
                 let why = match details.explanation {
-                    Some(explanation) if is_hidden => Some(explanation.headline),
-                    _ => by_offers,
+                    Some(explanation) if is_hidden_from_offers => Some(explanation.headline),
+                    _ => offer_summary,
                 };
                 if let Some(why) = why {
                     let text = format!("{why}; `tepui app explain {id}` says more");

@@ -34,13 +34,13 @@ impl HostNames {
             let (host, path, port) = parse(value).ok_or_else(|| invalid_flag("expose", value, expected))?;
             names.by_port.entry(port).or_default().insert((host, path));
         }
-        for all in names.by_port.values() {
+        for routes in names.by_port.values() {
             let (hosts, paths): (BTreeSet<_>, BTreeSet<_>) =
-                all.iter().map(|(host, path)| (host, path)).unzip();
-            // The labels have one list of host names and one of paths.
-            if all.len() != hosts.len() * paths.len()
-                || paths.len() > 1 && paths.iter().any(|path| path.is_empty())
-            {
+                routes.iter().map(|(host, path)| (host, path)).unzip();
+            // The labels have one list of host names and one of paths, so they can only express all combinations.
+            let has_all_combinations = routes.len() == hosts.len() * paths.len();
+            let mixes_empty_path = paths.len() > 1 && paths.iter().any(|path| path.is_empty());
+            if !has_all_combinations || mixes_empty_path {
                 return Err(names.refuse("all host names of a port need the same paths"));
             }
         }
@@ -56,26 +56,27 @@ impl HostNames {
     pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) -> Result<(), BadFlag> {
         let labels = definition.labels.edit_from(&current.labels);
         labels.retain(|key, _| !is_host_label(key));
-        let Some(last) = self.by_port.keys().next_back() else {
+        let Some(highest_port_index) = self.by_port.keys().next_back() else {
             if labels.get(GROUP.0).is_some_and(|group| group == GROUP.1) {
                 labels.remove(GROUP.0);
             }
             return Ok(());
         };
         labels.entry(GROUP.0.to_owned()).or_insert_with(|| GROUP.1.into());
-        for (port, all) in &self.by_port {
+        for (port, routes) in &self.by_port {
             let (hosts, paths): (BTreeSet<_>, BTreeSet<_>) =
-                all.iter().map(|(host, path)| (host.as_str(), path.as_str())).unzip();
+                routes.iter().map(|(host, path)| (host.as_str(), path.as_str())).unzip();
             let [hosts, paths] = [(hosts, ","), (paths, " ")]
-                .map(|(words, between)| words.into_iter().collect::<Vec<_>>().join(between));
+                .map(|(words, separator)| words.into_iter().collect::<Vec<_>>().join(separator));
             labels.insert(format!("HAPROXY_{port}_VHOST"), hosts.into());
             if !paths.is_empty() {
                 labels.insert(format!("HAPROXY_{port}_PATH"), paths.into());
             }
         }
-        self.check_port(*last, definition, current)
+        self.check_port(*highest_port_index, definition, current)
     }
 
+    /// Checks that the app has a port at `index`. An app that uses `$PORT` but has an empty port list gets one port.
     fn check_port(
         &self,
         index: usize,
@@ -135,7 +136,7 @@ fn is_default(ports: &[Port]) -> bool {
     matches!(ports, [port] if port.name.as_str() == "default")
 }
 
-/// Where clients reach an app, in sentences. Empty if Marathon doesn't know, or is another one.
+/// Where clients reach an app, in sentences. Empty if Marathon knows no address, or isn't tepui's Marathon.
 pub async fn addresses(marathon: &Marathon, app: &str) -> Vec<String> {
     marathon.addresses(app).await.addresses.iter().map(describe).collect()
 }

@@ -121,7 +121,7 @@ fn last_failed(app: &App) -> Option<TaskLocation> {
 
 /// Prints the existing output of each instance, one after another.
 async fn print_all(logs: &TaskLogs, instances: Vec<TaskLocation>) -> anyhow::Result<()> {
-    let (count, mut lost) = (instances.len(), 0);
+    let (count, mut unreadable_count) = (instances.len(), 0);
     for instance in instances {
         let (_end, ended) = watch::channel(true);
         let label = (count > 1).then(|| label(&instance.task));
@@ -129,11 +129,11 @@ async fn print_all(logs: &TaskLogs, instances: Vec<TaskLocation>) -> anyhow::Res
         if count == 1 {
             return copied;
         }
-        lost += usize::from(copied.is_err());
+        unreadable_count += usize::from(copied.is_err());
         report(copied)?;
     }
-    if lost > 0 {
-        bail!("the output of {lost} of {count} instances can't be read");
+    if unreadable_count > 0 {
+        bail!("the output of {unreadable_count} of {count} instances can't be read");
     }
     Ok(())
 }
@@ -173,8 +173,9 @@ async fn follow(
         let Some(found) = outage.tolerate(instances(marathon, id).await)? else { continue };
         let Some(instances) = found else { break };
         for (task, ended) in &seen {
-            let is_there = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
-            ended.send_if_modified(|ended| !std::mem::replace(ended, !is_there) && !is_there);
+            let is_running = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
+            // Notifies the reader only when the task goes from running to stopped.
+            ended.send_if_modified(|ended| !std::mem::replace(ended, !is_running) && !is_running);
         }
         for (instance, runs) in instances {
             if !seen.contains_key(&instance.task) {
@@ -201,16 +202,16 @@ async fn follow(
 async fn instances(marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<Vec<(TaskLocation, bool)>>> {
     let running = |task: TaskLocation| (task, true);
     if let Some(app) = marathon.find_app(id).await? {
-        let mut all: Vec<_> = app.tasks.iter().flat_map(started).map(running).collect();
+        let mut listed: Vec<_> = app.tasks.iter().flat_map(started).map(running).collect();
         // An instance may start and fail between two requests.
-        all.extend(last_failed(&app).map(|instance| (instance, false)));
-        return Ok(Some(all));
+        listed.extend(last_failed(&app).map(|instance| (instance, false)));
+        return Ok(Some(listed));
     }
     // Tasks of a deleted app are still listed while they stop.
     let InstanceList { tasks } = marathon.get("/v2/tasks").await?;
     let app_tasks = tasks.iter().filter(|task| PathId::new(&task.app_id) == *id);
-    let all: Vec<_> = app_tasks.flat_map(started).map(running).collect();
-    Ok(Some(all).filter(|all| !all.is_empty()))
+    let listed: Vec<_> = app_tasks.flat_map(started).map(running).collect();
+    Ok(Some(listed).filter(|listed| !listed.is_empty()))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub fn summary(queued: &Queued) -> Option<String> {
     let words = reasons.map(|rejection| {
         let name = rejection.reason.as_str();
         match Mismatch::from_name(name) {
-            // Marathon's API has one name for both.
+            // Marathon's API has one name for unmet constraints and missing volumes.
             Some(Mismatch::Constraint(_)) => "it doesn't meet the app's constraints, or lacks its volumes",
             Some(mismatch) => mismatch.text(),
             None if name == KEPT_FOR_GPUS => KEPT_FOR_GPUS_TEXT,

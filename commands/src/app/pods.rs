@@ -3,7 +3,7 @@
 
 use api::InstanceId;
 
-/// The executor of a task. Mesos: that of a command task has the task's id.
+/// The executor of a task. Mesos: the executor of a command task has the task's id.
 pub fn executor_of(task: &str) -> String {
     match InstanceId::read_task_id(task) {
         Some((instance, Some(_))) => instance.executor_id(),

@@ -16,8 +16,9 @@ pub enum Ports {
 impl Ports {
     pub fn parse(text: &str) -> Result<Ports, BadFlag> {
         let port = |text: &str| text.trim().parse::<u16>().ok();
-        let pair =
-            |item: &&str| item.split_once(':').and_then(|(host, inside)| Some((port(host)?, port(inside)?)));
+        let pair = |item: &&str| {
+            item.split_once(':').and_then(|(host, container_port)| Some((port(host)?, port(container_port)?)))
+        };
         let items: Vec<&str> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
         let read = if text.contains(':') {
             items.iter().map(pair).collect::<Option<_>>().map(Ports::Mapped)
@@ -31,7 +32,7 @@ impl Ports {
     /// Writes the ports into a definition, and removes ports and networks in older and newer formats. An app in overlay
     /// networks stays there if its ports are mapped. `current` is the app as it is.
     pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) {
-        let named = definition.networks.or(&current.networks).names();
+        let network_names = definition.networks.or(&current.networks).names();
         definition.clear_host_ports();
         definition.ports.clear();
         definition.ip_address.clear();
@@ -56,9 +57,11 @@ impl Ports {
                 if !container.docker.is_set() {
                     container.kind = "MESOS".into();
                 }
-                container.port_mappings =
-                    ports.iter().map(|(host, inside)| Port::mapped(Some(*host), *inside, &named)).collect();
-                if named.is_empty() {
+                container.port_mappings = ports
+                    .iter()
+                    .map(|(host, inside)| Port::mapped(Some(*host), *inside, &network_names))
+                    .collect();
+                if network_names.is_empty() {
                     definition.set_networks(vec![Network::bridge()]);
                 }
             }
@@ -74,7 +77,7 @@ pub struct ImpliedNetwork {
 }
 
 impl ImpliedNetwork {
-    /// Takes the network out again if the app's workload policy has one, which Marathon then gives it.
+    /// Removes the implied network if the app's workload policy sets a network, so that Marathon applies the policy's.
     pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut AppDefinition, id: &str) {
         // The request that follows reports a failure.
         if marathon.has_policy_network(id).await {

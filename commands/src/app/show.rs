@@ -96,10 +96,10 @@ fn changes(versions: &Versions) -> TextTable {
 }
 
 fn digest_of(digests: &Digests, version: &str) -> String {
-    let Some(all) = digests.get(version) else { return String::new() };
-    let shown = all
+    let Some(by_image) = digests.get(version) else { return String::new() };
+    let shown = by_image
         .iter()
-        .map(|(name, digest)| if all.len() == 1 { digest.clone() } else { format!("{name}@{digest}") });
+        .map(|(name, digest)| if by_image.len() == 1 { digest.clone() } else { format!("{name}@{digest}") });
     shown.collect::<Vec<_>>().join(", ")
 }
 

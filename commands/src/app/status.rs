@@ -78,20 +78,20 @@ pub fn constraints(app: &App) -> Vec<String> {
 /// address in the app's overlay networks.
 pub fn address(app: &App, task: &Instance) -> String {
     // The host port behind a published port is internal.
-    let mappings = app.container.port_mappings.get().filter(|all| all.len() == task.ports.len());
+    let mappings = app.container.port_mappings.get().filter(|mappings| mappings.len() == task.ports.len());
     let published =
         |index: usize| Publication::parse(mappings?[index].labels.get()?.get(PUBLISH_LABEL)?.as_str()?);
     let show = |(index, port): (usize, &u64)| match published(index) {
-        Some(Publication { port, address: Some(only) }) if !only.is_unspecified() => {
-            format!("{port} (on {only})")
+        Some(Publication { port, address: Some(bound_address) }) if !bound_address.is_unspecified() => {
+            format!("{port} (on {bound_address})")
         }
         Some(Publication { port, .. }) => port.to_string(),
         None => port.to_string(),
     };
     let ports: Vec<String> = task.ports.iter().enumerate().map(show).collect();
-    let is_named = app.networks.iter().any(|network| !network.name.is_empty());
+    let has_overlay_network = app.networks.iter().any(|network| !network.name.is_empty());
     if ports.is_empty()
-        && is_named
+        && has_overlay_network
         && let Some(address) = task.ip_addresses.first()
     {
         return address.ip_address.clone();
@@ -154,8 +154,9 @@ pub fn change(change: &FieldChange) -> String {
 pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
     let Some(app) = app else { return Err("it was deleted meanwhile".to_owned()) };
     if !version.is_empty() && app.version.as_str() > version {
-        let config = app.version_info.last_config_change_at.as_deref();
-        if config.is_none_or(|config| config >= version) {
+        // A newer version whose configuration is older than the change is a rollback.
+        let config_version = app.version_info.last_config_change_at.as_deref();
+        if config_version.is_none_or(|config_version| config_version >= version) {
             return Err("it was changed again meanwhile".to_owned());
         }
         let why =

@@ -88,9 +88,9 @@ impl StuckApps {
             if app.is_current(&failure.version) {
                 progress.failures.insert(failure.timestamp.clone());
             }
-            let half_fails = 2 * serving as u64 <= app.instances;
+            let at_most_half_serve = 2 * serving as u64 <= app.instances;
             let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
-            if half_fails && progress.failures.len() >= limit {
+            if at_most_half_serve && progress.failures.len() >= limit {
                 if failure.is_pull() {
                     let why = format!(
                         "{id}: no agent can pull its image; on {}: {}",
@@ -99,8 +99,8 @@ impl StuckApps {
                     bail!("{}. {}", visible(&why), describe_rollback(id, old));
                 }
                 // The output of an instance that was killed for its health check doesn't explain the failure.
-                let has_ended = failure.state != "TASK_KILLED";
-                let line = if has_ended { last_line(marathon, failure).await } else { None };
+                let has_exited_by_itself = failure.state != "TASK_KILLED";
+                let line = if has_exited_by_itself { last_line(marathon, failure).await } else { None };
                 let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
                 let task = &failure.task_id;
                 let why = format!(
@@ -113,9 +113,9 @@ impl StuckApps {
         if old > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
             self.last_dry_run = Instant::now();
             // The caller handles a Marathon that doesn't respond.
-            let now =
+            let dry_run =
                 marathon.dry_run(&app_path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
-            if let Some(why) = &now.obstacle {
+            if let Some(why) = &dry_run.obstacle {
                 bail!("{id}: the change can't be finished: {}. {}", visible(why), describe_rollback(id, old));
             }
         }

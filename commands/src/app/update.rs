@@ -67,15 +67,15 @@ pub(super) enum Update {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let id = app_or_service(flags, matches)?;
-    let given = read_file(matches)?;
-    if let Some(group) = given.as_ref().filter(|given| group_file::defines_group(given)) {
+    let definition = read_file(matches)?;
+    if let Some(group) = definition.as_ref().filter(|definition| group_file::defines_group(definition)) {
         return group_file::update(flags, matches, &id, group);
     }
-    let update = read(&id, given, flags, matches)?;
+    let update = read(&id, definition, flags, matches)?;
     execute(flags, &id, update, flags.typed::<UpdateFlags>().pull.get()?, &file_commit(matches))
 }
 
-/// Prints the changes of an update, and applies them unless this is a dry run. `commit` is that of its file.
+/// Prints the changes of an update, and applies them unless this is a dry run. `commit` is the git commit of FILE.
 pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, commit: &str) -> CommandResult {
     let update_flags: UpdateFlags = flags.typed();
     let marathon = Connection::new(flags).marathon()?;
@@ -99,16 +99,16 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, co
         }
         changes(&preview.unwrap_or_default().typed)
             .for_each(|change| print::note(format_args!("{id}: {change}")));
-        let deletes = matches!(request, ChangeRequest::Undo(_));
+        let undoes_creation = matches!(request, ChangeRequest::Undo(_));
         let change = Change::of(request.send(&marathon, id).await?);
         if !change.finish(&marathon, options).await? {
             return Ok(());
         }
-        if deletes && marathon.find_app(id).await?.is_none() {
+        if undoes_creation && marathon.find_app(id).await?.is_none() {
             let text = format!("{id}: deleted, because it was new");
             return Ok(print::result(options.json, &json!({ "apps": [] }), &text)?);
         }
-        if deletes && !marathon.details(id).await.volumes.is_empty() {
+        if undoes_creation && !marathon.details(id).await.volumes.is_empty() {
             print::note(format_args!(
                 "{id}: its persistent volumes are kept; `tepui app delete {id}` destroys them"
             ));
@@ -168,8 +168,8 @@ fn read(
                 return Err(usage("FILE must be a JSON object with fields of an app, such as {\"cpus\": 2}"));
             }
             let app = Box::new(AppDefinition::from_json(&given));
-            let named = app.id.get().map(|id| PathId::new(id));
-            if let Some(other) = named.filter(|named| named != id) {
+            let id_in_file = app.id.get().map(|id| PathId::new(id));
+            if let Some(other) = id_in_file.filter(|id_in_file| id_in_file != id) {
                 return Err(usage(format!("FILE defines the app {other}, not {id}")));
             }
             if !is_pod {
@@ -195,6 +195,7 @@ enum ChangeRequest {
 }
 
 impl Update {
+    /// Builds the request to Marathon that applies this update to the `current` app.
     async fn request(
         self,
         marathon: &Marathon,
@@ -234,6 +235,7 @@ impl Update {
             Update::Rollback => {
                 let versions = marathon.versions(id).await?;
                 let version = versions.rollback_version.as_deref().unwrap_or_default();
+                // An empty version means that Marathon names no version to return to.
                 match current.deployments.first() {
                     // Undoing the deployment would revert the stack's other services, too.
                     _ if version.is_empty()
@@ -291,12 +293,12 @@ impl ChangeRequest {
     async fn send(&self, marathon: &Marathon, id: &PathId) -> client::Result<Accepted> {
         match self {
             ChangeRequest::Put(app, query) => {
-                let to = format!("{}?{}", app_path(id), query.trim_start_matches('&'));
-                marathon.send(Method::PUT, &to, Some(app)).await
+                let path = format!("{}?{}", app_path(id), query.trim_start_matches('&'));
+                marathon.send(Method::PUT, &path, Some(app)).await
             }
             ChangeRequest::PutPod(pod, query) => {
-                let to = format!("{}?{}", pod_path(id), query.trim_start_matches('&'));
-                marathon.send(Method::PUT, &to, Some(pod)).await
+                let path = format!("{}?{}", pod_path(id), query.trim_start_matches('&'));
+                marathon.send(Method::PUT, &path, Some(pod)).await
             }
             ChangeRequest::Undo(deployment) => {
                 marathon.send(Method::DELETE, &format!("/v2/deployments/{deployment}"), None).await
@@ -317,12 +319,12 @@ async fn definition_of(
     id: &PathId,
     version: &str,
 ) -> anyhow::Result<Box<AppDefinition>> {
-    let from = format!("{}/versions/{}?embed=resolvedImages", app_path(id), escape(version));
-    let found = marathon.get::<Value>(&from).await;
-    let found = found
+    let path = format!("{}/versions/{}?embed=resolvedImages", app_path(id), escape(version));
+    let definition = marathon.get::<Value>(&path).await;
+    let definition = definition
         .with_context(|| format!("can't roll back to '{version}'; `tepui app show {id}` lists versions"))?;
-    ensure!(found.is_object(), "the version '{version}' of {id} is not a valid definition");
-    let mut app = Box::new(AppDefinition::from_json(&found));
+    ensure!(definition.is_object(), "the version '{version}' of {id} is not a valid definition");
+    let mut app = Box::new(AppDefinition::from_json(&definition));
     // With only an id and a version, Marathon would return to that version itself.
     app.version.clear();
     app.instances.clear();
@@ -336,11 +338,11 @@ async fn definition_before(
     current: &str,
     versions: &Versions,
 ) -> anyhow::Result<Box<AppDefinition>> {
-    let now = definition_of(marathon, id, current).await?;
+    let current_definition = definition_of(marathon, id, current).await?;
     for version in versions.versions.iter().filter(|version| version.as_str() < current) {
-        let then = definition_of(marathon, id, version).await?;
-        if then != now {
-            return Ok(then);
+        let earlier_definition = definition_of(marathon, id, version).await?;
+        if earlier_definition != current_definition {
+            return Ok(earlier_definition);
         }
     }
     bail!("{id} has no earlier definition to roll back to")

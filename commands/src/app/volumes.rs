@@ -48,19 +48,19 @@ impl Volume {
     pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) {
         let container = definition.container.edit_from(&current.container);
         container.default_to_mesos();
-        let all = container.volumes.edit();
+        let volumes = container.volumes.edit();
         let name = self.name.as_str();
-        match all.iter_mut().find(|volume| volume.persistent_name() == Some(name)) {
+        match volumes.iter_mut().find(|volume| volume.persistent_name() == Some(name)) {
             Some(volume) => volume.persistent.edit().size = self.size.into(),
             None => {
                 let persistent = Persistent { size: self.size.into(), unknown: None }.into();
-                all.push(definition::Volume { persistent, ..definition::Volume::at(name, true) });
+                volumes.push(definition::Volume { persistent, ..definition::Volume::at(name, true) });
             }
         }
         // A flag that only resizes the volume keeps its disk and its mounts.
         if let Some(path) = &self.path {
-            all.retain(|volume| volume.host_path.as_str() != name);
-            all.push(definition::Volume { host_path: name.into(), ..definition::Volume::at(path, true) });
+            volumes.retain(|volume| volume.host_path.as_str() != name);
+            volumes.push(definition::Volume { host_path: name.into(), ..definition::Volume::at(path, true) });
         }
     }
 }

@@ -182,17 +182,18 @@ pub(crate) fn scratch_parent() -> PathBuf {
 
 fn decompress(archive: File) -> io::Result<File> {
     let file = tempfile::tempfile_in(scratch_parent()).or_else(|_| tempfile::tempfile())?;
-    let mut into = BufWriter::with_capacity(1 << 20, file);
-    io::copy(&mut MultiGzDecoder::new(archive), &mut into)?;
-    into.rewind()?;
-    Ok(into.into_inner()?)
+    let mut writer = BufWriter::with_capacity(1 << 20, file);
+    io::copy(&mut MultiGzDecoder::new(archive), &mut writer)?;
+    writer.rewind()?;
+    Ok(writer.into_inner()?)
 }
 
 impl LocalImage {
     pub fn open(path: &Path, name: Option<&str>) -> anyhow::Result<LocalImage> {
         let file = File::open(path)?;
         let mut magic = [0; 2];
-        if file.read_exact_at(&mut magic, 0).is_err() || magic != [0x1f, 0x8b] {
+        let is_gzip = file.read_exact_at(&mut magic, 0).is_ok() && magic == [0x1f, 0x8b];
+        if !is_gzip {
             return LocalImage::open_plain(path, name);
         }
         let plain = decompress(file).context("failed to decompress it into a temporary file")?;
@@ -218,6 +219,7 @@ impl LocalImage {
         Ok(image)
     }
 
+    /// Reads the manifest or index of a descriptor, and records the child manifests and blobs that it refers to.
     fn visit(&mut self, files: &Files, descriptor: &Value, depth: usize) -> anyhow::Result<Document> {
         ensure!(depth <= MAX_DEPTH, "its indexes are nested too deeply");
         let (digest, blob) = files.find(descriptor)?;
@@ -233,7 +235,8 @@ impl LocalImage {
         Ok(Document { digest, media_type: text(&descriptor["mediaType"]).to_owned(), bytes: blob.chunk(0)? })
     }
 
-    /// The digests of uncompressed layers are in the configuration, so those that the registry has are never read.
+    /// Reads an entry of a Docker archive's `manifest.json`. The digests of uncompressed layers are taken from the
+    /// configuration, so a layer that the registry already has is never read in full.
     fn of_docker(files: &Files, entry: &Value) -> anyhow::Result<LocalImage> {
         let config = files.get(text(&entry["Config"]))?;
         let json = config.json()?;
@@ -246,12 +249,12 @@ impl LocalImage {
                 [0x28, 0xb5, 0x2f, 0xfd] => "+zstd",
                 _ => "",
             };
-            let stated = match text(name).strip_prefix("blobs/sha256/") {
+            let stated_digest = match text(name).strip_prefix("blobs/sha256/") {
                 Some(hex) => Some(format!("sha256:{hex}")),
                 None if suffix.is_empty() => json["rootfs"]["diff_ids"][index].as_str().map(str::to_owned),
                 None => None,
             };
-            let digest = stated.map_or_else(|| blob.digest(), Ok)?;
+            let digest = stated_digest.map_or_else(|| blob.digest(), Ok)?;
             layers.push(Layer { digest, media_type: format!("{LAYER}{suffix}"), blob });
         }
         Ok(LocalImage::assemble(config, layers)?)

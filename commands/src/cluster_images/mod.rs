@@ -149,6 +149,7 @@ fn normalize(path: &str) -> String {
 /// Reads a size such as `20GB`, `1.5G` or `20 GiB`.
 pub(crate) fn parse_quota(text: &str) -> Option<u64> {
     let size = text.trim().to_ascii_lowercase().replace(['i', ' '], "");
+    // Only "0" may omit the unit.
     let (number, unit) = size.split_at(size.find(char::is_alphabetic).or((size == "0").then_some(1))?);
     let unit = parse_bytes(&format!("1{}b", unit.trim_end_matches('b')))?;
     let number = number.parse::<f64>().ok().filter(|number| *number >= 0.0)?;
@@ -207,7 +208,8 @@ fn list(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     with_registry(flags, async |registry| {
         let mut list = registry.list().await?;
         list.images.retain(|image| Path::new(&normalize(&image.name)).starts_with(&path));
-        list.quotas.retain(|top, _| path == "/" || top != "/" && Path::new(&path).starts_with(top));
+        // The root path shows all quotas, and any other path only the quota of its top-level path.
+        list.quotas.retain(|top, _| path == "/" || (top != "/" && Path::new(&path).starts_with(top)));
         if as_json {
             return Ok(print::json(&json!(list))?);
         }

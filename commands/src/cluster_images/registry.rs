@@ -119,7 +119,7 @@ impl Registry {
     /// Whether a blob or a whole image is stored, such as `blobs/DIGEST`.
     pub async fn has(&self, repository: &Repository, item: String) -> anyhow::Result<bool> {
         match self.send(&request(Method::HEAD, format!("/v2/{repository}/{item}"))).await {
-            // A response to HEAD has no message. The upload that follows gets one.
+            // A response to HEAD has no error message, so any refusal counts as "not stored". The upload then reports it.
             Err(error) if error.is::<Refusal>() => Ok(false),
             other => other.map(|_| true),
         }
@@ -184,6 +184,7 @@ impl Registry {
         Ok(sent)
     }
 
+    /// Uploads the blobs that the registry lacks, and then the manifests, children first.
     async fn push_once(
         &self,
         image: &LocalImage,
@@ -191,9 +192,9 @@ impl Registry {
         target: &str,
         sent: &mut Sent,
     ) -> anyhow::Result<()> {
-        let all: Vec<(&String, &Blob)> = image.blobs.iter().collect();
+        let blobs: Vec<(&String, &Blob)> = image.blobs.iter().collect();
         let mut missing = Vec::new();
-        for batch in all.chunks(MAX_LOOKUPS) {
+        for batch in blobs.chunks(MAX_LOOKUPS) {
             let lookups = batch.iter().map(|(digest, _)| self.has(repository, format!("blobs/{digest}")));
             let found = try_join_all(lookups).await?;
             missing
@@ -226,19 +227,19 @@ impl Registry {
             format!("/v2/{repository}/blobs/uploads/?size={}", progress.total - progress.bar.position());
         let started = self.send(&request(Method::POST, start)).await?;
         let location = started.headers.get(LOCATION).context("the server has named no upload")?.to_str()?;
-        let mut done = 0;
+        let mut offset = 0;
         loop {
-            let chunk = blob.chunk(done).context("failed to read the image")?;
+            let chunk = blob.chunk(offset).context("failed to read the image")?;
             let length = chunk.len() as u64;
-            done += length;
-            let next = if done == blob.size {
+            offset += length;
+            let chunk_request = if offset == blob.size {
                 request(Method::PUT, format!("{location}?digest={digest}"))
             } else {
                 request(Method::PATCH, location.to_owned())
             };
-            self.send(&HttpRequest { body: chunk.into(), timeout: CHUNK_TIMEOUT, ..next }).await?;
+            self.send(&HttpRequest { body: chunk.into(), timeout: CHUNK_TIMEOUT, ..chunk_request }).await?;
             progress.advance(length);
-            if done == blob.size {
+            if offset == blob.size {
                 return Ok(());
             }
         }

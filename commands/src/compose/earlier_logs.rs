@@ -15,7 +15,7 @@ use crate::stack::{MAX_PARALLEL, silent_agents};
 /// Maximum number of terminated instances of a service.
 const MAX_INSTANCES: usize = 10;
 
-/// The ids of their tasks. Those that can't be read are left out.
+/// The task ids of these earlier instances. Tasks on unresponsive agents, and services without a history, are left out.
 pub(super) async fn find(
     marathon: &Marathon,
     master: &Master,
@@ -33,6 +33,7 @@ pub(super) async fn find(
     Ok(found)
 }
 
+/// The ids of a service's newest tasks since its last recreation.
 async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>> {
     let app = InstanceId::of_task(&tasks.last()?.id)?.app;
     let history: VersionHistory =
@@ -44,10 +45,11 @@ async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>>
 
 /// The newest version that is more than a restart, stop or start. `versions` begins with the newest.
 fn last_recreation(versions: &[VersionChanges]) -> Option<&str> {
-    let is_count = |FieldChange { field, .. }: &FieldChange| {
+    let is_scaling_change = |FieldChange { field, .. }: &FieldChange| {
         field == "instances" || field.contains(STOPPED_LABEL) || field.contains(INSTANCES_LABEL)
     };
-    let edit =
-        versions.iter().find(|version| version.replaces_instances && !version.changes.iter().all(is_count));
+    let edit = versions
+        .iter()
+        .find(|version| version.replaces_instances && !version.changes.iter().all(is_scaling_change));
     Some(edit.or(versions.last())?.version.as_str())
 }

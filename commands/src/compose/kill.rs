@@ -72,20 +72,20 @@ pub(super) async fn stop(
 /// Sends the signal to each replica, and returns the number of those that didn't get it.
 async fn signal_all(master: &Master, scope: &Scope, signal: u32) -> anyhow::Result<usize> {
     let tasks = master.tasks().await?;
-    let mut all: Vec<(String, &Task)> = Vec::new();
+    let mut named_replicas: Vec<(String, &Task)> = Vec::new();
     for (service, service_tasks) in scope.tasks(&tasks) {
-        all.extend(
+        named_replicas.extend(
             (1..)
                 .zip(replicas(&service_tasks))
                 .map(|(number, task)| (format!("{}-{number}", visible(&service)), task)),
         );
     }
-    if all.is_empty() {
+    if named_replicas.is_empty() {
         print::note(format_args!("{}: nothing to kill", scope.stack));
     }
     let send = async |task: &Task| send_signal(&find_launched(master, &task.id).await?, signal).await;
     let mut failures = 0;
-    for batch in all.chunks(MAX_PARALLEL) {
+    for batch in named_replicas.chunks(MAX_PARALLEL) {
         let results = join_all(batch.iter().map(|(_, task)| Box::pin(send(task)))).await;
         for ((name, _), result) in batch.iter().zip(results) {
             failures += usize::from(result.is_err());

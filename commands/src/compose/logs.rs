@@ -88,19 +88,22 @@ struct Source<'a> {
 }
 
 impl StackLogs {
-    fn sources<'a>(&self, all: &'a [Task]) -> Vec<Source<'a>> {
-        let services = self.scope.tasks(all);
+    fn sources<'a>(&self, all_tasks: &'a [Task]) -> Vec<Source<'a>> {
+        let services = self.scope.tasks(all_tasks);
         let width = services.keys().map(|name| name.len() + "-1 ".len()).max().unwrap_or_default();
         let mut sources = Vec::new();
         for (service, tasks) in &services {
             let active = replicas(tasks);
-            let last = tasks.iter().rfind(|task| task.is_terminal());
-            let last = last.filter(|task| active.is_empty() || task.state == "TASK_FAILED");
-            let last = last.filter(|task| !self.earlier.contains(&task.id));
+            // The last terminated task counts as current if it failed or no replica runs, unless `earlier` has it already.
+            let last_terminated = tasks.iter().rfind(|task| task.is_terminal());
+            let last_terminated =
+                last_terminated.filter(|task| active.is_empty() || task.state == "TASK_FAILED");
+            let last_terminated = last_terminated.filter(|task| !self.earlier.contains(&task.id));
             for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
                 let index = active.iter().position(|replica| replica.id == task.id);
                 let name = format!("{}-{}", visible(service), index.unwrap_or_default() + 1);
-                let is_current = index.is_some() || last.is_some_and(|last| last.id == task.id);
+                let is_current = index.is_some()
+                    || last_terminated.is_some_and(|last_terminated| last_terminated.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
                 sources.push(Source { task, prefix, is_current });
             }
@@ -126,14 +129,14 @@ impl StackLogs {
         if sources.is_empty() {
             print::note(format_args!("{}: nothing has started; see `tepui compose ps -a`", self.scope.stack));
         }
-        let mut lost = 0;
+        let mut unreadable_count = 0;
         for Source { task, prefix, .. } in sources.into_iter().filter(|source| source.is_current) {
             let (_end, ended) = watch::channel(true);
             let copied = print_task(master.clone(), task.clone(), self.options.clone(), prefix, ended).await;
-            lost += usize::from(copied.is_err());
+            unreadable_count += usize::from(copied.is_err());
             report(copied)?;
         }
-        ensure!(lost == 0, "the output of {lost} of the instances can't be read");
+        ensure!(unreadable_count == 0, "the output of {unreadable_count} of the instances can't be read");
         Ok(())
     }
 
@@ -143,7 +146,7 @@ impl StackLogs {
         let mut copies = JoinSet::new();
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         let mut outage = Outage::default();
-        let mut is_first = true;
+        let mut is_first_poll = true;
         let result = loop {
             tokio::select! {
                 _ = tick.tick() => {}
@@ -157,19 +160,22 @@ impl StackLogs {
             let sources = self.sources(&tasks);
             for (id, end) in &seen {
                 let runs = sources.iter().any(|source| source.task.id == *id && !source.task.is_terminal());
+                // Notifies the reader only when the task goes from running to stopped.
                 end.send_if_modified(|ended| !std::mem::replace(ended, !runs) && !runs);
             }
             for Source { task, prefix, is_current } in sources {
                 seen.entry(task.id.clone()).or_insert_with(|| {
                     let (end, ended) = watch::channel(task.is_terminal());
-                    let options = if is_first { self.options.clone() } else { self.options.clone().whole() };
-                    if is_current || !is_first {
+                    // A task that starts after the first poll is always printed, from its beginning.
+                    let options =
+                        if is_first_poll { self.options.clone() } else { self.options.clone().whole() };
+                    if is_current || !is_first_poll {
                         copies.spawn(print_task(master.clone(), task.clone(), options, prefix, ended));
                     }
                     end
                 });
             }
-            is_first = false;
+            is_first_poll = false;
             if let Some(result) = result {
                 break result;
             }

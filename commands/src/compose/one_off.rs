@@ -26,7 +26,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         source: app
             .secrets
             .get()
-            .and_then(|all| all.get(name))
+            .and_then(|secrets| secrets.get(name))
             .map(|secret| secret.source.clone())
             .unwrap_or_default(),
         ..JobSecret::default()
@@ -103,7 +103,8 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
     let variables = job.env.items().iter();
     let app = definition.app();
     let limits = app.map_or(&job.resource_limits, |app| &app.resource_limits).get();
-    let limits = limits.into_iter().flat_map(|all| [("cpus", all.cpus.get()), ("mem", all.mem.get())]);
+    let limits =
+        limits.into_iter().flat_map(|limits| [("cpus", limits.cpus.get()), ("mem", limits.mem.get())]);
     let resolved = app.and_then(|app| app.resolved_image(job.image())).unwrap_or_default();
     let mut base = CommandTask {
         command: Command::Arguments(job.arguments.items().to_vec()),
@@ -112,7 +113,7 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
             .filter_map(|variable| Some((variable.name.get()?.clone(), text(variable.value.get()?))))
             .collect(),
         limits: limits
-            .filter_map(|(name, most)| Some((name.to_owned(), most?.as_f64().unwrap_or(f64::INFINITY))))
+            .filter_map(|(name, limit)| Some((name.to_owned(), limit?.as_f64().unwrap_or(f64::INFINITY))))
             .collect(),
         ..CommandTask::default()
     };

@@ -30,7 +30,7 @@ pub(crate) struct Scope {
     names: BTreeMap<String, String>,
     /// The `depends_on` of each service. Apps record only their dependencies on other apps.
     dependencies: BTreeMap<String, Vec<String>>,
-    /// Those of them with the condition `service_healthy`.
+    /// The dependencies of each service that have the condition `service_healthy`.
     awaited_health: BTreeMap<String, Vec<String>>,
     /// The number of instances, or `"all"`, that the files give each service.
     pub counts: BTreeMap<String, Value>,
@@ -133,12 +133,12 @@ impl Scope {
     /// The ids of the apps that an app depends on, directly or through other services.
     pub(super) fn dependencies_of(&self, app: &str) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
-        let mut open = vec![self.name_of(app)];
-        while let Some(service) = open.pop() {
+        let mut unvisited = vec![self.name_of(app)];
+        while let Some(service) = unvisited.pop() {
             for name in self.dependencies.get(&service).into_iter().flatten() {
                 let [id, _] = ids(&self.stack, name);
                 if found.insert(id) {
-                    open.push(name.clone());
+                    unvisited.push(name.clone());
                 }
             }
         }
@@ -158,9 +158,9 @@ impl Scope {
     }
 
     /// The tasks of each selected service, in the given order.
-    pub fn tasks<'a>(&self, all: &'a [Task]) -> BTreeMap<String, Vec<&'a Task>> {
+    pub fn tasks<'a>(&self, tasks: &'a [Task]) -> BTreeMap<String, Vec<&'a Task>> {
         let mut services = BTreeMap::<String, Vec<&Task>>::new();
-        for task in all {
+        for task in tasks {
             if let Some(name) = self.service_of(task).filter(|name| self.has(name)) {
                 services.entry(name).or_default().push(task);
             }
@@ -198,7 +198,10 @@ pub(crate) struct LocalService {
 
 pub(crate) fn local_service(name: &str) -> Option<LocalService> {
     let options = Options { stdin: Some(Vec::new()), ..super::default_options().ok()? };
-    let project = (!name.contains('/')).then(|| compose::load(&options))?.ok()?;
+    if name.contains('/') {
+        return None;
+    }
+    let project = compose::load(&options).ok()?;
     let scope = Scope::of_project(&project, vec![name.to_owned()]).ok()?;
     let [app, job] = ids(&scope.stack, name);
     Some(LocalService { scope, app: PathId::new(&app), job })

@@ -96,6 +96,7 @@ impl Row {
     }
 }
 
+/// One row for each instance of an app, and one more if the app lacks instances, has finished or is stopped.
 pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     let failure = app.last_task_failure.as_ref().filter(|failure| app.is_current(&failure.version));
     let last_exit = failure.map(|failure| parse_code(&failure.message).unwrap_or(1));

@@ -57,6 +57,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     })
 }
 
+/// Resolves the services' images, pulls them on their agents, and marks them as pulled in the stack's record.
 /// Returns the number of images that an agent could not pull.
 async fn pull(
     clients: &Clients,
@@ -66,16 +67,16 @@ async fn pull(
     is_quiet: bool,
 ) -> anyhow::Result<usize> {
     let deployed = Services::fetch(clients, scope).await?;
-    let stored = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
-    let mut users = BTreeMap::<&str, BTreeSet<String>>::new();
+    let stack_record = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
+    let mut services_by_image = BTreeMap::<&str, BTreeSet<String>>::new();
     for (name, service) in &project.services {
         if let Some(image) = service.text("image") {
-            users.entry(image).or_default().insert(name.clone());
+            services_by_image.entry(image).or_default().insert(name.clone());
         }
     }
-    let secret = stored.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
+    let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
     let mut lookups = Vec::new();
-    for (image, services) in users {
+    for (image, services) in services_by_image {
         let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
         let agents: BTreeSet<String> =
             apps.flat_map(|app| &app.tasks).map(|instance| instance.slave_id.clone()).collect();
@@ -94,15 +95,16 @@ async fn pull(
         });
     }
     let apps = kept_images::fetch_apps(clients, &scope.stack).await?;
-    let mut known = stored.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
-    known.extend(kept_images::running(&clients.master, &scope.stack, &apps, secret).await);
+    let mut pinned_images =
+        stack_record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
+    pinned_images.extend(kept_images::running(&clients.master, &scope.stack, &apps, secret).await);
     let mut pulled = BTreeSet::new();
     let mut failures = 0;
-    for (lookup, found) in lookups.iter().zip(resolve_all(&clients.master, &lookups).await) {
+    for (lookup, resolution) in lookups.iter().zip(resolve_all(&clients.master, &lookups).await) {
         let image = &lookup.image;
         // A pull would retry for half a minute.
-        if found.is_outage && !found.is_timeout {
-            print::note(visible(&format!("tepui: {image}: {}", found.message)));
+        if resolution.is_outage && !resolution.is_timeout {
+            print::note(visible(&format!("tepui: {image}: {}", resolution.message)));
             failures += 1;
             continue;
         }
@@ -121,12 +123,12 @@ async fn pull(
             pulled.insert(image.clone());
             if !is_quiet
                 && is_tag(image)
-                && found.message.is_empty()
-                && let Some(new) = found.image
+                && resolution.message.is_empty()
+                && let Some(new) = resolution.image
             {
                 let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
                 let note = if has_new_layers { "" } else { ", whose layers were present" };
-                let mut old = known.values().filter_map(|pinned| digest_for(image, pinned));
+                let mut old = pinned_images.values().filter_map(|pinned| digest_for(image, pinned));
                 let line = if old.any(|digest| digest != new.digest) {
                     format!("{image}: new image {}{note}; the next `up` deploys it", new.digest)
                 } else {
@@ -136,7 +138,8 @@ async fn pull(
             }
         }
     }
-    if !pulled.is_empty() && (stored.is_some() || !deployed.names(scope).is_empty()) {
+    let stack_exists = stack_record.is_some() || !deployed.names(scope).is_empty();
+    if !pulled.is_empty() && stack_exists {
         record::mark_pulled(&clients.master, &scope.stack, pulled).await?;
     }
     Ok(failures)

@@ -100,7 +100,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
     task.base.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
-    task.base.environment.retain(|(name, _)| variables.iter().all(|(given, _)| given != name));
+    task.base
+        .environment
+        .retain(|(name, _)| variables.iter().all(|(override_name, _)| override_name != name));
     task.base.environment.extend(variables);
     task.labels.push((PATH_LABEL.to_owned(), format!("{path}-one-off")));
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));

@@ -111,13 +111,14 @@ impl Services {
 
 /// Groups apps so that each comes after its dependencies.
 fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
-    let mut left: Vec<&WithJson<App>> = apps.iter().collect();
+    let mut remaining: Vec<&WithJson<App>> = apps.iter().collect();
     let mut tiers = Vec::new();
-    while !left.is_empty() {
-        let ids: BTreeSet<String> = left.iter().map(|app| app.id.clone()).collect();
+    while !remaining.is_empty() {
+        let ids: BTreeSet<String> = remaining.iter().map(|app| app.id.clone()).collect();
         let tier: Vec<_> =
-            left.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
-        tiers.push(if tier.is_empty() { std::mem::take(&mut left) } else { tier });
+            remaining.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
+        // An empty tier means a dependency cycle, so all remaining apps form the last tier.
+        tiers.push(if tier.is_empty() { std::mem::take(&mut remaining) } else { tier });
     }
     tiers
 }
@@ -132,8 +133,8 @@ pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyho
 }
 
 pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change<'_>) -> CommandResult {
-    let seizes = flags.typed::<ChangeFlags>().force_unlock.get()?;
-    super::with_clients(flags, async |clients| change(clients, scope, kind, seizes).await)
+    let force_unlock = flags.typed::<ChangeFlags>().force_unlock.get()?;
+    super::with_clients(flags, async |clients| change(clients, scope, kind, force_unlock).await)
 }
 
 /// Makes a change while it holds the stack's lease.
@@ -141,12 +142,12 @@ pub(super) async fn change(
     clients: &Clients,
     scope: &Scope,
     kind: Change<'_>,
-    seizes: bool,
+    force_unlock: bool,
 ) -> anyhow::Result<ExitCode> {
     scope.check_origin(&clients.master).await?;
     let lease = Lease::new(&clients.master, &scope.stack)?;
     let work = async {
-        lease.acquire(seizes).await?;
+        lease.acquire(force_unlock).await?;
         // The command that held the lease may have created the stack.
         scope.check_origin(&clients.master).await?;
         let edited = match kind {
@@ -249,18 +250,21 @@ impl Launch {
     }
 }
 
-/// `None` if the app stays as it is. See [`start`] for `edited`.
+/// Decides how a start or restart launches an app; `None` if the app stays as it is. See [`start`] for `edited`.
 fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>) -> Option<Launch> {
     let restarts = edited.is_some();
-    if let Some(change) = edited.and_then(|all| all.get(&app.id).cloned()).or_else(|| start_change(app)) {
+    if let Some(change) =
+        edited.and_then(|changes| changes.get(&app.id).cloned()).or_else(|| start_change(app))
+    {
         return Some(Launch::Change(change));
     }
     if stop_change(app).is_some() {
-        return (app.instances > 0 && (restarts || app.tasks.is_empty())).then_some(Launch::Restart);
+        let needs_restart = app.instances > 0 && (restarts || app.tasks.is_empty());
+        return needs_restart.then_some(Launch::Restart);
     }
-    if (!restarts || !scope.selected.is_empty())
-        && let Some(change) = scale_up(scope, app)
-    {
+    // A restart scales an app up from 0 only if its service is named.
+    let may_scale_up = !restarts || !scope.selected.is_empty();
+    if may_scale_up && let Some(change) = scale_up(scope, app) {
         return Some(Launch::Change(change));
     }
     let name = scope.name_of(&app.id);
@@ -268,7 +272,7 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
     None
 }
 
-/// A failed health check holds back only the apps that depend on it.
+/// Launches apps in dependency order. A failed health check holds back only the apps that depend on it.
 async fn launch_in_order(
     marathon: &Marathon,
     scope: &Scope,
@@ -338,7 +342,7 @@ async fn check_outcome(clients: &Clients, scope: &Scope) -> anyhow::Result<()> {
         {
             errors
                 .push(visible(&format!("{id}: its agent {} doesn't answer; see `tepui status`", task.host)));
-        } else if app.progress.has_exited && app.lacks_instances() || app.progress.state == "crashing" {
+        } else if (app.progress.has_exited && app.lacks_instances()) || app.progress.state == "crashing" {
             // Docker Compose exits with 0 for a container that crashes after its start.
             print::note(visible(&format!("{id}: it has exited again; see `tepui app logs {id}`")));
         }
@@ -347,8 +351,8 @@ async fn check_outcome(clients: &Clients, scope: &Scope) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the services that are stopped or have finished, and with `edited` replaces the instances of the others, with
-/// the changes in it. A job runs again only if it is named.
+/// Starts the services that are stopped or have finished. For a restart, `edited` holds the changes by app id, and
+/// the instances of running services are replaced too. A job runs again only if it is named.
 async fn start(
     clients: &Clients,
     scope: &Scope,

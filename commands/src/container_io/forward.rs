@@ -82,7 +82,8 @@ impl Forward {
         let download = async {
             while let Some(part) = from_server.next().await? {
                 if part.data.is_empty() {
-                    // The server has sent all. The response lasts until the client has, too, or the server is gone.
+                    // An empty part is the server's EOF. The response stays open until the client's EOF, or until
+                    // the server is gone.
                     let _ = to_client.shutdown().await;
                     while let Ok(Some(_)) = from_server.next().await {}
                     break;

@@ -93,7 +93,7 @@ impl ContainerClient {
             match response.status {
                 // The container reads no more, or has just exited.
                 StatusCode::OK | StatusCode::INTERNAL_SERVER_ERROR | StatusCode::NOT_FOUND => Ok(()),
-                // The middle two come from a master that has lost the agent.
+                // 502 and 504 come from a master that has lost the agent.
                 StatusCode::SERVICE_UNAVAILABLE
                 | StatusCode::BAD_GATEWAY
                 | StatusCode::GATEWAY_TIMEOUT
@@ -160,6 +160,7 @@ impl Records {
     }
 }
 
+/// Sends the container's id, and then input, terminal sizes and heartbeats until the input or the connection ends.
 async fn write(
     records: Records,
     id: &ContainerId,
@@ -170,18 +171,18 @@ async fn write(
     let mut ticks = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
     let kind = Some(attach_container_input::Type::ContainerId.into());
     let first = AttachContainerInput { r#type: kind, container_id: Some(id.clone()), process_io: None };
-    let (mut is_connected, mut is_open) = (records.send(first).await, true);
+    let (mut is_connected, mut is_stdin_open) = (records.send(first).await, true);
     if is_terminal {
         is_connected = is_connected && records.size().await;
     }
     while is_connected {
         is_connected = tokio::select! {
-            next = typed.recv(), if is_open => match next {
+            next = typed.recv(), if is_stdin_open => match next {
                 Some(StdinPart::Bytes(bytes)) => records.data(bytes).await,
                 Some(StdinPart::Detach) => return Ok(InputOutcome::Detached),
                 Some(StdinPart::Failed(error)) => return Err(error).context("cannot read the standard input"),
                 None if is_terminal => {
-                    is_open = false;
+                    is_stdin_open = false;
                     records.data(Bytes::from_static(CTRL_D)).await
                 }
                 None => {

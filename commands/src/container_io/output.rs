@@ -70,6 +70,7 @@ impl OutputReader {
         }
     }
 
+    /// Updates the heartbeat timeout and the offsets from a message, and returns its output, if it has any.
     fn take(&mut self, message: ProcessIo) -> Option<Output> {
         let interval = message.control.and_then(|control| control.heartbeat?.interval);
         if let Some(interval) = interval.and_then(|interval| u64::try_from(interval.nanoseconds).ok()) {

@@ -170,14 +170,14 @@ async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &V
 
 /// The job to create, or a list of jobs.
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
-    let given = read_file(matches)?;
-    given.iter().try_for_each(|given| refuse_unknown(given, &JOB))?;
-    let has_file = given.is_some();
+    let definition = read_file(matches)?;
+    definition.iter().try_for_each(|definition| refuse_unknown(definition, &JOB))?;
+    let has_file = definition.is_some();
     let changes = changes(flags, matches)?;
     let create_flags: CreateFlags = flags.typed();
     let networks = create_flags.network.text();
     let mounts = all_values(matches, "volume");
-    let named = crate::volume::sources::named_paths(&mounts, async || {
+    let named_paths = crate::volume::sources::named_paths(&mounts, async || {
         Some(
             command_line::connection::Connection::new(flags)
                 .chronos()
@@ -188,21 +188,23 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
                 .master,
         )
     })?;
-    let mounts = Mount::parse_all(&mounts, &named)?;
+    let mounts = Mount::parse_all(&mounts, &named_paths)?;
     let has_flags = changes != JobDefinition::default() || networks.is_some() || !mounts.is_empty();
-    let mut job = match given {
+    let mut job = match definition {
         None => JobDefinition::default(),
         Some(job @ Value::Object(_)) => JobDefinition::from_json(&job),
         Some(list @ Value::Array(_)) if !has_flags => return Ok(list),
         Some(Value::Array(_)) => {
             return Err(usage("FILE has a list of jobs, to which flags such as --name don't apply"));
         }
-        // Chronos reports the error in anything else.
+        // Any other JSON value is sent unchanged, so that Chronos reports the error.
         Some(other) => return Ok(other),
     };
     job.overwrite(&changes);
-    let is_docker =
-        job.container.get().is_some_and(|it| it.kind.as_str().trim().eq_ignore_ascii_case("DOCKER"));
+    let is_docker = job
+        .container
+        .get()
+        .is_some_and(|container| container.kind.as_str().trim().eq_ignore_ascii_case("DOCKER"));
     if is_docker && !all_values(matches, "argv").is_empty() {
         // DOCKER is the default, and only the explicit type passes the program to the image's entrypoint.
         job.container.edit().kind.clear();
@@ -227,7 +229,8 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
 /// The fields of a job that flags set.
 fn changes(flags: &Flags, matches: &ArgMatches) -> Result<JobDefinition, CommandError> {
     let create_flags: CreateFlags = flags.typed();
-    let parents = create_flags.parents.text().map(|all| all.split(',').map(|name| name.trim().to_owned()));
+    let parents =
+        create_flags.parents.text().map(|names| names.split(',').map(|name| name.trim().to_owned()));
     let mut job = JobDefinition {
         name: create_flags.name.text().into(),
         group: create_flags.group.text().into(),

@@ -46,7 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 return Box::pin(service.print_logs(master, options, wanted)).await;
             }
         };
-        let Some((location, runs)) = find(&history, wanted) else {
+        let Some((location, is_running)) = find(&history, wanted) else {
             match wanted {
                 Some(task) => {
                     bail!("{job} had no task '{task}'; `tepui job history {job}` lists the last ones")
@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
         };
         let logs = TaskLogs::new(chronos.registration(master).await?, options);
-        let is_over = !follows || !runs;
+        let is_over = !follows || !is_running;
         let (end, ended) = watch::channel(is_over);
         let copy = logs.print(location.clone(), None, ended);
         if is_over {
@@ -72,10 +72,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 fn find(history: &History, wanted: Option<&str>) -> Option<(TaskLocation, bool)> {
     let mut tasks =
         history.runs.iter().filter_map(|run| Some((run.task.as_ref()?, run.outcome == "running")));
-    let (task, runs) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| task.id == wanted))?;
+    let (task, is_running) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| task.id == wanted))?;
     let JobTask { id, agent, host } = task.clone();
     // Mesos: a command task's executor has the task's id.
-    Some((TaskLocation { executor: id.clone(), task: id, agent, host }, runs))
+    Some((TaskLocation { executor: id.clone(), task: id, agent, host }, is_running))
 }
 
 /// Sets `end` once the task has terminated. Returns only if Chronos stops responding.

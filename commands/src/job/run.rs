@@ -52,7 +52,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let limit = run_flags.timeout.get()?;
     run_async(async {
         let path = format!("/job/{}", escape(job.as_str()));
-        let before = match chronos.history(&job).await {
+        let previous_due = match chronos.history(&job).await {
             Ok(history) => last_requested(&history.typed),
             Err(refusal) => {
                 let service = OneShotService::find(flags, &job, refusal).await?;
@@ -72,7 +72,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             };
             return Ok(printed?);
         }
-        let end = wait_for_end(&chronos, &job, &before);
+        let end = wait_for_end(&chronos, &job, &previous_due);
         let run = match limit {
             None => end.await?,
             Some(limit) => tokio::time::timeout(limit, end).await.map_err(|_| {
@@ -124,9 +124,11 @@ fn report(job: &JobName, run: &WithJson<JobRun>, as_json: bool) -> anyhow::Resul
 /// that has started.
 pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> anyhow::Result<()> {
     let mut history = chronos.history(job).await?.typed;
+    // Active runs that may be joined are removed from the history, so that they count as the awaited run.
     let count = history.runs.len();
     history.runs.retain(|run| !(joins_active && run.requested && run.ended.is_empty()));
-    if history.runs.len() == count && history.waiting.is_none() {
+    let has_joined_run = history.runs.len() != count;
+    if !has_joined_run && history.waiting.is_none() {
         chronos.send(Method::PUT, &format!("/job/{}", escape(job.as_str())), None).await?;
     }
     report(job, &wait_for_end(chronos, job, &last_requested(&history)).await?, false)

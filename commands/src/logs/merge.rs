@@ -58,32 +58,35 @@ impl Merge {
     /// The next part of the output. None if the files must be read first.
     pub fn next(&mut self) -> Option<Part> {
         while let Some(&Mark { file, millis, offset }) = self.marks.front() {
+            // The current mark's output ends where the next mark of the same file begins.
             let end = self.marks.iter().skip(1).find(|mark| mark.file == file).map(|mark| mark.offset);
             let buffer = &self.files[file];
-            let left = end.unwrap_or(u64::MAX).saturating_sub(buffer.offset);
-            if buffer.is_shown && left > 0 {
+            let remaining_bytes = end.unwrap_or(u64::MAX).saturating_sub(buffer.offset);
+            if buffer.is_shown && remaining_bytes > 0 {
                 if !buffer.data.is_empty() {
                     return Some(match offset.saturating_sub(buffer.offset) {
-                        0 => self.take(file, left, Some(millis)),
+                        0 => self.take(file, remaining_bytes, Some(millis)),
                         // The marks of this older output are lost.
-                        unmarked => self.take(file, unmarked.min(left), None),
+                        unmarked => self.take(file, unmarked.min(remaining_bytes), None),
                     });
                 }
                 // A file has no more data before the next mark only if it was read to its end after that mark was
                 // written.
-                if self.marks.len() > 1 && !(buffer.is_at_end && self.known > 1) {
+                let is_read_since_next_mark = buffer.is_at_end && self.known > 1;
+                if self.marks.len() > 1 && !is_read_since_next_mark {
                     return None;
                 }
             }
             if self.marks.len() == 1 {
                 // Output without a mark: the disk was full, or the task removed the marks.
-                let (other, is_over) = (1 - file, !buffer.is_shown || buffer.is_at_end);
-                let has_more = is_over && !self.files[other].data.is_empty();
+                let (other, is_drained) = (1 - file, !buffer.is_shown || buffer.is_at_end);
+                let has_more = is_drained && !self.files[other].data.is_empty();
                 return has_more.then(|| self.take(other, u64::MAX, Some(millis)));
             }
             self.marks.pop_front();
             self.known = self.known.saturating_sub(1);
         }
+        // There are no marks, so all of standard output comes before standard error.
         let [output, errors] = &self.files;
         match (output.data.is_empty(), errors.data.is_empty()) {
             (false, _) => Some(self.take(0, u64::MAX, None)),

@@ -62,7 +62,8 @@ impl LogPrinter {
         } else {
             None
         };
-        if needs_times && has_output && times_size.is_none() && sizes.iter().flatten().any(|size| *size > 0) {
+        let has_data = has_output && sizes.iter().flatten().any(|size| *size > 0);
+        if needs_times && has_data && times_size.is_none() {
             bail!(
                 "agent {} has no timestamps for this output, because it has --container_logger=logrotate \
                  or the task was started by an older version: leave out --since and --timestamps; --tail=N \
@@ -111,8 +112,8 @@ impl LogPrinter {
         let Some(tail) = options.tail else { return Ok(()) };
         let mut lines = 0;
         for (file, size) in sizes.iter().enumerate().filter(|(file, _)| options.shown[*file]) {
-            let least = self.merge.files[file].offset;
-            let (offset, count) = last_lines(&self.sandbox, FILES[file], least..*size, tail).await?;
+            let min_offset = self.merge.files[file].offset;
+            let (offset, count) = last_lines(&self.sandbox, FILES[file], min_offset..*size, tail).await?;
             self.merge.files[file].offset = offset;
             lines += count;
         }
@@ -199,6 +200,7 @@ impl LogPrinter {
         Ok(())
     }
 
+    /// Reads the marks that were appended since the last call.
     async fn read_times(&mut self) -> anyhow::Result<()> {
         let Some(times) = &mut self.times else { return Ok(()) };
         loop {
@@ -267,6 +269,7 @@ async fn last_lines(
                 }
             }
         }
+        // Log rotation has removed everything before this chunk.
         if first_kept > begin {
             break;
         }
@@ -279,7 +282,7 @@ impl OutputCopy for LogPrinter {
 
     async fn read(&mut self) -> anyhow::Result<bool> {
         let first = self.merge.begin();
-        let (mut is_new, mut needs_times) = (false, false);
+        let (mut has_new_data, mut needs_times) = (false, false);
         for file in [first, 1 - first] {
             let buffer = &mut self.merge.files[file];
             if !buffer.is_shown || !buffer.data.is_empty() {
@@ -289,18 +292,18 @@ impl OutputCopy for LogPrinter {
             if chunk.removed > 0 {
                 buffer.offset += chunk.removed;
                 note_removed(self.writer.label.as_deref().unwrap_or_default(), FILES[file], chunk.removed);
-                is_new = true;
+                has_new_data = true;
                 break;
             }
-            let is_shorter = chunk.size.is_some_and(|size| size < buffer.offset);
-            if is_shorter {
+            let is_truncated = chunk.size.is_some_and(|size| size < buffer.offset);
+            if is_truncated {
                 // The file was truncated or replaced.
                 (buffer.offset, self.covered[file]) = (0, 0);
             }
             let end = buffer.offset + chunk.data.len() as u64;
-            buffer.is_at_end = !is_shorter && chunk.size.map_or(chunk.data.is_empty(), |size| end >= size);
+            buffer.is_at_end = !is_truncated && chunk.size.map_or(chunk.data.is_empty(), |size| end >= size);
             buffer.data = chunk.data;
-            is_new |= is_shorter || !buffer.data.is_empty();
+            has_new_data |= is_truncated || !buffer.data.is_empty();
             self.sizes[file] = chunk.size.unwrap_or(end);
             needs_times |= end > self.covered[file];
             if !buffer.is_at_end {
@@ -312,7 +315,7 @@ impl OutputCopy for LogPrinter {
             self.read_times().await?;
             self.covered = self.sizes;
         }
-        Ok(is_new || self.merge.is_pending())
+        Ok(has_new_data || self.merge.is_pending())
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
@@ -370,9 +373,9 @@ impl Writer {
             return self.put(file, data).await;
         }
         let prefix = self.prefix(millis);
-        let (lines, last) = &mut self.lines[file];
-        *last = prefix;
-        let data = lines.add(last, &data);
+        let (lines, line_prefix) = &mut self.lines[file];
+        *line_prefix = prefix;
+        let data = lines.add(line_prefix, &data);
         self.put(file, data).await
     }
 

@@ -20,7 +20,7 @@ impl OutputSearch<'_> {
     /// The matching lines in the order in which they were written, each with the index of its file. Reports a limit
     /// that has cut the search short; `label` names the task among several.
     pub async fn run(&self, sandbox: &Sandbox, label: &str) -> anyhow::Result<Vec<(usize, Match)>> {
-        let mut all = Vec::new();
+        let mut matching_lines = Vec::new();
         for (file, range) in self.ranges.iter().enumerate() {
             if range.is_empty() {
                 continue;
@@ -39,9 +39,9 @@ impl OutputSearch<'_> {
                     FILES[file]
                 ));
             }
-            all.extend(matches.lines.into_iter().map(|line| (file, line)));
+            matching_lines.extend(matches.lines.into_iter().map(|line| (file, line)));
         }
-        Ok(newest(all, self.tail))
+        Ok(newest(matching_lines, self.tail))
     }
 }
 

@@ -92,7 +92,7 @@ fn most_useful_flags(verdicts: &[Verdict]) -> Vec<(Vec<String>, usize)> {
     for verdict in verdicts.iter().filter(|verdict| !verdict.flags.is_empty()) {
         *counts.entry(verdict.flags.iter().map(|flag| format!("--{flag}")).collect()).or_default() += 1;
     }
-    let mut all = Vec::from_iter(counts);
-    all.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    all
+    let mut flag_sets = Vec::from_iter(counts);
+    flag_sets.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    flag_sets
 }

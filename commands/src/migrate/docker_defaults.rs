@@ -9,27 +9,27 @@ const NO_NEW_PRIVILEGES: &str = "no-new-privileges";
 
 /// The definition with those defaults about which it says nothing itself; `None` if it needs none.
 pub(super) fn add(definition: &Definition) -> Option<Definition> {
-    let given = |key: &'static str| {
-        let all =
+    let values_for = |key: &'static str| {
+        let parameters =
             definition.parameters().iter().filter(move |parameter| parameter.key.as_str().trim() == key);
-        all.map(|parameter| parameter.value.text().trim().to_ascii_uppercase())
+        parameters.map(|parameter| parameter.value.text().trim().to_ascii_uppercase())
     };
     let docker = definition.app().and_then(|app| app.docker());
     let is_privileged = docker.is_some_and(|docker| docker.privileged.get() == Some(&true))
-        || given("privileged").any(|value| value != "FALSE");
+        || values_for("privileged").any(|value| value != "FALSE");
     if !definition.is_docker() || is_privileged {
         return None;
     }
-    let is_named = |name: &&str| {
-        let mut named = given("cap-add").chain(given("cap-drop"));
-        named.any(|value| value == "ALL" || value.trim_start_matches("CAP_") == *name)
+    let is_mentioned = |name: &&str| {
+        let mut capabilities = values_for("cap-add").chain(values_for("cap-drop"));
+        capabilities.any(|value| value == "ALL" || value.trim_start_matches("CAP_") == *name)
     };
     let mut missing: Vec<Parameter> = CAPABILITIES
         .into_iter()
-        .filter(|name| !is_named(name))
+        .filter(|name| !is_mentioned(name))
         .map(|name| parameter("cap-add", name))
         .collect();
-    if !given("security-opt").any(|value| value.to_ascii_lowercase().starts_with(NO_NEW_PRIVILEGES)) {
+    if !values_for("security-opt").any(|value| value.to_ascii_lowercase().starts_with(NO_NEW_PRIVILEGES)) {
         missing.push(parameter("security-opt", &format!("{NO_NEW_PRIVILEGES}:false")));
     }
     if missing.is_empty() {

@@ -28,7 +28,7 @@ pub(super) struct VolumeSet {
 #[derive(Debug)]
 pub(super) struct Workload {
     pub definition: Definition,
-    /// Those of running instances come first. Empty if the response has no tasks.
+    /// The volumes of running instances come first. Empty if the response has no tasks.
     pub volumes: Vec<VolumeSet>,
     /// Whether it comes from a Marathon, and not from a file that someone wrote.
     pub has_run: bool,
@@ -142,10 +142,11 @@ impl Exported {
         let container = app.get("container");
         let mappings = ["/portMappings", "/docker/portMappings"].map(|path| container?.pointer(path));
         let has_ports = is_used(app.get("portDefinitions")) || mappings.into_iter().any(is_used);
-        for old in [("uris", is_used(app.get("fetch"))), ("ports", has_ports)] {
-            if let (key, true) = old {
-                app.remove(key);
-            }
+        if is_used(app.get("fetch")) {
+            app.remove("uris");
+        }
+        if has_ports {
+            app.remove("ports");
         }
         let dependencies = absolute(app.get("dependencies"), group);
         app.insert("dependencies".to_owned(), json!(dependencies));
@@ -176,8 +177,8 @@ pub(super) fn has_persistent_volumes(definition: &Definition) -> bool {
 }
 
 /// Removes a list from an object, and returns the objects in it.
-fn take(of: &mut Map<String, Value>, name: &str) -> Vec<Map<String, Value>> {
-    let Some(Value::Array(items)) = of.remove(name) else { return Vec::new() };
+fn take(fields: &mut Map<String, Value>, name: &str) -> Vec<Map<String, Value>> {
+    let Some(Value::Array(items)) = fields.remove(name) else { return Vec::new() };
     let objects = items.into_iter().filter_map(|item| match item {
         Value::Object(object) => Some(object),
         _ => None,

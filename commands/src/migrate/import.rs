@@ -84,10 +84,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 pub(super) fn dry_row(verdict: &Verdict) -> Row {
-    let result = match verdict {
-        _ if !verdict.refusals.is_empty() => REFUSED,
-        _ if verdict.is_blocked() => BLOCKED,
-        _ => "accepted",
+    let result = if !verdict.refusals.is_empty() {
+        REFUSED
+    } else if verdict.is_blocked() {
+        BLOCKED
+    } else {
+        "accepted"
     };
     Row::new(verdict.definition.id(), result, &verdict.reasons())
 }
@@ -96,20 +98,22 @@ pub(super) fn require_success(rows: &[Row]) -> anyhow::Result<()> {
     let count = |result: &str| rows.iter().filter(|row| row.result == result).count();
     match (count(REFUSED), count(BLOCKED), rows.len()) {
         (0, 0, _) => Ok(()),
-        (refused, 0, all) => bail!("{refused} of {all} were refused"),
-        (refused, blocked, all) => bail!("{} of {all} were refused, or wouldn't start", refused + blocked),
+        (refused, 0, total) => bail!("{refused} of {total} were refused"),
+        (refused, blocked, total) => {
+            bail!("{} of {total} were refused, or wouldn't start", refused + blocked)
+        }
     }
 }
 
 async fn import(marathon: &Marathon, exported: Exported, options: Options) -> anyhow::Result<Vec<Row>> {
     // Also checks that Marathon responds and accepts the credentials.
-    let there: Group =
+    let root_group: Group =
         marathon.get("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods").await?;
-    let mut known = BTreeSet::new();
-    add_ids(&there, &mut known);
+    let mut existing_ids = BTreeSet::new();
+    add_ids(&root_group, &mut existing_ids);
     let mut workloads: Vec<&Workload> = exported.workloads.values().collect();
     workloads.sort_by_key(|workload| matches!(workload.definition, Definition::Pod(_)));
-    let is_new = |workload: &&&Workload| !known.contains(workload.definition.id());
+    let is_new = |workload: &&&Workload| !existing_ids.contains(workload.definition.id());
     let subject = |workload: &&Workload| Subject {
         definition: workload.definition.clone(),
         adds_docker_defaults: options.adds_docker_defaults,
@@ -118,7 +122,7 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
     let mut rows = Vec::new();
     // Groups come first, because apps may depend on them and get their roles from them.
     for group in exported.groups.values() {
-        rows.push(if known.contains(group.id.as_str()) {
+        rows.push(if existing_ids.contains(group.id.as_str()) {
             Row::new(group.id.as_str(), "exists", &[])
         } else {
             create_group(marathon, group, options.is_dry).await

@@ -85,10 +85,12 @@ impl Verdict {
     }
 
     pub fn result(&self) -> &'static str {
-        match self {
-            _ if self.is_blocked() => "blocked",
-            _ if !self.differences.is_empty() => "differs",
-            _ => "ready",
+        if self.is_blocked() {
+            "blocked"
+        } else if self.differences.is_empty() {
+            "ready"
+        } else {
+            "differs"
         }
     }
 
@@ -166,19 +168,21 @@ impl<'a> Inspector<'a> {
         })
     }
 
+    /// Returns a verdict for each subject. It first finds the candidate agents, then asks them about all subjects at
+    /// once, and finally looks up each subject's images and makes its dry run.
     pub async fn inspect(&self, subjects: Vec<Subject>) -> anyhow::Result<Vec<Verdict>> {
         let mut verdicts = Vec::new();
         let mut plans = Vec::new();
         for Subject { definition, adds_docker_defaults, is_running } in subjects {
             let count = if is_running { 0 } else { definition.count().number().unwrap_or(1).max(1) };
             let mut verdict = self.first_verdict(definition);
-            let found =
+            let placement_result =
                 self.master.as_ref().map(|_| placement::candidates(&verdict.definition, count, &self.agents));
-            // Marathon would only repeat the reason.
-            let count = if let Some(Err(_)) = found { 0 } else { count };
-            let candidates = found.unwrap_or(Ok(Vec::new())).unwrap_or_else(|why| {
+            // If no agent fits, the dry run asks for 0 instances, because Marathon would only repeat that reason.
+            let count = if let Some(Err(_)) = placement_result { 0 } else { count };
+            let candidates = placement_result.unwrap_or(Ok(Vec::new())).unwrap_or_else(|why| {
                 verdict.blockers.push(why);
-                // The user should learn everything at once.
+                // All agents are still asked, so that the user learns of all blockers at once.
                 self.agents.iter().collect()
             });
             let widened = if adds_docker_defaults { docker_defaults::add(&verdict.definition) } else { None };
@@ -236,18 +240,20 @@ impl<'a> Inspector<'a> {
     async fn ask_agents(&self, plans: &[Questions<'_>]) -> Vec<Admission> {
         let mut admissions: Vec<Admission> = plans.iter().map(|_| Admission::default()).collect();
         let Some(master) = &self.master else { return admissions };
-        let mut silent = BTreeMap::new();
+        let mut failed_agents = BTreeMap::new();
         for agents in self.agents.chunks(MAX_PARALLEL) {
             let answers = join_all(agents.iter().map(|agent| ask_agent(master, agent, plans))).await;
             for (agent, answer) in agents.iter().zip(answers) {
                 match answer {
-                    Ok(all) => all.into_iter().for_each(|answer| admissions[answer.index].add(agent, answer)),
-                    Err(error) => drop(silent.insert(&agent.hostname, error)),
+                    Ok(agent_answers) => agent_answers
+                        .into_iter()
+                        .for_each(|answer| admissions[answer.index].add(agent, answer)),
+                    Err(error) => drop(failed_agents.insert(&agent.hostname, error)),
                 }
             }
         }
-        if let Some((host, error)) = silent.first_key_value() {
-            let count = silent.len();
+        if let Some((host, error)) = failed_agents.first_key_value() {
+            let count = failed_agents.len();
             print::note(visible(&format!(
                 "warning: {count} of the agents are not checked, such as {host}: {error}"
             )));
@@ -255,7 +261,7 @@ impl<'a> Inspector<'a> {
         admissions
     }
 
-    /// Returns the agents' messages.
+    /// Adds the images that can't be looked up to the verdict. Returns the agents' error messages.
     async fn look_up_images(&self, verdict: &mut Verdict, plan: &Questions<'_>) -> Vec<String> {
         let Some(master) = &self.master else { return Vec::new() };
         let images =
@@ -334,7 +340,7 @@ impl<'a> Inspector<'a> {
     }
 }
 
-/// Returns false if the definition has no role.
+/// Removes the definition's role and records that as a difference. Returns false if the definition has no role.
 fn remove_role(verdict: &mut Verdict) -> bool {
     let other_keys = match &mut verdict.definition {
         Definition::App(app) => app.unknown.as_mut(),
@@ -362,7 +368,7 @@ pub(super) fn set_count(definition: &mut Definition, count: u32) {
     }
 }
 
-/// With the path from the definition's root.
+/// Formats a rejection, with the field's path relative to the definition.
 fn describe_rejection(rejected: &Rejected) -> String {
     match rejected.path.trim_start_matches("/apps(0)").trim_start_matches("/pods(0)") {
         "" | "/" => rejected.text.clone(),
@@ -388,16 +394,18 @@ struct Answer {
     with_defaults: Vec<Refusal>,
 }
 
+/// Asks one agent about all plans that it is a candidate for. A plan with Docker's defaults takes a second entry in the
+/// request and in the response.
 async fn ask_agent(master: &Master, agent: &Agent, plans: &[Questions<'_>]) -> client::Result<Vec<Answer>> {
     let agent_plans = || plans.iter().enumerate().filter(|(_, plan)| plan.agents.contains(agent.id.as_str()));
     let pair = |(_, plan): (usize, &Questions<'_>)| {
         [Some(plan.needs.clone()), plan.widened.as_ref().map(Needs::of_privileges)].into_iter().flatten()
     };
     let needs: Vec<Needs> = agent_plans().flat_map(pair).collect();
-    let mut all = master.client_for(agent)?.admission(&needs).await?.into_iter();
+    let mut refusal_lists = master.client_for(agent)?.admission(&needs).await?.into_iter();
     let answer = |(index, plan): (usize, &Questions<'_>)| {
-        let refusals = all.next().unwrap_or_default();
-        let with_defaults = plan.widened.as_ref().and_then(|_| all.next()).unwrap_or_default();
+        let refusals = refusal_lists.next().unwrap_or_default();
+        let with_defaults = plan.widened.as_ref().and_then(|_| refusal_lists.next()).unwrap_or_default();
         Answer { index, refusals, with_defaults }
     };
     Ok(agent_plans().map(answer).collect())
@@ -414,6 +422,7 @@ impl Admission {
     }
 }
 
+/// Adds the agents' refusals to the verdict, and adopts the `widened` definition if the agents accept Docker's defaults.
 fn apply_admission(verdict: &mut Verdict, widened: Option<Definition>, admission: Admission) {
     if let Some((host, refusals)) = admission.closest {
         let texts = refusals.iter().map(|refusal| format!("on {host}: {}", refusal.text));

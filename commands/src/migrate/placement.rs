@@ -33,7 +33,7 @@ pub(super) fn needs(definition: &Definition) -> Needs {
         ..Needs::of_privileges(definition)
     };
     if let Definition::Pod(_) = definition {
-        // One container without an image is enough for a refusal.
+        // One container without an image is enough for a refusal, and `min` picks its empty name.
         needs.image = images(definition).into_iter().map(|(image, _)| image).min().unwrap_or_default();
     }
     needs
@@ -51,7 +51,10 @@ pub(super) fn images(definition: &Definition) -> Vec<(String, Option<String>)> {
             let source = |name: &str| pod.secrets.get()?.get(name)?.source.get().cloned();
             images
                 .map(|image| {
-                    (image.id.text(), image.pull_config.get().and_then(|it| source(it.secret.as_str())))
+                    (
+                        image.id.text(),
+                        image.pull_config.get().and_then(|config| source(config.secret.as_str())),
+                    )
                 })
                 .collect()
         }
@@ -111,11 +114,12 @@ pub(super) fn candidates<'a>(
     agents: &'a [Agent],
 ) -> Result<Vec<&'a Agent>, String> {
     const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
-    let mut left: Vec<&Agent> = agents.iter().collect();
+    let mut remaining: Vec<&Agent> = agents.iter().collect();
+    // Drops the agents that fail a requirement, and fails if none is left.
     let mut narrow = |keeps: &dyn Fn(&Agent) -> bool, lack: &str, remedy: &str| {
-        let among = if left.len() < agents.len() { "agent that suits it otherwise" } else { "agent" };
-        left.retain(|agent| keeps(agent));
-        if left.is_empty() { Err(format!("no {among} {lack}; {remedy}")) } else { Ok(()) }
+        let among = if remaining.len() < agents.len() { "agent that suits it otherwise" } else { "agent" };
+        remaining.retain(|agent| keeps(agent));
+        if remaining.is_empty() { Err(format!("no {among} {lack}; {remedy}")) } else { Ok(()) }
     };
     narrow(&|_| true, "is active", "see `tepui agents list`")?;
     for constraint in definition.constraints() {
@@ -140,16 +144,16 @@ pub(super) fn candidates<'a>(
         [field, rule, ..] => is_hostname(field) && rule == "UNIQUE",
         _ => false,
     };
-    let most =
-        if !ports.is_empty() || definition.constraints().iter().any(is_unique) { 1.0 } else { f64::INFINITY };
+    let is_one_per_agent = !ports.is_empty() || definition.constraints().iter().any(is_unique);
+    let max_per_agent = if is_one_per_agent { 1.0 } else { f64::INFINITY };
     let on_agent = |agent: &&Agent| {
-        RESOURCES.map(|name| places(definition, agent, name)).into_iter().fold(most, f64::min)
+        RESOURCES.map(|name| places(definition, agent, name)).into_iter().fold(max_per_agent, f64::min)
     };
-    let total: f64 = left.iter().map(on_agent).sum();
+    let total: f64 = remaining.iter().map(on_agent).sum();
     if total < f64::from(count) {
         return Err(format!("only {total} of its {count} instances fit on the agents; add more"));
     }
-    Ok(left)
+    Ok(remaining)
 }
 
 #[cfg(test)]

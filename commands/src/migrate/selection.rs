@@ -97,30 +97,30 @@ impl Inventory {
     }
 
     fn members(&self, group: &PathId) -> impl Iterator<Item = &PathId> + use<'_> {
-        let all = &self.marathon.workloads;
-        let members = all.get_key_value(group).into_iter().chain(all.range(group.below()));
+        let workloads = &self.marathon.workloads;
+        let members = workloads.get_key_value(group).into_iter().chain(workloads.range(group.below()));
         members.map(|(id, _)| id)
     }
 
-    /// Marathon: an app also has the dependencies of its groups, and one on a group is one on all members.
+    /// Marathon: an app also has the dependencies of its groups, and a dependency on a group covers all its members.
     fn dependencies(&self, id: &PathId) -> Vec<&PathId> {
         let app_dependencies =
             self.marathon.workloads[id].definition.app().map_or(&[][..], |app| app.dependencies.items());
         let groups = id.ancestors().filter_map(|group| self.marathon.groups.get(&group));
-        let all = app_dependencies
+        let dependency_ids = app_dependencies
             .iter()
             .map(|text| PathId::new(text))
             .chain(groups.flat_map(|group| group.dependencies.clone()));
-        all.flat_map(|other| self.members(&other)).collect()
+        dependency_ids.flat_map(|other| self.members(&other)).collect()
     }
 
     /// One app or pod of each cycle of dependencies.
     pub fn cycles(&self) -> BTreeSet<PathId> {
         let order = self.in_order(&self.marathon.workloads.keys().collect());
-        let place: BTreeMap<&PathId, usize> = order.iter().zip(0..).collect();
+        let positions: BTreeMap<&PathId, usize> = order.iter().zip(0..).collect();
         let mut found = BTreeSet::new();
         for id in &order {
-            for other in self.dependencies(id).into_iter().filter(|other| place[other] > place[id]) {
+            for other in self.dependencies(id).into_iter().filter(|other| positions[other] > positions[id]) {
                 found.insert(id.max(other).clone());
             }
         }
@@ -145,6 +145,7 @@ impl Inventory {
         ordered
     }
 
+    /// Adds the descendants of the selected jobs, and groups the jobs into families that are linked by dependencies.
     fn families<'a>(&'a self, mut selected: BTreeSet<&'a str>) -> anyhow::Result<Vec<Vec<String>>> {
         let mut families: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         let mut family_of: BTreeMap<&str, &str> = BTreeMap::new();
@@ -162,6 +163,7 @@ impl Inventory {
                 );
             }
             selected.insert(name);
+            // A job with parents in several families merges these families.
             let joined: BTreeSet<&str> =
                 parents.iter().filter_map(|parent| family_of.get(parent.as_str()).copied()).collect();
             let key = joined.first().copied().unwrap_or(name);

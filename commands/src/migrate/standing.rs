@@ -46,12 +46,12 @@ impl Standing {
 
 /// Why a prepared definition is not the one that a move would create.
 pub(super) fn conflict(verdict: &Verdict) -> Option<String> {
-    let is_own = |field: &str| {
+    let is_set_by_move = |field: &str| {
         field.contains(RECORD_LABEL)
             || field.split(['.', '/', '[']).next().is_some_and(|top| OWN_FIELDS.contains(&top))
     };
     let mut fields: Vec<&str> =
-        verdict.changed_fields.iter().map(String::as_str).filter(|field| !is_own(field)).collect();
+        verdict.changed_fields.iter().map(String::as_str).filter(|field| !is_set_by_move(field)).collect();
     if !verdict.refusals.is_empty() {
         fields.push("it refuses the old one");
     }

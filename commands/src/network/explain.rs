@@ -118,9 +118,9 @@ fn test_table(tests: &[NetworkTest]) -> TextTable {
 
 /// The remedies of failed tests, each once.
 fn remedies(tests: &[NetworkTest]) -> Vec<&str> {
-    let mut known = BTreeSet::new();
-    let all = tests.iter().map(|test| test.remedy.as_str());
-    all.filter(|remedy| !remedy.is_empty() && known.insert(*remedy)).collect()
+    let mut seen = BTreeSet::new();
+    let texts = tests.iter().map(|test| test.remedy.as_str());
+    texts.filter(|remedy| !remedy.is_empty() && seen.insert(*remedy)).collect()
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ fn show(network: &OverlayNetwork) -> std::io::Result<()> {
 fn agents(network: &OverlayNetwork) -> TextTable {
     let mut table = TextTable::new(&["AGENT", "BLOCKS", "CHOSEN"]);
     for agent in &network.agents {
-        let addresses = |all: &[String]| if all.is_empty() { "-".to_owned() } else { all.join(", ") };
+        let addresses = |list: &[String]| if list.is_empty() { "-".to_owned() } else { list.join(", ") };
         table.row([agent.hostname.clone(), addresses(&agent.blocks), addresses(&agent.chosen)]);
     }
     table

@@ -19,17 +19,17 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let grants = with_master(flags, async |master| fetch_grants(&master).await)?;
-    let all: Vec<PathPolicy> =
+    let policies: Vec<PathPolicy> =
         grants.policies.into_iter().map(|(path, policy)| PathPolicy { path, policy }).collect();
     let mut table = TextTable::new(&["PATH", "ROLE", "NETWORKS", "ALLOWED"]).with_whole_last_column();
-    for PathPolicy { path, policy } in &all {
+    for PathPolicy { path, policy } in &policies {
         table.row([path.to_string(), cell(&policy.role), cell(&policy.networks), cell(&policy.allow)]);
     }
     for path in &grants.unrestricted {
         table.row([path.as_str(), "-", "-", "unrestricted"].map(str::to_owned));
     }
     finish(if as_json {
-        print::json(&json!({"policies": all, "unrestricted": grants.unrestricted}))
+        print::json(&json!({"policies": policies, "unrestricted": grants.unrestricted}))
     } else {
         table.print()
     })

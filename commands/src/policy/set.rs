@@ -50,13 +50,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let policy = with_master(flags, async |master| {
         let before = fetch_grants(&master).await?;
-        if before.was_team_deleted(&path) && before.restrictions_at(&path).is_none_or(|it| it.path.is_root())
-        {
+        let revives_workloads = before.was_team_deleted(&path)
+            && before.restrictions_at(&path).is_none_or(|restrictions| restrictions.path.is_root());
+        if revives_workloads {
             print::note(visible(&format!(
                 "warning: with a policy, any apps and jobs that a deleted team has left at {path} can run again"
             )));
         }
-        let mut policy = before.restrictions_at(&path).map(|it| it.policy.clone()).unwrap_or_default();
+        let mut policy =
+            before.restrictions_at(&path).map(|restrictions| restrictions.policy.clone()).unwrap_or_default();
         changes.apply(&mut policy);
         if let Some(networks) = items(matches, "networks") {
             check_networks(&master, &networks).await?;

@@ -60,13 +60,13 @@ impl Workloads {
             let executor = self.executor_of(placed.task);
             let container = executor.map_or(placed.task.container.as_deref(), |it| it.container.as_ref());
             let mut networks = wanted(container).into_iter().map(|interface| interface.network);
-            let foreign = networks
+            let forbidden_network = networks
                 .find(|it| policy_networks.contains(it) && grants.check_network(&placed.path, it).is_err());
-            let why = foreign.map(|name| format!("network {name}"));
-            let why =
-                why.or_else(|| path.covers(&placed.path).then(|| violation(grants, &placed, executor))?);
-            let is_outside = path.covers(&Path::of(placed.role)) && !path.covers(&placed.path);
-            let why = why.or_else(|| is_outside.then(|| format!("role {}", placed.role)));
+            let why = forbidden_network.map(|name| format!("network {name}"));
+            let is_covered = path.covers(&placed.path);
+            let why = why.or_else(|| if is_covered { violation(grants, &placed, executor) } else { None });
+            let uses_role_from_outside = path.covers(&Path::of(placed.role)) && !is_covered;
+            let why = why.or_else(|| uses_role_from_outside.then(|| format!("role {}", placed.role)));
             refused.extend(why.map(|why| format!("{} ({why})", placed.task.task_id.value)));
         }
         if !refused.is_empty() {
@@ -81,14 +81,18 @@ impl Workloads {
     fn executor_of(&self, task: &v1::Task) -> Option<&v1::ExecutorInfo> {
         let id = task.executor_id.as_ref()?;
         let all = self.0.get_executors.iter().flat_map(|all| &all.executors);
-        let mut on_agent = all.filter(|it| it.agent_id == task.agent_id).map(|it| &it.executor_info);
+        let mut on_agent =
+            all.filter(|executor| executor.agent_id == task.agent_id).map(|executor| &executor.executor_info);
         on_agent
             .find(|info| info.executor_id == *id && info.framework_id.as_ref() == Some(&task.framework_id))
     }
 }
 
 fn role_of(task: &v1::Task) -> &str {
-    task.resources.iter().find_map(|it| it.allocation_info.as_ref()?.role.as_deref()).unwrap_or("*")
+    task.resources
+        .iter()
+        .find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
+        .unwrap_or("*")
 }
 
 /// The first rule that a task breaks, as far as the master's state shows it.

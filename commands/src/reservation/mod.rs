@@ -28,9 +28,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 /// Fetches all rows for which a parameter has this value.
 pub(super) async fn fetch(master: &Master, parameter: &str, value: &str) -> anyhow::Result<Vec<Reservation>> {
-    let mut all = Vec::new();
+    let mut rows = Vec::new();
     loop {
-        let path = format!("{PATH}?{parameter}={}&limit=1000&offset={}", client::escape(value), all.len());
+        let path = format!("{PATH}?{parameter}={}&limit=1000&offset={}", client::escape(value), rows.len());
         let answer: Value = master.get(&path).await?;
         // Older masters respond with `/overview`.
         anyhow::ensure!(
@@ -40,10 +40,10 @@ pub(super) async fn fetch(master: &Master, parameter: &str, value: &str) -> anyh
         );
         let page: Reservations =
             serde_json::from_value(answer).with_context(|| format!("{PATH}: unexpected JSON"))?;
-        let is_last = page.reservations.is_empty() || all.len() + page.reservations.len() >= page.found;
-        all.extend(page.reservations);
+        let is_last = page.reservations.is_empty() || rows.len() + page.reservations.len() >= page.found;
+        rows.extend(page.reservations);
         if is_last {
-            return Ok(all);
+            return Ok(rows);
         }
     }
 }

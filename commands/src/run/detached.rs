@@ -4,7 +4,7 @@
 use client::Task;
 use model::TaskState;
 
-/// Key and value of the label. That of the framework shows that it has no scheduler on purpose.
+/// Key and value of the label. On a framework, it shows that the framework has no scheduler on purpose.
 pub use api::labels::DETACHED_RUN as LABEL;
 
 /// Other running tasks with the same name.

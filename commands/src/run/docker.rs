@@ -124,18 +124,18 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         let parameter = Parameter { key: name.to_owned(), value: text.to_owned() };
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
-    let mut given: Vec<(&str, &str)> =
+    let mut options: Vec<(&str, &str)> =
         ["add_host", "cap_drop", "dns", "group_add", "security_opt", "stop_signal", "sysctl"]
             .into_iter()
             .flat_map(texts)
             .collect();
     if flags.init.is_given() {
-        given.push(("init", if flags.init.get()? { "true" } else { "false" }));
+        options.push(("init", if flags.init.get()? { "true" } else { "false" }));
     }
     if flags.read_only.get()? {
-        given.push(("read_only", "true"));
+        options.push(("read_only", "true"));
     }
-    for (name, text) in given {
+    for (name, text) in options {
         let parameter = Parameter { key: name.replace('_', "-"), value: text.to_owned() };
         Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{name}: {why}")))?;
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
@@ -150,7 +150,7 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
 
 /// Reads files with one variable a line. Empty lines and lines that begin with `#` are ignored.
 pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String, String)>, CommandError> {
-    let mut all = Vec::new();
+    let mut variables = Vec::new();
     for path in paths {
         let wrong = |why: &str| CommandError::from(invalid_flag("env_file", path, why));
         let read =
@@ -168,10 +168,10 @@ pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String
                     "line {number}: expected NAME=value, or NAME to inherit the value"
                 )));
             }
-            all.extend(environment(&[line.to_owned()])?);
+            variables.extend(environment(&[line.to_owned()])?);
         }
     }
-    Ok(all)
+    Ok(variables)
 }
 
 #[cfg(test)]

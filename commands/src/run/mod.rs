@@ -101,14 +101,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     container::refuse_unsupported(matches)?;
     let words = all_values(matches, "argv");
     let is_escaped = invocation.escapes_last(words.len());
-    let is_named = run_flags.image.is_given() || run_flags.command.is_given();
-    let positionals = Positionals::read(words, is_escaped, is_named);
+    let has_program_flag = run_flags.image.is_given() || run_flags.command.is_given();
+    let positionals = Positionals::read(words, is_escaped, has_program_flag);
     let mut options = RunOptions::read(&flags, matches, positionals)?;
     let masters = client::Masters { http: options.http.clone(), locator: options.master.clone() };
-    let named = crate::volume::sources::named_paths(&all_values(matches, "volume"), async || {
+    let named_paths = crate::volume::sources::named_paths(&all_values(matches, "volume"), async || {
         masters.leader().await.ok()
     })?;
-    volumes::replace_host_paths(&mut options.task, options.role.as_str(), &named)?;
+    volumes::replace_host_paths(&mut options.task, options.role.as_str(), &named_paths)?;
     let code = block_on(session::run(options))?;
     Ok(ExitCode::from(code))
 }

@@ -21,12 +21,12 @@ pub fn choose<'a>(
     let has_gpus = |offer: &&Offer| offer.resources.iter().any(|resource| resource.name == "gpus");
     let (with_gpus, others): (Vec<_>, Vec<_>) = offers.partition(has_gpus);
     others.into_iter().chain(with_gpus).find_map(|offer| {
-        let mut left = Resources::from_wire(&offer.resources).ok()?;
-        let mut given = sdk::fit::pick(&left, wanted)?;
-        left.subtract_up_to(&given);
-        let (more, mappings) = publish::assign(ports, &left, random)?;
-        given.add(&more);
-        Some((offer, given, mappings))
+        let mut unused = Resources::from_wire(&offer.resources).ok()?;
+        let mut picked = sdk::fit::pick(&unused, wanted)?;
+        unused.subtract_up_to(&picked);
+        let (port_resources, mappings) = publish::assign(ports, &unused, random)?;
+        picked.add(&port_resources);
+        Some((offer, picked, mappings))
     })
 }
 
@@ -139,14 +139,14 @@ pub fn describe_holders(frameworks: &[Framework]) -> String {
         let offered = framework.offered_resources.to_string();
         (!offered.is_empty()).then(|| format!("'{}' holds offers of {offered}", framework.name))
     };
-    let all: Vec<String> = frameworks.iter().filter_map(held).collect();
-    if all.is_empty() { String::new() } else { format!("; {}", all.join(", ")) }
+    let holders: Vec<String> = frameworks.iter().filter_map(held).collect();
+    if holders.is_empty() { String::new() } else { format!("; {}", holders.join(", ")) }
 }
 
 fn single(resource: &Resource) -> Resources {
-    let mut all = Resources::none();
-    all.add_one(resource);
-    all
+    let mut resources = Resources::none();
+    resources.add_one(resource);
+    resources
 }
 
 fn has(total: &Resources, want: &Resource) -> bool {

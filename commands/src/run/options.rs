@@ -184,13 +184,13 @@ impl RunOptions {
         });
         let has_size =
             run_flags.mem.is_given() || run_flags.resources.text() != run_flags.resources.default_text();
-        let usual_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
+        let default_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
         let as_docker = positionals.are_arguments;
         let positionals = positionals.with_entrypoint(run_flags.docker.entrypoint.text(), image.is_some())?;
         let command = command(&run_flags, positionals, image.is_some())?;
         // As in Docker, the task is named after the image even if --entrypoint names a program.
-        let named = if as_docker { &Command::Image } else { &command };
-        let name = run_flags.name.text().map_or_else(|| name(named, image.as_deref()), str::to_owned);
+        let name_source = if as_docker { &Command::Image } else { &command };
+        let name = run_flags.name.text().map_or_else(|| name(name_source, image.as_deref()), str::to_owned);
         if run_flags.pull.given() == Some("never") {
             return Err(usage("--pull=never: agents always pull an image that they lack; leave --pull out"));
         }
@@ -198,8 +198,8 @@ impl RunOptions {
         if detach && run_flags.kill_after.is_given() {
             return Err(usage("with --detach give --max_completion_time instead of --kill_after"));
         }
-        let usual_timeout = if detach { DETACHED_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
-        let failover_timeout = run_flags.failover_timeout.get()?.unwrap_or(usual_timeout);
+        let default_timeout = if detach { DETACHED_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
+        let failover_timeout = run_flags.failover_timeout.get()?.unwrap_or(default_timeout);
         let reconnect_timeout = if detach { FAILOVER_TIMEOUT } else { failover_timeout };
         let (ports, volumes) = (all_values(matches, "publish"), all_values(matches, "volume"));
         let ports = ports.iter().map(|text| PublishedPort::read(text)).collect::<Result<Vec<_>, _>>()?;
@@ -234,7 +234,7 @@ impl RunOptions {
                     environment,
                     user: run_flags.user.get()?,
                     resources,
-                    limits: limits(run_flags.limits.text().unwrap_or(usual_limits))?,
+                    limits: limits(run_flags.limits.text().unwrap_or(default_limits))?,
                     volumes,
                     kill_grace: run_flags.kill_grace.get()?,
                     max_completion: run_flags.max_completion_time.get()?,
@@ -246,7 +246,7 @@ impl RunOptions {
             has_terminal: run_flags.tty.get()?,
             role: role(run_flags.role.text().unwrap_or("*"))?,
             is_role_given: run_flags.role.is_given(),
-            has_image_limits: !usual_limits.is_empty() && !run_flags.limits.is_given(),
+            has_image_limits: !default_limits.is_empty() && !run_flags.limits.is_given(),
             principal: principal(&run_flags, flags)?,
             kill_after: run_flags.kill_after.get()?,
             wait: run_flags.wait.get()?,
@@ -274,7 +274,7 @@ impl RunOptions {
     }
 }
 
-/// Reads the task's secrets. Unless a label names the task's path, it becomes one at which they may be used.
+/// Reads the task's secrets. A task without a path label gets the deepest directory of its secrets as its path.
 fn read_secrets(
     matches: &ArgMatches,
     task: &mut TaskDescription,
@@ -292,22 +292,22 @@ fn read_secrets(
 
 /// Mesos: the principal of a framework is that of its scheduler's credentials.
 fn principal(run_flags: &RunFlags, flags: &Flags) -> Result<Option<String>, CommandError> {
-    let given = run_flags.principal.get()?;
-    Ok(given.or(Connection::new(flags).credential()?.map(|credential| credential.principal().to_owned())))
+    let from_flag = run_flags.principal.get()?;
+    Ok(from_flag.or(Connection::new(flags).credential()?.map(|credential| credential.principal().to_owned())))
 }
 
 fn sanitize(c: char) -> char {
     if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }
 }
 
-fn command(run_flags: &RunFlags, positionals: Positionals, image: bool) -> Result<Command, CommandError> {
+fn command(run_flags: &RunFlags, positionals: Positionals, has_image: bool) -> Result<Command, CommandError> {
     let Positionals { argv, are_arguments, .. } = positionals;
     match (run_flags.command.text(), argv.is_empty()) {
         (Some(_), false) => Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), true) => Ok(Command::Shell(line.to_owned())),
         (None, false) if are_arguments || run_flags.arguments.get()? => Ok(Command::Arguments(argv)),
         (None, false) => Ok(Command::Program(argv)),
-        (None, true) if image => Ok(Command::Image),
+        (None, true) if has_image => Ok(Command::Image),
         (None, true) => Err(usage(
             "nothing to run: give an image, as in `tepui run alpine echo hello`, or `-- program arguments`",
         )),
@@ -368,12 +368,12 @@ fn requested_resources(run_flags: &RunFlags) -> Result<Resources, CommandError> 
 
 fn limits(text: &str) -> Result<Vec<(String, f64)>, CommandError> {
     let read = |part: &str| {
-        let (name, most) = part.split_once(':')?;
-        let most = match most.trim() {
+        let (name, limit) = part.split_once(':')?;
+        let limit = match limit.trim() {
             "infinite" | "infinity" | "Infinity" => f64::INFINITY,
             amount => parse_amount(name.trim(), amount).ok().filter(|amount| *amount > 0.0)?,
         };
-        Some((name.trim().to_owned(), most))
+        Some((name.trim().to_owned(), limit))
     };
     let parts = text.split(';').map(str::trim).filter(|part| !part.is_empty());
     let wrong = || {
@@ -384,7 +384,7 @@ fn limits(text: &str) -> Result<Vec<(String, f64)>, CommandError> {
 
 /// Parses variables: `NAME=value`, or one JSON object as `mesos-execute` takes it.
 pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
-    let mut all = Vec::new();
+    let mut variables = Vec::new();
     for text in texts {
         let file_content = text.strip_prefix("file://").map(std::fs::read_to_string).transpose();
         let file_content =
@@ -394,15 +394,15 @@ pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandErr
             // Mesos: --env='{"NAME":"value"}'.
             for (name, value) in object {
                 let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                all.push((name, value));
+                variables.push((name, value));
             }
             continue;
         }
         match text.split_once('=') {
-            Some((name, value)) if !name.is_empty() => all.push((name.to_owned(), value.to_owned())),
+            Some((name, value)) if !name.is_empty() => variables.push((name.to_owned(), value.to_owned())),
             // Docker: a name alone copies the caller's own variable, if it is set.
             None if !text.is_empty() => {
-                all.extend(std::env::var(text).ok().map(|value| (text.to_owned(), value)));
+                variables.extend(std::env::var(text).ok().map(|value| (text.to_owned(), value)));
             }
             _ => {
                 return Err(
@@ -411,7 +411,7 @@ pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandErr
             }
         }
     }
-    Ok(all)
+    Ok(variables)
 }
 
 fn uri(value: String) -> Uri {

@@ -95,6 +95,7 @@ fn signal(text: &str) -> Option<i32> {
     if let Some(number) =
         text.strip_prefix("Real-time signal ").or_else(|| text.strip_prefix("Unknown signal "))
     {
+        // Real-time signals are numbered from SIGRTMIN, which is 34 in glibc.
         let real_time = text.starts_with("Real-time");
         let digits: String = number.chars().take_while(char::is_ascii_digit).collect();
         return digits.parse::<i32>().ok().map(|number| if real_time { number + 34 } else { number });

@@ -42,7 +42,7 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
     let mut was_allowed = false;
     let mut refused_since: Option<Instant> = None;
     loop {
-        let (is_last, begun) = (*ended.borrow_and_update(), Instant::now());
+        let (has_task_ended, begun) = (*ended.borrow_and_update(), Instant::now());
         let read = copy.read().await;
         was_allowed |= read.is_ok();
         let is_refused = C::REPORTS_LOST_ACCESS && was_allowed && read.as_ref().is_err_and(is_refusal);
@@ -57,9 +57,9 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
                 (last_data, failing_since) = (Instant::now(), None);
                 continue;
             }
-            Ok(false) if is_last => return copy.finish().await,
+            Ok(false) if has_task_ended => return copy.finish().await,
             Ok(false) => failing_since = None,
-            Err(error) if is_last => {
+            Err(error) if has_task_ended => {
                 let since = *failing_since.get_or_insert(begun);
                 if since.elapsed() > AGENT_TIMEOUT {
                     let (file, offset) = copy.position();
@@ -71,9 +71,9 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
             }
             Err(error) => tracing::debug!(error = %format!("{error:#}"), "output can't be read now"),
         }
-        let pause = if is_last || is_refused { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
+        let pause = if has_task_ended || is_refused { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
         // Waits for the pause or the task's end. If the sender is dropped, `ended` doesn't change any more.
-        let _ = tokio::time::timeout(pause, wait(&mut ended, is_last)).await;
+        let _ = tokio::time::timeout(pause, wait(&mut ended, has_task_ended)).await;
     }
 }
 
@@ -160,8 +160,9 @@ fn pause_after(idle: Duration) -> Duration {
     (idle / 8).clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
-async fn wait(ended: &mut watch::Receiver<bool>, already: bool) {
-    if already || ended.changed().await.is_err() {
+/// Waits until `ended` changes. Never returns if the task has ended already, or if the sender is dropped.
+async fn wait(ended: &mut watch::Receiver<bool>, has_ended: bool) {
+    if has_ended || ended.changed().await.is_err() {
         std::future::pending::<()>().await;
     }
 }

@@ -29,7 +29,7 @@ impl Positionals {
         Positionals { image: Some(image), argv: words, are_arguments: !is_program }
     }
 
-    /// Makes the program of `--entrypoint` run with these arguments. As in Docker, an empty one makes the first
+    /// Puts the program of `--entrypoint` before the arguments. As in Docker, an empty entrypoint makes the first
     /// argument the program.
     pub fn with_entrypoint(
         mut self,
@@ -37,7 +37,9 @@ impl Positionals {
         has_image: bool,
     ) -> Result<Positionals, CommandError> {
         let Some(entrypoint) = entrypoint else { return Ok(self) };
-        if !has_image || self.image.is_some() && !self.are_arguments {
+        // As in `tepui run IMAGE -- PROGRAM`, which conflicts with an entrypoint.
+        let has_program = self.image.is_some() && !self.are_arguments;
+        if !has_image || has_program {
             return Err(usage(
                 "--entrypoint needs an image and its arguments, as in `tepui run --entrypoint=sh alpine -c date`",
             ));

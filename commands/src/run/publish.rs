@@ -99,8 +99,9 @@ pub fn assign(
 
 fn highest(ports: &Ranges) -> Vec<u16> {
     let last = u64::from(u16::MAX);
-    let all = ports.pairs().iter().rev().flat_map(|&(begin, end)| (begin.max(1)..=end.min(last)).rev());
-    all.filter_map(|port| u16::try_from(port).ok()).take(MAX_CANDIDATES).collect()
+    let descending =
+        ports.pairs().iter().rev().flat_map(|&(begin, end)| (begin.max(1)..=end.min(last)).rev());
+    descending.filter_map(|port| u16::try_from(port).ok()).take(MAX_CANDIDATES).collect()
 }
 
 /// Maps the ports into the task's container, which gets a network of its own.

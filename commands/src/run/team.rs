@@ -50,7 +50,7 @@ pub(super) async fn apply_policy(
             uses::deepest_dir(std::slice::from_ref(secret))
                 .is_some_and(|directory| Path::of(&directory) == labeled)
         });
-        teams.retain(|team| team.path == labeled || secret.is_some() && labeled.covers(&team.path));
+        teams.retain(|team| team.path == labeled || (secret.is_some() && labeled.covers(&team.path)));
         match secret {
             _ if !teams.is_empty() => {}
             Some(secret) => {
@@ -97,7 +97,7 @@ async fn narrow_role(options: &mut RunOptions, detector: &dyn LeaderDetector) ->
 async fn path_of_volumes(options: &RunOptions, detector: &dyn LeaderDetector) -> Option<Path> {
     let volumes = options.task.container.iter().flat_map(|container| &container.volumes);
     let directories = volumes.filter_map(|volume| Some(named_source(volume)?.name.rsplit_once('/')?.0));
-    // An image of the servers is for its directory too.
+    // An image in the servers' registry is restricted to its directory in the same way.
     let image = options.task.base.image.as_deref().and_then(model::cluster_images::split);
     let directories = directories.chain(image.and_then(|(name, _)| Some(name.rsplit_once('/')?.0)));
     let path = Path::of(directories.max_by_key(|directory| directory.len())?);
@@ -126,14 +126,14 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
     let master = Master::new(&options.http, leader.address);
     let labeled = labeled_path(&options.task);
-    // The master explains why it refuses a role.
-    let is_named = labeled.is_none() && options.is_role_given;
+    // A role that the user chose is kept even without permission, so that the master explains its refusal.
+    let has_explicit_role = labeled.is_none() && options.is_role_given;
     let is_labeled = labeled.is_some();
     let path = labeled.unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()));
     let Permissions { roles, default_paths, policy, .. } = ask(&master, &path).await?;
     let editable: Vec<Path> =
         roles?.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
-    if is_named || editable.iter().any(|editable_path| editable_path.covers(&path)) {
+    if has_explicit_role || editable.iter().any(|editable_path| editable_path.covers(&path)) {
         return Some(policy.map(|policy| Team { path, policy }).into_iter().collect());
     }
     let candidates = if is_labeled { editable } else { default_paths.unwrap_or(editable) };
@@ -153,6 +153,7 @@ async fn ask(master: &Master, path: &Path) -> Option<Permissions> {
     master.get(&format!("/access/may?path={}", escape(path.as_str()))).await.ok()
 }
 
+/// Gives the task the team's path, role and default network, and checks it against the team's policy.
 fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
     let restrictions = team.policy.restrictions();
     if !options.is_role_given

@@ -41,7 +41,7 @@ pub(super) fn is_unusable(status: &TaskStatus) -> bool {
     status.source() == Source::Agent && super::outcome::has_label(status, UNUSABLE_USER_LABEL)
 }
 
-/// Whether the command never started, and might as another user.
+/// Whether the command never started, but might start as another user.
 pub(super) fn is_refused(status: &TaskStatus) -> bool {
     is_unusable(status) || status.reason == Some(Reason::TaskUnauthorized.into())
 }

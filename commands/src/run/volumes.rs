@@ -48,10 +48,10 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
 pub fn replace_host_paths(
     task: &mut TaskDescription,
     role: &str,
-    named: &BTreeSet<String>,
+    named_paths: &BTreeSet<String>,
 ) -> Result<(), CommandError> {
     let mounts: Vec<HostVolume> =
-        task.base.volumes.extract_if(.., |mount| named.contains(&mount.host)).collect();
+        task.base.volumes.extract_if(.., |mount| named_paths.contains(&mount.host)).collect();
     for HostVolume { host, container, writable } in mounts {
         let refuse = |why: VolumeError| invalid_flag("volume", &host, &why.to_string());
         let volume = NamedVolume::at(&host, home(task, role).as_str()).map_err(refuse)?;

@@ -34,9 +34,9 @@ pub fn program_arguments(command: Command, env_help: &'static str) -> Command {
 
 /// The variables in `--env_file` and `--env`. The last one of a name counts.
 pub fn variables(matches: &ArgMatches) -> Result<Vec<(String, String)>, CommandError> {
-    let mut all = env_files(all_values(matches, "env_file").iter().map(String::as_str))?;
-    all.extend(environment(&all_values(matches, "env"))?);
-    Ok(all)
+    let mut pairs = env_files(all_values(matches, "env_file").iter().map(String::as_str))?;
+    pairs.extend(environment(&all_values(matches, "env"))?);
+    Ok(pairs)
 }
 
 /// Reads the JSON in the FILE argument, if it is given. `-` is standard input.

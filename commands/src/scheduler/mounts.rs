@@ -42,8 +42,8 @@ impl Mount {
     /// Adds the mount to a container, in place of one at the same path. Fails if it has a persistent volume's name.
     pub fn apply(&self, container: &mut Container) -> Result<(), BadFlag> {
         container.default_to_mesos();
-        let all = container.volumes.edit();
-        let is_persistent = |name: &&str| all.iter().any(|volume| volume.persistent_name() == Some(name));
+        let volumes = container.volumes.edit();
+        let is_persistent = |name: &&str| volumes.iter().any(|volume| volume.persistent_name() == Some(name));
         if let Some(name) = self.0.external_name().filter(is_persistent) {
             // The app would find an empty directory in place of its data.
             let why =
@@ -51,8 +51,8 @@ impl Mount {
             return Err(invalid_flag("volume", name, why));
         }
         // Leaving a persistent volume out would destroy it; the scheduler refuses the conflict instead.
-        all.retain(|volume| volume.container_path != self.0.container_path || volume.persistent.is_set());
-        all.push(self.0.clone());
+        volumes.retain(|volume| volume.container_path != self.0.container_path || volume.persistent.is_set());
+        volumes.push(self.0.clone());
         Ok(())
     }
 }

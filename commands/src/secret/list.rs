@@ -23,13 +23,13 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let answer = send(flags, &HttpRequest::get(PATH))?;
-    let all: WithJson<SecretList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
-    if as_json { print::json(&all.json) } else { table(&all).print() }.map_err(failed)?;
-    for secret in all.secrets.iter().filter(|secret| secret.locked) {
+    let list: WithJson<SecretList> = parse(&answer.body).context("unexpected response").map_err(failed)?;
+    if as_json { print::json(&list.json) } else { table(&list).print() }.map_err(failed)?;
+    for secret in list.secrets.iter().filter(|secret| secret.locked) {
         let why = secret.problem.as_deref().unwrap_or_default();
         print::note(visible(&format!("warning: {} is locked: {why}", secret.path)));
     }
-    let unreadable = all
+    let unreadable = list
         .secrets
         .iter()
         .filter(|secret| !secret.locked)
@@ -39,9 +39,9 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     Ok(ExitCode::FAILURE)
 }
 
-fn table(all: &SecretList) -> TextTable {
+fn table(list: &SecretList) -> TextTable {
     let mut table = TextTable::new(&["PATH", "CHANGED", "BY", "KEY"]);
-    for secret in &all.secrets {
+    for secret in &list.secrets {
         let changed = secret.changed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let changed = changed.map(|time| print::utc(time.as_secs())).unwrap_or_default();
         table.row([secret.path.clone(), changed, secret.changed_by.clone(), secret.key_id.clone()]);

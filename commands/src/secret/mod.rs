@@ -30,9 +30,9 @@ fn path_argument() -> Arg {
 
 /// The secret's path. A member's plain name is in their team.
 fn path_of(flags: &Flags, matches: &ArgMatches) -> Result<SecretPath, CommandError> {
-    let given = matches.get_one::<String>("path").map_or("", String::as_str);
-    let path = given.parse::<SecretPath>().map_err(usage)?;
-    if given.contains('/') {
+    let argument = matches.get_one::<String>("path").map_or("", String::as_str);
+    let path = argument.parse::<SecretPath>().map_err(usage)?;
+    if argument.contains('/') {
         return Ok(path);
     }
     // The next request explains a failure.

@@ -31,7 +31,7 @@ pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
             .map(|path| path.to_string())
             .map_err(|why| invalid_flag(flag, "…", &why.to_string()))
     };
-    let mut all = Vec::new();
+    let mut uses = Vec::new();
     let [variable, file]: [fn(String) -> SecretTarget; 2] = [SecretTarget::Variable, SecretTarget::File];
     let targets = [("secret_env", "NAME", variable), ("secret_file", "FILE", file)];
     for (flag, word, target) in targets {
@@ -39,22 +39,22 @@ pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
             let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
             let (name, path) = pair.ok_or_else(|| usage(format!("--{flag}: expected {word}=PATH")))?;
             let new = SecretUse { source: source(flag, path)?, target: target(name.trim().to_owned()) };
-            all.retain(|old: &SecretUse| old.target != new.target);
-            all.push(new);
+            uses.retain(|old: &SecretUse| old.target != new.target);
+            uses.push(new);
         }
     }
     if let Some(path) = matches.get_one::<String>("pull_secret") {
-        all.push(SecretUse { source: source("pull_secret", path)?, target: SecretTarget::PullConfig });
+        uses.push(SecretUse { source: source("pull_secret", path)?, target: SecretTarget::PullConfig });
     }
-    Ok(all)
+    Ok(uses)
 }
 
-pub fn has_pull_secret(all: &[SecretUse]) -> bool {
-    all.iter().any(|secret| secret.target == SecretTarget::PullConfig)
+pub fn has_pull_secret(uses: &[SecretUse]) -> bool {
+    uses.iter().any(|secret| secret.target == SecretTarget::PullConfig)
 }
 
 /// The deepest directory of the secrets, as the path of a task that uses them.
-pub fn deepest_dir(all: &[SecretUse]) -> Option<String> {
-    let paths = all.iter().filter_map(|secret| secret.source.parse::<SecretPath>().ok());
+pub fn deepest_dir(uses: &[SecretUse]) -> Option<String> {
+    let paths = uses.iter().filter_map(|secret| secret.source.parse::<SecretPath>().ok());
     paths.map(|path| path.folder().to_owned()).filter(|directory| directory != "/").max_by_key(String::len)
 }

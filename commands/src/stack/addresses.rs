@@ -18,7 +18,7 @@ use super::snapshot::{Key, Snapshot};
 
 /// A network's range is divided so that each service has this many addresses.
 const REPLICAS: u32 = 16;
-/// A small network has fewer of them, but room for up to this many services.
+/// A small network has fewer addresses per service, to leave room for up to this many services.
 const MIN_SERVICES: u32 = 32;
 const MAX_REMEMBERED: usize = 128;
 
@@ -27,21 +27,21 @@ pub(super) type Remembered = BTreeMap<String, String>;
 
 /// What the stack's record keeps for the next `up` after a `down`.
 pub(super) fn remember(stack: &Stack, snapshot: &Snapshot) -> Remembered {
-    let mut all = Remembered::new();
+    let mut remembered = Remembered::new();
     for object in &stack.objects {
         for name in object.definition.networks().iter().filter_map(|network| network.name.get()) {
             let Some(addresses) = addresses_of(&object.definition, name) else { continue };
-            all.insert(format!("{name}{}", object.id), addresses.to_string());
-            all.extend(
+            remembered.insert(format!("{name}{}", object.id), addresses.to_string());
+            remembered.extend(
                 find_network(stack, snapshot, name).map(|network| (name.clone(), network.subnet.to_string())),
             );
         }
     }
     // The record's size is limited.
-    all.into_iter().take(MAX_REMEMBERED).collect()
+    remembered.into_iter().take(MAX_REMEMBERED).collect()
 }
 
-/// The subnets among them.
+/// The remembered subnets. Their keys are network names, which have no slash.
 pub(super) fn subnets(remembered: &Remembered) -> impl Iterator<Item = Subnet> {
     remembered.iter().filter(|(key, _)| !key.contains('/')).filter_map(|(_, subnet)| subnet.parse().ok())
 }
@@ -96,6 +96,8 @@ pub(super) fn assign(
     }
 }
 
+/// Assigns replica addresses in one network. Its range is laid out as rows of `step` addresses, and each service gets one
+/// column: the one that it has or had before, or else a free one.
 fn assign_in(
     network: &NewNetwork,
     stack: &mut Stack,
@@ -109,19 +111,19 @@ fn assign_in(
         range.contains(address).then(|| (address.to_bits() - range.first.to_bits()) % step)
     };
     let deployed = || snapshot.objects.values().map(|object| &object.definition);
-    let all = deployed().chain(stack.objects.iter().map(|object| &object.definition));
-    let fixed: BTreeSet<Ipv4Addr> = all
+    let definitions = deployed().chain(stack.objects.iter().map(|object| &object.definition));
+    let fixed: BTreeSet<Ipv4Addr> = definitions
         .filter_map(|definition| label(definition, name, IP_ADDRESS)?.trim().parse().ok())
         .chain([network.gateway])
         .collect();
     let used = deployed().filter_map(|definition| Some(addresses_of(definition, name)?.range.first));
-    let mut taken: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect();
+    let mut taken_columns: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect();
     // Services that return after a `down` choose before new ones.
     let mut returning = BTreeMap::new();
     for id in stack.objects.iter().filter(|object| snapshot.find(object).is_none()).map(|object| &object.id) {
         let last = remembered.get(&format!("{name}{id}")).and_then(|text| ReplicaAddresses::parse(text));
         if let Some(last) = last
-            && column(last.range.first).is_some_and(|column| taken.insert(column))
+            && column(last.range.first).is_some_and(|column| taken_columns.insert(column))
         {
             returning.insert(id.clone(), last);
         }
@@ -139,12 +141,12 @@ fn assign_in(
         // Other stacks of a team may be hidden from this user, so the search starts at a hash.
         let hash = digest(&SHA256, object.id.as_bytes());
         let start = hash.as_ref().first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes)) % step;
-        let new = || {
-            let free = (start..step).chain(0..start).find(|column| taken.insert(*column))?;
+        let allocate = || {
+            let free = (start..step).chain(0..start).find(|column| taken_columns.insert(*column))?;
             let first = Ipv4Addr::from_bits(range.first.to_bits() + free);
             Some(ReplicaAddresses { range: AddressRange { first, last: range.last }, step })
         };
-        match kept.or_else(new) {
+        match kept.or_else(allocate) {
             Some(addresses) => drop(attachment.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into())),
             None if before.is_none() => findings.notes.push(object.location.problem(format!(
                 "{}: its address changes with each restart, since the network {name} keeps those of only {step} services",

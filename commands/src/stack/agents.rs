@@ -57,13 +57,13 @@ impl AgentState {
 /// All agents, including unreachable ones.
 pub(super) async fn fetch(master: &Master, records: &Records) -> anyhow::Result<Vec<AgentState>> {
     let AgentList { slaves, recovered_slaves, lost_slaves } = master.get("/slaves").await?;
-    let mut all = Vec::new();
+    let mut states = Vec::new();
     for agents in slaves.chunks(MAX_PARALLEL) {
-        all.extend(join_all(agents.iter().map(|agent| ask(master, agent, records))).await);
+        states.extend(join_all(agents.iter().map(|agent| ask(master, agent, records))).await);
     }
     let away = recovered_slaves.into_iter().chain(lost_slaves);
-    all.extend(away.map(|agent| AgentState { agent, ..AgentState::default() }));
-    Ok(all)
+    states.extend(away.map(|agent| AgentState { agent, ..AgentState::default() }));
+    Ok(states)
 }
 
 /// The agents that don't respond, by id; none if the master doesn't list them.
@@ -74,8 +74,8 @@ pub(crate) async fn silent_agents(master: &Master) -> BTreeMap<String, Agent> {
         return BTreeMap::new();
     }
     let list: AgentList = master.get("/slaves").await.unwrap_or_default();
-    let all = list.slaves.into_iter().chain(list.recovered_slaves).chain(list.lost_slaves);
-    all.filter(|agent| down.contains(&agent.id)).map(|agent| (agent.id.clone(), agent)).collect()
+    let agents = list.slaves.into_iter().chain(list.recovered_slaves).chain(list.lost_slaves);
+    agents.filter(|agent| down.contains(&agent.id)).map(|agent| (agent.id.clone(), agent)).collect()
 }
 
 async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
@@ -99,12 +99,12 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     state
 }
 
-/// The ids of the agents that the master doesn't hear from. An older master names none.
+/// The ids of the agents that the master doesn't hear from. Empty if the master is too old to report them.
 async fn list_down(master: &Master) -> Vec<String> {
     master.get::<VolumeList>("/volumes?path=/").await.into_iter().flat_map(|list| list.down).collect()
 }
 
-/// The master notices a dead host long before a request to it times out.
+/// Returns once the master lists the agent as down. The master notices a dead host long before a request to it times out.
 async fn wait_until_down(master: &Master, agent: &Agent) {
     tokio::time::sleep(SILENCE_INTERVAL).await;
     print::note(format_args!("tepui: waiting for the agent {}", visible(&agent.hostname)));

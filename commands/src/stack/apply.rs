@@ -96,7 +96,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     }
     options.is_dry_run = flags.typed::<ApplyFlags>().dry_run.get()?;
     let is_confirmed = run_flags.yes.get()?;
-    let seizes = run_flags.force_unlock.get()?;
+    let force_unlock = run_flags.force_unlock.get()?;
     let timeout = run_flags.timeout.get()?.or(timeout);
     forbid_core_files();
     let source = files::read(project, &options.selection.named)?;
@@ -111,7 +111,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
         }
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
-            with_timeout(timeout, lease.acquire(seizes)).await?;
+            with_timeout(timeout, lease.acquire(force_unlock)).await?;
             let plan = Box::pin(prepare::plan(&clients, &source, &options)).await?;
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());

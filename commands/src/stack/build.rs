@@ -61,12 +61,12 @@ impl Building {
     pub fn read(flags: &Flags) -> Result<Building, CommandError> {
         let BuildFlags { build, .. } = flags.typed();
         let BuilderFlags { builder, builder_args, build_registry } = flags.typed();
-        let named = |text: &str| {
+        let parse_builder = |text: &str| {
             let found =
                 Builder::ALL.into_iter().find(|candidate| candidate.name().eq_ignore_ascii_case(text.trim()));
             found.ok_or_else(|| builder.invalid_value(text, "expected docker, podman or buildah"))
         };
-        let prefix = |text: &str| {
+        let parse_registry = |text: &str| {
             let name = text.trim().trim_start_matches("https://").trim_end_matches('/').to_ascii_lowercase();
             if name == "none" || name == cluster_images::HOST {
                 return Ok(None);
@@ -86,9 +86,9 @@ impl Building {
             });
         Ok(Building {
             is_wanted: build.is_given().then_some(build.get()?),
-            builder: builder.text().map(named).transpose()?,
+            builder: builder.text().map(parse_builder).transpose()?,
             arguments: arguments.map_err(|problem| builder_args.invalid_value("…", problem.message))?,
-            registry: build_registry.text().map(prefix).transpose()?,
+            registry: build_registry.text().map(parse_registry).transpose()?,
             made: None,
         })
     }
@@ -114,7 +114,7 @@ pub(super) fn is_pending(stack: &Stack, options: &Options, service: &str) -> boo
 pub(super) struct Work {
     builds: Vec<Build>,
     directories: Vec<LargeDirectory>,
-    /// Those of the agents.
+    /// The platforms of the agents.
     platforms: BTreeSet<String>,
 }
 
@@ -217,7 +217,8 @@ impl Work {
             || self.builds.iter().any(|build| cluster_images::split(&build.repository).is_some())
     }
 
-    /// Returns the name of each image by its repository. A dry run pushes nothing.
+    /// Builds and packs all images, and then pushes them. Returns the name of each image by its repository. A dry run
+    /// pushes nothing.
     pub async fn run(
         &self,
         clients: &Clients,
@@ -231,14 +232,14 @@ impl Work {
             registry.context(advice)?.ping().await?;
         }
         let mut names = BTreeMap::new();
-        let mut all = Vec::new();
+        let mut images = Vec::new();
         if !self.builds.is_empty() {
             let builder = Builder::find(options.building.builder).await?;
             builder.remove_stale_tags().await;
             for group in self.shared_builds() {
                 let services = Vec::from_iter(group.iter().map(|build| build.service.as_str())).join(", ");
                 let made = Box::pin(self.build(builder, &group, project, &options.building)).await;
-                all.extend(made.with_context(|| format!("failed to build {services}"))?);
+                images.extend(made.with_context(|| format!("failed to build {services}"))?);
             }
         }
         let mut packings = BTreeMap::<_, Packing>::new();
@@ -247,9 +248,9 @@ impl Work {
             let made = Box::pin(self.pack(directory, packing, registry, &mut names)).await;
             let failure =
                 || format!("service {}: failed to mount {}", directory.service, directory.source.display());
-            all.extend(made.with_context(|| directory.location.problem(failure()).to_string())?);
+            images.extend(made.with_context(|| directory.location.problem(failure()).to_string())?);
         }
-        for made in &all {
+        for made in &images {
             let name = Box::pin(made.push(registry)).await;
             let name = name.with_context(|| format!("failed to push {}", made.repository))?;
             names.insert(made.repository.to_owned(), name);
@@ -318,7 +319,8 @@ impl Work {
         Ok(made.collect())
     }
 
-    /// None if the deployed image will do, or in a dry run, which only names a changed directory.
+    /// Packs a large directory into an image. Returns `None` if the deployed image is current. A dry run has no `registry`:
+    /// it only adds the image's name to `names`, and returns `None` too.
     async fn pack<'a>(
         &self,
         directory: &'a LargeDirectory,
@@ -362,7 +364,7 @@ impl Work {
 }
 
 impl Made<'_> {
-    /// Returns the name for the definitions.
+    /// Pushes the image, and returns the pinned name that definitions use for it.
     async fn push(&self, registry: Option<&Registry>) -> anyhow::Result<String> {
         let Made { service, repository, origin, .. } = self;
         let report = |digest: &str, rest: &str| {

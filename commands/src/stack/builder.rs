@@ -150,11 +150,11 @@ impl Builder {
     pub fn is_native(self, platform: &str) -> bool {
         let is_remote =
             ["CONTAINER_HOST", "CONTAINER_CONNECTION"].iter().any(|name| std::env::var_os(name).is_some());
-        let is_own = matches!(
+        let is_host_platform = matches!(
             (std::env::consts::ARCH, platform),
             ("x86_64", "linux/amd64") | ("aarch64", "linux/arm64/v8")
         );
-        self != Builder::Docker && is_own && !is_remote
+        self != Builder::Docker && is_host_platform && !is_remote
     }
 
     /// Runs a command silently, and returns its output.
@@ -266,13 +266,14 @@ impl Builder {
             return Ok(directory);
         }
         // podman and buildah look for the Dockerfile of a remote context in the working directory first.
-        let rival = project.join(dockerfile);
-        if self == Builder::Docker || dockerfile.is_absolute() || !rival.exists() {
+        let local_dockerfile = project.join(dockerfile);
+        if self == Builder::Docker || dockerfile.is_absolute() || !local_dockerfile.exists() {
             return Ok(project.clone());
         }
+        // Mirror the project with symlinks, without the entry that leads to that local Dockerfile.
         for entry in fs::read_dir(project)? {
             let entry = entry?;
-            if !rival.starts_with(entry.path()) {
+            if !local_dockerfile.starts_with(entry.path()) {
                 std::os::unix::fs::symlink(entry.path(), directory.join(entry.file_name()))?;
             }
         }
@@ -287,7 +288,7 @@ impl Builder {
             // Attestations differ in each build. The classic builder would refuse `--provenance=false`.
             command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").args(flags);
             if BUILDKIT_FLAGS.into_iter().any(has)
-                || std::env::var_os("DOCKER_BUILDKIT").is_none() && self.has_optional_buildkit().await
+                || (std::env::var_os("DOCKER_BUILDKIT").is_none() && self.has_optional_buildkit().await)
             {
                 command.env("DOCKER_BUILDKIT", "1");
             }

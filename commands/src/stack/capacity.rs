@@ -59,6 +59,7 @@ impl Demand<'_> {
         self.live.map_or(0.0, |app| app.tasks.len() as f64)
     }
 
+    /// How much more of a resource the workload holds after the change; negative if it shrinks.
     fn growth(&self, resource: &str) -> f64 {
         let held = self.live.map_or(0.0, |app| amount_of(app, resource)) * self.running();
         self.count().unwrap_or(self.running()) * self.each(resource) - held
@@ -149,6 +150,7 @@ pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Resul
     Ok(())
 }
 
+/// Reports each resource for which the peak demand during the rollout exceeds what is left of a role's quota.
 fn check_quota(
     role: &RoleQuota,
     demands: &[Demand<'_>],
@@ -165,6 +167,7 @@ fn check_quota(
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
         let freed: f64 = stopped.iter().map(|app| amount_of(app, resource) * app.tasks.len() as f64).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
+        // The growth of all apps up to this one's phase, plus one instance for a one-shot job or a start-first update.
         let peak = |demand: &Demand<'_>| {
             let apps = role_demands
                 .iter()
@@ -212,7 +215,7 @@ fn check_room(
         })
     };
     let mut free: Vec<[f64; 4]> = agents.iter().map(unused).collect();
-    // Those that shrink make room for the others.
+    // Replaced apps are placed first, beginning with the ones that don't grow, since they make room for the others.
     apps.sort_by_key(|demand| {
         (!is_replaced(demand), RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE))
     });
@@ -224,12 +227,13 @@ fn check_room(
         let wanted = demand.count().unwrap_or(1.0);
         let mut missing = wanted;
         let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
+        // Agents that already run the app come first, and get back what its old instances hold.
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
         for (state, free) in places {
             let instances = instances_on(app, state);
             free.iter_mut().zip(RESOURCES).for_each(|(free, name)| *free += instances * amount_of(app, name));
-            if demand.accepts(state) && (instances > 0.0 || volumes.iter().all(|path| state.has_volume(path)))
-            {
+            let has_volumes = instances > 0.0 || volumes.iter().all(|path| state.has_volume(path));
+            if demand.accepts(state) && has_volumes {
                 let limits = free.iter().zip(needs).filter(|(_, need)| *need > 0.0);
                 let count = limits
                     .map(|(free, need)| ((free + TOLERANCE) / need).floor())

@@ -49,7 +49,7 @@ pub struct Request<'a> {
     /// Only these services; empty for all.
     pub services: &'a [String],
     pub volumes: bool,
-    /// `volumes` spares those that stand for directories of the project.
+    /// With `volumes`, keep the volumes that stand for directories of the project.
     pub keeps_directories: bool,
     pub yes: bool,
     /// Also remove what is no longer in the files.
@@ -65,7 +65,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
     let run_flags: RunFlags = flags.typed();
     request.volumes |= run_flags.volumes.get()?;
     request.yes |= run_flags.yes.get()?;
-    let seizes = run_flags.force_unlock.get()?;
+    let force_unlock = run_flags.force_unlock.get()?;
     let timeout = run_flags.timeout.get()?;
     let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
@@ -76,7 +76,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
         let clients = Clients::connect(flags).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
-            with_timeout(timeout, lease.acquire(seizes)).await?;
+            with_timeout(timeout, lease.acquire(force_unlock)).await?;
             let (removal, last_change, hosts) = Box::pin(plan(&clients, &source, request)).await?;
             // The name of a native stack needn't be one of the user's paths.
             if removal.is_empty() && (source.project().is_some() || name.contains('/')) {
@@ -147,18 +147,18 @@ async fn plan(
     let options = Options::default().with_stored(record.settings);
     let Defined { mut stack, disabled, findings, .. } =
         prepare::define(clients, snapshot, source, &options, &[]).await?;
-    let is_named = stack.objects.is_empty();
+    let is_selected_by_name = stack.objects.is_empty();
     let is_whole = request.services.is_empty();
     let selected: BTreeSet<String> =
         request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect();
     // The volumes of other services stay, even if those aren't deployed.
     stack.objects.retain(|object| is_whole || selected.contains(&object.id));
     let stack = &stack;
-    // Invalid definitions are missing from the stack, and an empty one stands for all of it.
+    // Errors must stop the command: invalid definitions are left out, and a stack without objects selects everything.
     if !findings.errors.is_empty() {
         return Err(invalid(findings.errors));
     }
-    if !is_named && let Some(other) = origin::find_other(&record.origin, &origin::of(source)) {
+    if !is_selected_by_name && let Some(other) = origin::find_other(&record.origin, &origin::of(source)) {
         let name = &stack.name;
         bail!(
             "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
@@ -177,7 +177,7 @@ async fn plan(
     }
     let is_selected = |key: &Key| {
         if is_whole {
-            is_named || request.orphans || defined.contains(key)
+            is_selected_by_name || request.orphans || defined.contains(key)
         } else {
             selected.contains(&key.id)
         }
@@ -207,9 +207,9 @@ async fn plan(
     let mounted: BTreeSet<String> =
         staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()).collect();
     let directory = format!("/{}/", stack.name);
-    for path in volumes
-        .difference(&mounted)
-        .filter(|path| destroys && is_named && is_whole && path.starts_with(&directory))
+    let destroys_all_volumes = destroys && is_selected_by_name && is_whole;
+    for path in
+        volumes.difference(&mounted).filter(|path| destroys_all_volumes && path.starts_with(&directory))
     {
         removal.add_volume(
             path,
@@ -223,6 +223,6 @@ async fn plan(
         records.all().any(|record| record.path == *path)
             && removal.volumes.iter().all(|volume| volume.path != *path)
     });
-    let last = if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
-    Ok((removal, last, super::hosts::of_deployed(&stack.name, snapshot)))
+    let record_change = if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
+    Ok((removal, record_change, super::hosts::of_deployed(&stack.name, snapshot)))
 }

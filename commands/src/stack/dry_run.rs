@@ -85,7 +85,7 @@ pub(super) async fn compare(
     let stack = located.stack;
     let mut changes = vec![Vec::new(); stack.objects.len()];
     let workloads = [located.indexes(Kind::App), located.indexes(Kind::Pod)].concat();
-    // Marathon would only repeat the error about a subnet.
+    // The dry run is skipped if a new network has an invalid subnet, since Marathon would only repeat that error.
     let has_subnet = |object: &Object| {
         object.definition.network().is_some_and(|network| network.subnet.as_str().parse::<Subnet>().is_ok())
     };

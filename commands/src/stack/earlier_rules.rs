@@ -78,14 +78,14 @@ pub(super) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServ
         .collect()
 }
 
-/// Those of them that may be unchanged. Adds the hashes of those that the record doesn't know yet.
+/// The services of [`as_deployed`] that may be unchanged. Adds their hashes to the settings if the record lacks them.
 pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> EarlierServices {
     let mut candidates = as_deployed(project, snapshot);
     let hashes = &mut options.settings.legacy;
-    let is_deployed = deployed(project, snapshot);
+    let deployed_services = deployed(project, snapshot);
     hashes.retain(|key, _| {
         let name = key.trim_end_matches("/2");
-        candidates.contains_key(name) || !is_deployed.contains_key(name)
+        candidates.contains_key(name) || !deployed_services.contains_key(name)
     });
     candidates.retain(|name, rules| {
         let current_hash = hash(&project.services[name], *rules);
@@ -113,10 +113,11 @@ pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) 
     if !options.earlier.values().any(is_first) || translate(project, options).is_ok() {
         return;
     }
-    let all = std::mem::take(&mut options.earlier);
-    let mut kept = all.clone();
+    let services = std::mem::take(&mut options.earlier);
+    let mut kept = services.clone();
+    // Each service in the first format is tried as the only one in that format, to find the ones that are refused.
     kept.retain(|name, rules| {
-        let mut earlier = all.clone();
+        let mut earlier = services.clone();
         earlier.retain(|other, rules| other == name || !is_first(rules));
         !is_first(rules) || translate(project, &translate::Options { earlier, ..options.clone() }).is_ok()
     });

@@ -59,11 +59,12 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
     let new_files = new.secret_files();
     let new_owners = new.file_owners();
     for path in files.keys().chain(new_files.keys()).cloned().collect::<BTreeSet<String>>() {
-        let both = [files.get(&path), new_files.get(&path)];
-        let is_mounted = both.iter().all(Option::is_some)
+        let versions = [files.get(&path), new_files.get(&path)];
+        let is_mounted = versions.iter().all(Option::is_some)
             || common.iter().any(|target| Path::new(&path).starts_with(target));
-        let is_own = both.iter().flatten().all(|file| without_digest(&file.source).is_some());
-        if is_mounted && is_own && (both[0] != both[1] || owners.get(&path) != new_owners.get(&path)) {
+        let is_project_file = versions.iter().flatten().all(|file| without_digest(&file.source).is_some());
+        let has_changed = versions[0] != versions[1] || owners.get(&path) != new_owners.get(&path);
+        if is_mounted && is_project_file && has_changed {
             files.remove(&path);
             files.extend(new_files.get(&path).map(|file| (path.clone(), file.clone())));
             owners.remove(&path);
@@ -78,12 +79,12 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
         .flat_map(|container| container.volumes.edit())
         .filter(|volume| is_packed(volume))
     {
-        let same = new
+        let counterpart = new
             .volumes()
             .iter()
             .find(|volume| volume.container_path == old.container_path && is_packed(volume));
-        if let Some(same) = same.filter(|same| same.image != old.image) {
-            old.image.clone_from(&same.image);
+        if let Some(counterpart) = counterpart.filter(|counterpart| counterpart.image != old.image) {
+            old.image.clone_from(&counterpart.image);
             edited.insert(old.container_path.as_str().trim_start_matches(SOURCE_PREFIX).to_owned());
         }
     }
@@ -133,21 +134,21 @@ pub(crate) async fn store(
     services: &[String],
 ) -> anyhow::Result<BTreeMap<String, Definition>> {
     let master = &clients.master;
-    let mut all = BTreeMap::new();
-    let Ok(source) = super::files::read(files.clone(), services) else { return Ok(all) };
-    let Some(project) = source.project() else { return Ok(all) };
-    // A user who may not read the record is in no known directory.
+    let mut new_definitions = BTreeMap::new();
+    let Ok(source) = super::files::read(files.clone(), services) else { return Ok(new_definitions) };
+    let Some(project) = source.project() else { return Ok(new_definitions) };
+    // Without a readable record, the directory of the last apply is unknown, so no files are sent.
     let record =
         master.find_stacks(&source.name()).await.ok().flatten().and_then(|mut records| records.pop());
-    let Some(record) = record else { return Ok(all) };
+    let Some(record) = record else { return Ok(new_definitions) };
     let mut snapshot = Box::pin(Snapshot::fetch(clients)).await?;
     let mut deployed = earlier_rules::deployed(project, &snapshot);
     deployed.retain(|name, definition| {
         has_files(definition)
-            && (services.contains(name) || services.is_empty() && definition.app().is_some())
+            && (services.contains(name) || (services.is_empty() && definition.app().is_some()))
     });
     if deployed.is_empty() {
-        return Ok(all);
+        return Ok(new_definitions);
     }
     if record.origin.directory != origin::of(&source).directory {
         let last = visible(&record.origin.directory);
@@ -155,7 +156,7 @@ pub(crate) async fn store(
             "{}: keeps its deployed files, since the last `up` was in {last}",
             record.name
         ));
-        return Ok(all);
+        return Ok(new_definitions);
     }
     let selection = ServiceSelection {
         named: deployed.keys().cloned().collect(),
@@ -170,7 +171,7 @@ pub(crate) async fn store(
         Ok(stack) => stack,
         Err(error) => {
             warn(format_args!("the services restart with their deployed files: {error:#}"));
-            return Ok(all);
+            return Ok(new_definitions);
         }
     };
     snapshot.match_job_names(&stack);
@@ -197,7 +198,7 @@ pub(crate) async fn store(
             };
             notes.push(format!("{}: restarts with the edited {names}{more}", object.id));
             changed.extend(directories.iter().filter(|directory| directory.object == index));
-            all.insert(old.id().to_owned(), definition);
+            new_definitions.insert(old.id().to_owned(), definition);
         }
     }
     let mut findings = Findings::default();
@@ -210,7 +211,7 @@ pub(crate) async fn store(
     };
     let changes = Box::pin(project_files::check(master, comparison, &mut findings)).await;
     findings.report(false)?;
-    let used: BTreeSet<String> = all
+    let used: BTreeSet<String> = new_definitions
         .values()
         .flat_map(|definition| definition.secret_files().into_values())
         .map(|file| file.source)
@@ -219,7 +220,7 @@ pub(crate) async fn store(
     for line in notes.into_iter().chain(changes.iter().flat_map(|change| change.describe())) {
         print::note(visible(&line));
     }
-    Ok(all)
+    Ok(new_definitions)
 }
 
 #[cfg(test)]

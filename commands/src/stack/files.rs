@@ -59,7 +59,7 @@ pub(super) fn name_without_files(options: &compose::Options) -> Result<Option<St
     name_of(options).map(Some)
 }
 
-/// Compose: naming `services` activates their profiles.
+/// Reads the files as native definitions, or else as a Compose project. Compose: naming `services` activates their profiles.
 pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result<Source, CommandError> {
     // Like standard input, the pipe of `-f <(...)` can be read only once, and has no directory to name the stack.
     let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
@@ -75,11 +75,16 @@ pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result
         let load = |options: &compose::Options| compose::load(options).map_err(|problems| refuse(problems.0));
         let mut project = load(&options)?;
         if services.iter().any(|name| project.disabled.contains(name)) {
-            let all = load(&compose::Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
-            let named =
-                services.iter().filter_map(|name| all.services.get(name)).chain(project.services.values());
+            let all_profiles = load(&compose::Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
+            let wanted_services = services
+                .iter()
+                .filter_map(|name| all_profiles.services.get(name))
+                .chain(project.services.values());
             options.profiles.extend(
-                named.flat_map(|node| node.list("profiles")).filter_map(Node::as_str).map(str::to_owned),
+                wanted_services
+                    .flat_map(|node| node.list("profiles"))
+                    .filter_map(Node::as_str)
+                    .map(str::to_owned),
             );
             project = load(&options)?;
         }
@@ -111,10 +116,10 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
     }
     let mut documents = Vec::new();
     let mut problems = Vec::new();
-    for given in &options.files {
-        let is_directory = given.is_dir();
+    for argument in &options.files {
+        let is_directory = argument.is_dir();
         let paths =
-            if is_directory { files_in(given).map_err(|why| vec![why])? } else { vec![given.clone()] };
+            if is_directory { files_in(argument).map_err(|why| vec![why])? } else { vec![argument.clone()] };
         for path in paths {
             let parsed = parse(&path, options).unwrap_or_else(|mut found| {
                 problems.append(&mut found);
@@ -139,7 +144,7 @@ fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Probl
         Some(bytes) if path == Path::new(STDIN) => ("standard input".into(), bytes.clone()),
         _ => (path.to_string_lossy(), compose::read(path).map_err(|why| vec![why])?),
     };
-    // This is what a failed generator leaves, and --prune would remove what it was to define.
+    // A failed generator leaves an empty file, and --prune would remove what it was to define.
     if bytes.trim_ascii().is_empty() {
         return Err(vec![Location::file(&name).problem("the file is empty")]);
     }
@@ -148,9 +153,9 @@ fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Probl
 
 /// The objects in the files beside the given ones, each with its file. They are other parts of the stack, unless the
 /// file also defines one of the given objects: then it is another version.
-pub(super) fn defined_beside(given: &[PathBuf], stack: &Stack) -> BTreeMap<Key, PathBuf> {
+pub(super) fn defined_beside(given_paths: &[PathBuf], stack: &Stack) -> BTreeMap<Key, PathBuf> {
     let given_keys: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
-    let files = given.iter().filter(|path| *path != Path::new(STDIN) && path.is_file());
+    let files = given_paths.iter().filter(|path| *path != Path::new(STDIN) && path.is_file());
     let directories: BTreeSet<PathBuf> = files.map(|path| path.with_file_name(".")).collect();
     let paths = directories.iter().flat_map(|directory| files_in(directory).unwrap_or_default());
     let mut found = BTreeMap::new();
@@ -184,11 +189,11 @@ fn files_in(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
 /// The name in `-p`, or else that of the first file's directory.
 fn name_of(options: &compose::Options) -> Result<String, CommandError> {
     let name = match &options.name {
-        Some(given) => {
-            let given = given.trim().to_lowercase();
+        Some(requested) => {
+            let requested = requested.trim().to_lowercase();
             let is_valid =
-                given.split('/').all(|part| !part.is_empty() && compose::project_name(part) == part);
-            if is_valid { given } else { String::new() }
+                requested.split('/').all(|part| !part.is_empty() && compose::project_name(part) == part);
+            if is_valid { requested } else { String::new() }
         }
         None => {
             let first = options.directory.join(options.files.first().cloned().unwrap_or_default());

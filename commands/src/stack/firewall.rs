@@ -27,7 +27,7 @@ fn may_run_on(app: &Object, host: &str) -> bool {
 
 /// The published ports that other hosts can reach on this one.
 fn served<'a>(stack: &'a Stack, host: &str) -> Vec<(&'a Object, Published)> {
-    let all = stack.objects.iter().flat_map(|app| {
+    let ports = stack.objects.iter().flat_map(|app| {
         let mappings = app
             .definition
             .port_mappings()
@@ -35,10 +35,11 @@ fn served<'a>(stack: &'a Stack, host: &str) -> Vec<(&'a Object, Published)> {
             .filter(|mapping| mapping.label(published::PUBLISH_LABEL).is_some());
         mappings.flat_map(published::of_mapping).map(move |port| (app, port))
     });
-    all.filter(|(app, port)| {
-        port.address.is_none_or(|address| !address.is_loopback() && may_run_on(app, host))
-    })
-    .collect()
+    ports
+        .filter(|(app, port)| {
+            port.address.is_none_or(|address| !address.is_loopback() && may_run_on(app, host))
+        })
+        .collect()
 }
 
 /// A host's report, with remedies only for the ports that it serves.
@@ -46,21 +47,21 @@ async fn inspect(master: &Master, state: &AgentState, stack: &Stack) -> PortRepo
     let host = &state.agent.hostname;
     let ports = served(stack, host);
     let served_names: Vec<String> = ports.iter().map(|(_, port)| name(port.port, *port)).collect();
-    let moved = ports.iter().filter(|(_, port)| port.port != port.requested);
-    let mut others: Vec<String> = moved.map(|(_, port)| name(port.requested, *port)).collect();
+    let substituted = ports.iter().filter(|(_, port)| port.port != port.requested);
+    let mut others: Vec<String> = substituted.map(|(_, port)| name(port.requested, *port)).collect();
     if stack.objects.iter().any(|app| has_dynamic_port(app, host)) {
         others.push(DYNAMIC_PORT.to_owned());
     }
-    let mut all = PortReport::default();
+    let mut combined = PortReport::default();
     for (_, report) in ask(master, from_ref(state), &served_names).await {
-        all.closed.extend(report.closed);
-        all.remedies.extend(report.remedies);
+        combined.closed.extend(report.closed);
+        combined.remedies.extend(report.remedies);
     }
     for (_, report) in ask(master, from_ref(state), &others).await {
-        all.closed.extend(report.closed);
-        all.denied.extend(report.denied);
+        combined.closed.extend(report.closed);
+        combined.denied.extend(report.denied);
     }
-    all
+    combined
 }
 
 fn has_dynamic_port(app: &Object, host: &str) -> bool {
@@ -77,6 +78,7 @@ pub(super) async fn check(master: &Master, stack: &Stack, agents: &[AgentState],
     explain(stack, &reports, findings);
 }
 
+/// Adds a note for each group of closed ports, and an error for each substitute that evades a firewall's denial.
 fn explain(stack: &Stack, reports: &[(&str, PortReport)], findings: &mut Findings) {
     let mut closed: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for (host, report) in reports {

@@ -15,14 +15,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const MAX_AGENTS: usize = 8;
 
 pub(crate) async fn resolve_all(master: &Master, requests: &[PullRequest]) -> Vec<Resolution> {
-    let mut all = Vec::new();
+    let mut resolutions = Vec::new();
     for batch in requests.chunks(MAX_PARALLEL) {
-        all.extend(join_all(batch.iter().map(|request| resolve(master, request))).await);
+        resolutions.extend(join_all(batch.iter().map(|request| resolve(master, request))).await);
     }
-    all
+    resolutions
 }
 
-/// Empty from an older master.
+/// Looks up one image. The result is empty if the master is too old for lookups.
 async fn resolve(master: &Master, request: &PullRequest) -> Resolution {
     match master.send(&json_request(ROUTE, &json!(request)), "digests").await {
         Ok(response) => serde_json::from_slice(&response.body).unwrap_or_default(),
@@ -39,8 +39,8 @@ pub(super) async fn insist(
     agents: &[String],
     failed: Resolution,
 ) -> Resolution {
-    let on = |agent: &String| PullRequest { agents: vec![agent.clone()], ..request.clone() };
-    let requests: Vec<_> = agents.iter().take(MAX_AGENTS).map(on).collect();
+    let request_for = |agent: &String| PullRequest { agents: vec![agent.clone()], ..request.clone() };
+    let requests: Vec<_> = agents.iter().take(MAX_AGENTS).map(request_for).collect();
     let is_better = |resolution: &Resolution| {
         resolution.image.is_some() && (resolution.message.is_empty() || failed.image.is_none())
     };
@@ -60,8 +60,8 @@ pub(super) async fn insist(
         return failed;
     };
     print::note(visible(&format!("{}: {}; pulling the image", request.image, failed.message)));
-    match Box::pin(pull(master, &PullRequest { resolve_only: false, ..on(agent) })).await {
-        Ok(()) => resolve(master, &PullRequest { prefer_stored: true, ..on(agent) }).await,
+    match Box::pin(pull(master, &PullRequest { resolve_only: false, ..request_for(agent) })).await {
+        Ok(()) => resolve(master, &PullRequest { prefer_stored: true, ..request_for(agent) }).await,
         Err(error) => Resolution { message: format!("{error:#}"), ..failed },
     }
 }

@@ -88,13 +88,13 @@ impl Service {
                 .map(|(_, digest)| ImageInfo { digest: digest.to_owned(), ..ImageInfo::default() }),
         };
         let has_same_name = live_name == image
-            || object.kind == Kind::Job && deployed.as_ref().is_some_and(|old| old.pin(image) == live_name);
+            || (object.kind == Kind::Job && deployed.as_ref().is_some_and(|old| old.pin(image) == live_name));
         let label = object.definition.label(PIN_LABEL).unwrap_or_default();
         let is_pinned = is_tag(image) && !label.trim().eq_ignore_ascii_case("false");
         let is_known = |old: &ImageInfo| !old.platform.is_empty() && (!is_pinned || !old.digest.is_empty());
-        let force = is_pinned && (is_pulled || object.definition.forces_pull() && !is_legacy);
-        let same = if has_same_name && !is_local(image) { deployed.as_ref() } else { None };
-        let wanted = match same {
+        let force = is_pinned && (is_pulled || (object.definition.forces_pull() && !is_legacy));
+        let current_image = if has_same_name && !is_local(image) { deployed.as_ref() } else { None };
+        let wanted = match current_image {
             Some(old) if is_pinned && !force => old.pin(image),
             _ => image.to_owned(),
         };
@@ -112,7 +112,7 @@ impl Service {
             agents: Vec::new(),
             has_same_name,
             choice: ImageChoice {
-                image: same.filter(|old| object.kind == Kind::Job || is_known(old)).cloned(),
+                image: current_image.filter(|old| object.kind == Kind::Job || is_known(old)).cloned(),
                 ..ImageChoice::default()
             },
             deployed,
@@ -128,10 +128,12 @@ impl Service {
     }
 
     fn needs_registry(&self) -> bool {
+        if self.is_pending {
+            return false;
+        }
         match self.key.kind {
-            _ if self.is_pending => false,
-            // A digest would run a finished job again.
-            Kind::Job => self.force || self.is_pinned && !self.has_same_name,
+            // A deployed job keeps its image name, because adding a digest would run a finished job again.
+            Kind::Job => self.force || (self.is_pinned && !self.has_same_name),
             _ => !self.is_legacy && (self.force || self.choice.image.is_none()),
         }
     }
@@ -190,6 +192,8 @@ impl Service {
 }
 
 impl Images {
+    /// Finds each service's image: from its deployed definition, from its agents' stores, from the digests that the stack
+    /// has run, and finally from the registry.
     pub(super) async fn choose(clients: &Clients, inputs: &Inputs<'_>) -> anyhow::Result<Images> {
         let Inputs { project, draft, translation, options, agents } = *inputs;
         let master = &clients.master;
@@ -261,7 +265,7 @@ impl Images {
         for service in self.0.iter().filter(|service| service.is_selected) {
             let Service { location, image, choice, .. } = service;
             let is_unanswered = service.is_skipped || agents.is_empty();
-            let is_needed = service.is_pulled || service.key.kind == Kind::App && choice.image.is_none();
+            let is_needed = service.is_pulled || (service.key.kind == Kind::App && choice.image.is_none());
             if let Some(why) = service.obstacle(options) {
                 let advice =
                     if service.is_buildable { ". To build the image instead, give --build" } else { "" };
@@ -355,9 +359,9 @@ fn align_jobs(services: &mut [Service]) {
     let (jobs, apps): (Vec<_>, Vec<_>) =
         services.iter_mut().partition(|service| service.key.kind == Kind::Job);
     for job in jobs.into_iter().filter(|job| !job.force) {
-        let same =
+        let apps_with_image =
             apps.iter().filter(|app| app.image == job.image && app.is_pinned && app.choice.image.is_some());
-        let app = same.max_by_key(|app| app.choice.is_moved);
+        let app = apps_with_image.max_by_key(|app| app.choice.is_moved);
         if let Some(app) = app.filter(|app| app.choice.is_moved || !job.has_same_name) {
             job.choice.image.clone_from(&app.choice.image);
         }
@@ -399,9 +403,9 @@ async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], s
 
 /// Makes one request for each wanted name, so that its services get the same image.
 async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> BTreeMap<String, Resolution> {
-    let open = || services.iter().filter(|service| service.needs_registry());
+    let unresolved = || services.iter().filter(|service| service.needs_registry());
     let mut requests = BTreeMap::new();
-    for service in open() {
+    for service in unresolved() {
         requests.entry(&service.wanted).or_insert_with(|| service.request(inputs, false)).force |=
             service.force;
     }
@@ -409,11 +413,13 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
     let connected = inputs.agents.iter().filter(|state| state.volumes.is_some());
     let agents: &Vec<String> = &connected.map(|state| state.agent.id.clone()).collect();
     let found = resolve_all(master, &requests).await;
-    let all = requests.iter().zip(found).map(|(request, mut found)| {
-        let is_needed =
-            open().filter(|service| service.is_selected && service.wanted == request.image).any(|service| {
-                service.force && inputs.options.pull
-                    || service.choice.image.is_none() && found.image.is_none()
+    let lookups = requests.iter().zip(found).map(|(request, mut found)| {
+        let is_needed = unresolved()
+            .filter(|service| service.is_selected && service.wanted == request.image)
+            .any(|service| {
+                let is_pull_requested = service.force && inputs.options.pull;
+                let has_no_image = service.choice.image.is_none() && found.image.is_none();
+                is_pull_requested || has_no_image
             });
         async move {
             if is_needed && !inputs.options.is_diff && !found.message.is_empty() {
@@ -422,7 +428,7 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
             (request.image.clone(), found)
         }
     });
-    join_all(all).await.into_iter().collect()
+    join_all(lookups).await.into_iter().collect()
 }
 
 #[cfg(test)]

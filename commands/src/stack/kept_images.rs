@@ -46,7 +46,7 @@ pub(crate) async fn fetch_apps(clients: &Clients, stack: &str) -> anyhow::Result
         .collect())
 }
 
-/// What the apps of a stack run. For those of earlier releases only their agents know it.
+/// What the apps of a stack run. For apps that earlier releases deployed, their agents are asked for the digest.
 pub(crate) async fn running(
     master: &Master,
     stack: &str,
@@ -134,7 +134,8 @@ pub(super) fn after_apply(plan: &Plan) -> StackSettings {
             let image = object.definition.image();
             image == name || digest_for(name, image).is_some()
         });
-        users.clone().next().is_none() || !users.all(is_applied)
+        let is_unused = users.clone().next().is_none();
+        is_unused || !users.all(is_applied)
     });
     settings
 }

@@ -33,6 +33,7 @@ pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Definition, new: &De
     );
 }
 
+/// Replaces the raw changes of `fields`, which are prefixes, with one change for each entry that differs.
 fn replace(
     changes: &mut Vec<FieldChange>,
     fields: &[&str],
@@ -99,13 +100,13 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
 }
 
 fn parameters(definition: &Definition) -> BTreeMap<String, Entry> {
-    let mut all = BTreeMap::<String, Entry>::new();
+    let mut entries = BTreeMap::<String, Entry>::new();
     for parameter in definition.parameters() {
-        let entry = all.entry(parameter.key.as_str().to_owned()).or_default();
+        let entry = entries.entry(parameter.key.as_str().to_owned()).or_default();
         entry.text += if entry.text.is_empty() { "" } else { ", " };
         entry.text += parameter.value.as_str();
     }
-    all
+    entries
 }
 
 #[cfg(test)]

@@ -96,8 +96,9 @@ impl Definitions {
                 .errors
                 .push(node.at.problem("expected the definition of an app, pod, group, job or network"));
         }
-        let given = node.get("kind").map(|kind| kind.as_str().unwrap_or_default().trim().to_lowercase());
-        match given.as_deref().or(expected).unwrap_or_else(|| implied_kind(node)) {
+        let declared_kind =
+            node.get("kind").map(|kind| kind.as_str().unwrap_or_default().trim().to_lowercase());
+        match declared_kind.as_deref().or(expected).unwrap_or_else(|| implied_kind(node)) {
             kind if expected.is_some_and(|expected| expected != kind) => {
                 self.refuse(node, "/kind", format!("kind: expected {} here", expected.unwrap_or_default()));
             }
@@ -137,7 +138,7 @@ impl Definitions {
             }
         }
         let mut is_list = |field: &str| {
-            let is_list = node.get(field).is_none_or(|given| matches!(given.value, NodeValue::List(_)));
+            let is_list = node.get(field).is_none_or(|list| matches!(list.value, NodeValue::List(_)));
             if !is_list {
                 self.refuse(node, &format!("/{field}"), format!("{field}: expected a list"));
             }
@@ -162,14 +163,14 @@ impl Definitions {
         // Marathon takes a `version` as a request to return to it, and exported definitions have one.
         let mut definition = self.checked_json(node, names, &["kind", "version"]);
         let field = if matches!(kind, Kind::App | Kind::Pod) { "id" } else { "name" };
-        let Some(given) = node.text(field).map(str::trim).filter(|given| !given.is_empty()) else {
+        let Some(name) = node.text(field).map(str::trim).filter(|name| !name.is_empty()) else {
             return self.refuse(
                 node,
                 &format!("/{field}"),
                 format!("this {kind} needs a string as its {field}"),
             );
         };
-        let id = if field == "id" { parent.id.resolve(given).to_string() } else { given.to_owned() };
+        let id = if field == "id" { parent.id.resolve(name).to_string() } else { name.to_owned() };
         definition[field] = json!(id);
         if kind == Kind::App {
             resolve_dependencies(&mut definition, parent);

@@ -37,11 +37,11 @@ pub(super) fn complete(
     is_compose: bool,
     findings: &mut Findings,
 ) {
-    let given = stack
+    let explicit_subnets = stack
         .objects
         .iter()
         .filter_map(|object| object.definition.network()?.subnet.as_str().parse::<Subnet>().ok());
-    taken.extend(given);
+    taken.extend(explicit_subnets);
     for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
         // The translation derives the range from the static addresses, which may change while the network exists.
         if let Definition::Network(definition) = &mut network.definition
@@ -61,17 +61,17 @@ pub(super) fn complete(
             continue;
         }
         if needs_subnet(network, snapshot) {
-            let last = remembered.get(&network.id).and_then(|text| text.parse::<Subnet>().ok());
-            let free = last.filter(|last| !taken.iter().any(|other| other.overlaps(*last)));
+            let previous = remembered.get(&network.id).and_then(|text| text.parse::<Subnet>().ok());
+            let free = previous.filter(|previous| !taken.iter().any(|other| other.overlaps(*previous)));
             let Some(subnet) = free.or_else(|| first_free(&[&taken[..], &reserved].concat(), PREFIX)) else {
                 findings
                     .errors
                     .push(problem("no subnet is free; create the network with `tepui network create`"));
                 continue;
             };
-            if let Some(last) = last.filter(|last| *last != subnet) {
+            if let Some(previous) = previous.filter(|previous| *previous != subnet) {
                 findings.warnings.push(problem(&format!(
-                    "its earlier subnet {last} is taken, so the services get new addresses"
+                    "its earlier subnet {previous} is taken, so the services get new addresses"
                 )));
             }
             taken.push(subnet);
@@ -89,7 +89,7 @@ pub(super) fn complete(
 
 /// Describes the first given setting that the existing network doesn't have.
 fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
-    let given = network.definition.network()?;
+    let requested = network.definition.network()?;
     let current = deployed.definition.network()?;
     let mut wanted: OverlayNetwork = match serde_json::from_value(network.definition.to_json()) {
         Ok(wanted) => wanted,
@@ -103,10 +103,10 @@ fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
         Err(why) => return Some(why.to_string()),
     };
     let settings = [
-        ("subnet", given.subnet.is_set(), current.subnet.text(), wanted.subnet.to_string()),
-        ("gateway", given.gateway.is_set(), current.gateway.text(), wanted.gateway.to_string()),
-        ("range", given.range.is_set(), current.range.text(), wanted.range.to_string()),
-        ("vni", given.vni.is_set(), current.vni.text(), given.vni.text()),
+        ("subnet", requested.subnet.is_set(), current.subnet.text(), wanted.subnet.to_string()),
+        ("gateway", requested.gateway.is_set(), current.gateway.text(), wanted.gateway.to_string()),
+        ("range", requested.range.is_set(), current.range.text(), wanted.range.to_string()),
+        ("vni", requested.vni.is_set(), current.vni.text(), requested.vni.text()),
     ];
     let (field, _, current, _) =
         settings.into_iter().find(|(_, is_given, current, wanted)| *is_given && current != wanted)?;

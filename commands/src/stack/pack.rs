@@ -43,9 +43,9 @@ fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
         return Ok(Entries::from([(SINGLE_FILE.into(), top)]));
     }
     let mut entries = Entries::new();
-    let mut open = vec![PathBuf::new()];
+    let mut unvisited = vec![PathBuf::new()];
     let mut bytes = 0;
-    while let Some(parent) = open.pop() {
+    while let Some(parent) = unvisited.pop() {
         let absolute = directory.source.join(&parent);
         for entry in fs::read_dir(&absolute).with_context(|| format!("can't read {}", absolute.display()))? {
             let entry = entry?;
@@ -60,7 +60,7 @@ fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
             );
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
-                open.push(path.clone());
+                unvisited.push(path.clone());
             } else if metadata.is_file() {
                 bytes += metadata.len();
             } else if !metadata.is_symlink() {
@@ -99,9 +99,9 @@ struct Details {
     has_access: bool,
 }
 
-/// A mounted image can't give a closed directory to the service's user.
+/// Whether an entry keeps its mode and owner. A mounted image can't give a closed directory to the service's user.
 fn has_own_access(directory: &LargeDirectory, metadata: &Metadata) -> bool {
-    (metadata.is_file() || metadata.is_dir() && directory.is_copied)
+    (metadata.is_file() || (metadata.is_dir() && directory.is_copied))
         && keeps_access(metadata.mode(), metadata.uid(), directory.project_uid)
 }
 
@@ -157,7 +157,7 @@ fn write(
 pub(super) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
     let entries = list(directory)?;
     let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
-    let of = |has_access| -> anyhow::Result<String> {
+    let compute = |has_access| -> anyhow::Result<String> {
         let digest = write(directory, entries.clone(), Details { has_times: false, has_access }, io::sink())?;
         Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
     };
@@ -166,17 +166,17 @@ pub(super) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> 
         && directory.is_of_earlier_release
         && let Some(deployed) = &directory.deployed
     {
-        let earlier = of(false)?;
+        let earlier = compute(false)?;
         if deployed.contains(&format!(":{earlier}@")) {
             return Ok(earlier);
         }
     }
-    of(true)
+    compute(true)
 }
 
 /// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.
 pub(super) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, String)>> {
-    let mut all = Vec::new();
+    let mut hashes = Vec::new();
     for (path, metadata) in list(directory)?.into_iter().filter(|(_, metadata)| !metadata.is_dir()) {
         let source = source_of(directory, &path);
         let hash = if metadata.is_symlink() {
@@ -186,9 +186,9 @@ pub(super) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, 
             io::copy(&mut File::open(source)?, &mut hashing)?;
             hashing.finish().replace("sha256:", "")
         };
-        all.push((path.to_string_lossy().into_owned(), hash));
+        hashes.push((path.to_string_lossy().into_owned(), hash));
     }
-    Ok(all)
+    Ok(hashes)
 }
 
 /// Makes the image in an empty directory. Blocks.

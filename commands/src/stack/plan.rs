@@ -180,7 +180,7 @@ pub(super) fn keep_counts(stack: &mut Stack, snapshot: &Snapshot) {
         let is_service = object.definition.label(api::labels::STACK_FORMAT_LABEL).is_some();
         let field = match &mut object.definition {
             Definition::App(app) => &mut app.instances,
-            // Marathon reports a `scaling` of another type.
+            // A `scaling` of the wrong type is left alone, so that Marathon reports it.
             Definition::Pod(pod) if pod.scaling.get().is_some() || !pod.scaling.is_set() => {
                 &mut pod.scaling.edit().instances
             }

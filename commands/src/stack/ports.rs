@@ -86,7 +86,7 @@ impl Wish {
 
 /// The published mappings, beginning with those that are deployed.
 fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
-    let mut all = Vec::new();
+    let mut wishes = Vec::new();
     for (object, app) in stack.objects.iter().enumerate() {
         let before = snapshot
             .find(app)
@@ -111,11 +111,11 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
                 wish.set(old.port);
                 wish.is_deployed = wish.ports.iter().all(|port| before.contains(port));
             }
-            all.push(wish);
+            wishes.push(wish);
         }
     }
-    all.sort_by_key(|wish| !wish.is_deployed);
-    all
+    wishes.sort_by_key(|wish| !wish.is_deployed);
+    wishes
 }
 
 /// What is known about the cluster's ports.
@@ -136,7 +136,7 @@ impl Usage {
         let mut usage = Usage::default();
         for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
             let ports = published::of_mappings(app.definition.port_mappings()).into_iter();
-            if defined.contains(key) || prunes && app.owner() == Some(stack.name.as_str()) {
+            if defined.contains(key) || (prunes && app.owner() == Some(stack.name.as_str())) {
                 usage.held.extend(ports);
             } else {
                 usage.others.extend(ports.map(|port| (port, key.id.clone())));
@@ -156,6 +156,7 @@ impl Usage {
         (!self.held.iter().any(|held| held.overlaps(port))).then(|| format!("is in use on {host}"))
     }
 
+    /// Records for each of these ports on which host it is in use, if any.
     fn learn(&mut self, names: Vec<String>, reports: &[(String, PortReport)]) {
         for name in names {
             let found = reports.iter().find(|(_, report)| report.taken.contains(&name));
@@ -249,17 +250,18 @@ pub(super) async fn assign(
         .flat_map(|name| ids(&stack.name, name).map(|id| (id, name.as_str())))
         .collect();
     let moved = wishes.iter().filter(|wish| wish.has_substitute());
-    let lost: Vec<String> = moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
-    let mut reports = ask(master, agents, &lost).await;
-    usage.learn(lost, &reports);
+    let requested_names: Vec<String> =
+        moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
+    let mut reports = ask(master, agents, &requested_names).await;
+    usage.learn(requested_names, &reports);
     usage.reclaim(&mut wishes, |wish| {
         options.selection.recreates(services[&wish.id])
             || snapshot.find(&stack.objects[wish.object]).is_some_and(Deployed::is_stopped)
     });
     while !usage.choose(&mut wishes).is_empty() {
-        let all: Vec<String> = wishes.iter().flat_map(Wish::names).collect();
-        reports = ask(master, agents, &all).await;
-        usage.learn(all, &reports);
+        let port_names: Vec<String> = wishes.iter().flat_map(Wish::names).collect();
+        reports = ask(master, agents, &port_names).await;
+        usage.learn(port_names, &reports);
     }
     for wish in &wishes {
         store(stack, wish, services[&wish.id], findings);
@@ -309,6 +311,7 @@ fn pin_to_address(
     }
 }
 
+/// Writes a substitute port into the labels of its mapping, and reports why the service has it.
 fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings) {
     let app = &mut stack.objects[wish.object];
     let chosen = wish.ports[0];

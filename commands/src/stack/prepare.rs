@@ -55,7 +55,7 @@ pub(super) struct Options {
     /// The plan is for `compose run` of the named service.
     pub is_one_off: bool,
     pub selection: ServiceSelection,
-    /// Those of the flags; while a plan is made, completed from the stack's record.
+    /// The settings from the flags; while a plan is made, completed from the stack's record.
     pub settings: StackSettings,
     pub given: GivenSettings,
     /// See [`translate::Options::earlier`].
@@ -208,7 +208,7 @@ pub(super) async fn define(
         earlier_rules::drop_refused(project, &mut translation);
     }
     let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
-    // At once, since the first refused request ends the command.
+    // This warning is printed now, not with the findings, since the first refused request ends the command.
     access::advise(&name, roles.as_deref().unwrap_or_default()).into_iter().for_each(warn);
     let mut findings = Findings::default();
     let images = loop {
@@ -267,6 +267,7 @@ pub(super) async fn plan(clients: &Clients, source: &Source, options: &Options) 
     findings.report(options.strict).map(|()| plan)
 }
 
+/// Reads the cluster, makes the plan and runs all checks on it. Also returns the images that remain to be made.
 async fn validate(
     clients: &Clients,
     source: &Source,
@@ -452,9 +453,8 @@ async fn draft(
     super::project_files::note_early_copies(&plan, &directories, snapshot, options, &mut findings);
     let is_due = |directory: &&super::project_files::Directory| {
         let is_selected = !plan.skipped.contains(&plan.stack.objects[directory.object].id);
-        plan.actions[directory.object].is_change()
-            || directory.is_run(options)
-            || is_selected && options.overwrite_files && !options.is_one_off
+        let is_overwritten = is_selected && options.overwrite_files && !options.is_one_off;
+        plan.actions[directory.object].is_change() || directory.is_run(options) || is_overwritten
     };
     let directories = directories.iter().filter(is_due).collect();
     let comparison =

@@ -28,14 +28,14 @@ pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], f
     if objects.is_empty() {
         return;
     }
-    let mut all = Vec::new();
+    let mut answers = Vec::new();
     for agents in agents.chunks(MAX_PARALLEL) {
-        all.extend(join_all(agents.iter().map(|state| ask(master, state, &needs))).await);
+        answers.extend(join_all(agents.iter().map(|state| ask(master, state, &needs))).await);
     }
     for (index, object) in objects.into_iter().enumerate() {
         let mut volumes = object.definition.named_volumes();
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
-        let eligible = agents.iter().zip(&all).filter(|(state, _)| {
+        let eligible = agents.iter().zip(&answers).filter(|(state, _)| {
             state.agent.active
                 && state.agent.meets_all(object.definition.constraints())
                 && volumes.iter().all(|path| state.has_volume(path))

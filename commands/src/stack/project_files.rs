@@ -59,7 +59,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
     let entries = stack.secrets.iter().enumerate();
     let hashes: BTreeMap<String, String> =
         entries.map(|(index, entry)| (entry.placeholder(index), secrets::hash(&entry.content))).collect();
-    let mut all = Vec::new();
+    let mut directories = Vec::new();
     for (object, Object { id, definition, .. }) in stack.objects.iter().enumerate() {
         for (target, directory) in definition.copied_directories() {
             let Some(volume) = volume_at(definition, &target) else { continue };
@@ -72,12 +72,12 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
             let listing = Listing { files: files.collect(), directory, ..Listing::default() };
             let mut services = project.into_iter().flat_map(|project| project.services.keys());
             let service = services.find(|name| ids(&stack.name, name).contains(id)).unwrap_or(id).clone();
-            all.push(Directory { object, service, target, volume, listing, large: None });
+            directories.push(Directory { object, service, target, volume, listing, large: None });
         }
     }
-    all.retain(|directory| !directory.listing.files.is_empty());
-    all.extend(stack.large_directories.iter().filter_map(|large| of_large(stack, large)));
-    all
+    directories.retain(|directory| !directory.listing.files.is_empty());
+    directories.extend(stack.large_directories.iter().filter_map(|large| of_large(stack, large)));
+    directories
 }
 
 /// None if it is read-only.
@@ -166,9 +166,9 @@ pub(super) fn note_early_copies(
     {
         let object = &plan.stack.objects[*object];
         let files = |definition: &Definition| {
-            let mut all = definition.secret_files();
-            all.retain(|path, _| listing.directory.path_of(target, Path::new(path)).is_some());
-            all
+            let mut secret_files = definition.secret_files();
+            secret_files.retain(|path, _| listing.directory.path_of(target, Path::new(path)).is_some());
+            secret_files
         };
         let differs = snapshot
             .find(object)
@@ -188,7 +188,7 @@ pub(super) struct Comparison<'a> {
     pub snapshot: &'a Snapshot,
     pub agents: &'a [AgentState],
     pub options: &'a Options,
-    /// Those of the services that get a new container.
+    /// The directories of the services that get a new container.
     pub directories: Vec<&'a Directory>,
 }
 
@@ -203,10 +203,10 @@ fn may_drop_files(deployed: &Definition, directory: &Directory) -> bool {
             .path_of(target, Path::new(path))
             .is_some_and(|file| !listing.files.contains_key(file))
     };
-    was_large || large.is_none() && deployed.secret_files().keys().any(is_dropped)
+    was_large || (large.is_none() && deployed.secret_files().keys().any(is_dropped))
 }
 
-/// Asks the agents that have the volumes.
+/// Compares each directory with its volume on the agents that have it. Reports conflicts, and returns the changes.
 pub(super) async fn check(
     master: &Master,
     comparison: Comparison<'_>,
@@ -217,7 +217,7 @@ pub(super) async fn check(
     let is_unchanged = |directory: &Directory| {
         directory.large.as_ref().is_some_and(|large| large.deployed.as_ref() == Some(&large.image))
     };
-    let mut all = Vec::new();
+    let mut all_changes = Vec::new();
     for directory in directories.into_iter().filter(|directory| overwrites || !is_unchanged(directory)) {
         let object = &stack.objects[directory.object];
         let location = &object.location;
@@ -234,7 +234,7 @@ pub(super) async fn check(
             }
             let changes = match compare(master, state, directory, overwrites).await {
                 Ok(changes) => changes,
-                // The agent never overwrites such a file, so nothing is at risk.
+                // The agent never overwrites a file that a container has changed, so nothing is at risk.
                 Err(error) => {
                     findings.notes.push(location.problem(format!(
                         "the volume {volume} was not compared with the project, and keeps the files that containers have \
@@ -246,10 +246,10 @@ pub(super) async fn check(
             if !overwrites {
                 report_conflicts(&changes, directory, location, options, findings);
             }
-            all.push(changes);
+            all_changes.push(changes);
         }
     }
-    all
+    all_changes
 }
 
 /// Reports the files that have changed both in the project and in the volume.

@@ -35,9 +35,9 @@ pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
                 }
             }
             Definition::Job(job) => {
-                let has_own =
+                let has_pull_secret =
                     job.secrets.items().iter().any(|secret| secret.pull_config.get() == Some(&true));
-                if !job.image().is_empty() && !has_own && is_editable(&job.secrets) {
+                if !job.image().is_empty() && !has_pull_secret && is_editable(&job.secrets) {
                     let source = secret.as_str().into();
                     job.secrets.edit().push(JobSecret {
                         source,
@@ -66,7 +66,7 @@ fn declare(secrets: &mut Field<BTreeMap<String, SecretSource>>, secret: &SecretP
     }
 }
 
-/// The scheduler reports a field of another type.
+/// Whether a field is missing or has the right type. Any other is left alone, so that the scheduler reports it.
 fn is_editable<T: Json + Clone>(field: &Field<T>) -> bool {
     field.get().is_some() || !field.is_set()
 }

@@ -68,6 +68,7 @@ impl<'a> Lease<'a> {
                 ) => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
+            // Wait until the holder has released the lease, and then try again.
             let mut outage = Outage::default();
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -87,7 +88,7 @@ impl<'a> Lease<'a> {
         if self.is_held.load(Ordering::Relaxed) { self.send(change).await } else { Ok(()) }
     }
 
-    /// Returns when the lease is lost. It survives an outage of the master.
+    /// Renews the lease periodically, also through an outage of the master. Returns only when the lease is lost.
     async fn renew(&self) -> Error {
         loop {
             tokio::time::sleep(LEASE_TIME / 4).await;

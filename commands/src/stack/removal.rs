@@ -23,7 +23,7 @@ pub(super) struct Selection<'a> {
     pub keys: Vec<Key>,
     /// What the files define.
     pub stack: &'a Stack,
-    /// Whether that stays, as with `--prune`.
+    /// Whether the objects in `stack` stay, as with `--prune`.
     pub is_stack_kept: bool,
     /// `--volumes`.
     pub destroys: bool,
@@ -102,11 +102,12 @@ impl Removal {
             staying.values().flat_map(|workload| workload.named_volumes()).collect();
         let is_removed = |path: &&String| {
             // An earlier `delete` may have been interrupted, or have missed an agent.
-            let is_left = !selection.is_stack_kept
+            let is_leftover = !selection.is_stack_kept
                 && replica_of(path).is_some()
                 && path.rsplit_once('/').is_some_and(|(parent, _)| parent == group)
                 && !staying.keys().any(|key| is_of_app(path, &key.id));
-            (is_left || self.deleted.iter().any(|key| is_of_app(path, &key.id))) && !mounted.contains(*path)
+            (is_leftover || self.deleted.iter().any(|key| is_of_app(path, &key.id)))
+                && !mounted.contains(*path)
         };
         for state in agents {
             let removed_paths = state.volumes.iter().flatten().filter(is_removed);
@@ -130,6 +131,7 @@ impl Removal {
         }
     }
 
+    /// With `--volumes`, adds the named volumes that no remaining workload mounts. Otherwise notes that they stay.
     fn add_named_volumes(
         &mut self,
         selection: &Selection<'_>,
@@ -160,12 +162,12 @@ impl Removal {
         }
         // Nothing tells whether a volume without a definition was the stack's own, or external.
         let directory = format!("/{}", selection.stack.name);
-        let is_left = |path: &&String| {
+        let is_leftover = |path: &&String| {
             let is_inside = path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory);
             is_inside && replica_of(path).is_none() && !paths.contains(*path) && !mounted.contains(*path)
         };
         self.remarks.extend(
-            agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_left).map(remark),
+            agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_leftover).map(remark),
         );
         if paths.is_empty() {
             return;

@@ -74,17 +74,18 @@ pub(super) fn check(
     given_up
 }
 
-/// Refuses to send such apps to an older Marathon, which would give all replicas the volumes of the first.
+/// Refuses to send apps with per-replica volumes to an older Marathon, which would give all replicas the volumes of the first.
 pub(super) async fn check_scheduler(marathon: &Marathon, plan: &Plan, findings: &mut Findings) {
-    let has_any = |app: &Object| app.definition.named_volumes().iter().any(|path| replica_of(path).is_some());
+    let has_replica_volumes =
+        |app: &Object| app.definition.named_volumes().iter().any(|path| replica_of(path).is_some());
     // After a rejected dry run, the plan shows no change.
     let is_rejected = !findings.errors.is_empty();
     let Some((app, _)) =
-        plan.steps().find(|(app, action)| (action.is_change() || is_rejected) && has_any(app))
+        plan.steps().find(|(app, action)| (action.is_change() || is_rejected) && has_replica_volumes(app))
     else {
         return;
     };
-    // This route is as old as the numbers of replicas.
+    // This route was added together with replica numbers, so a 404 means that Marathon lacks them.
     let status = marathon.get::<StackStatus>("/overview/stack?apps=false").await;
     if matches!(status, Err(Error::Refused { status: StatusCode::NOT_FOUND, .. })) {
         findings.errors.push(app.location.problem(format!(

@@ -49,7 +49,8 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
     Box::pin(secrets::store(master, &plan.stack, |_| true)).await
 }
 
-/// `reruns`: services that have finished with success run again. Returns whether anything was started.
+/// Deploys the plan phase by phase, and waits for its apps. With `reruns`, services that have finished with success run
+/// again. Returns whether anything was started.
 pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<bool> {
     let may_roll_back = |(object, action): &(&Object, &Action)| {
         matches!(action, Action::Update(_))
@@ -58,7 +59,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     };
     let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
     // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
-    let is_risky = !plan.predecessors.is_empty() || !revocable.is_empty() && !plan.removal.is_empty();
+    let is_risky = !plan.predecessors.is_empty() || (!revocable.is_empty() && !plan.removal.is_empty());
     let wait = if is_risky { Wait::Works } else { wait };
     let marathon = &clients.marathon;
     let name = &plan.stack.name;
@@ -116,7 +117,8 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
             ));
         }
     }
-    Ok(!started.is_empty() || reruns && selected(plan).any(|(object, _)| object.one_shot))
+    let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
+    Ok(!started.is_empty() || has_rerun_jobs)
 }
 
 fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
@@ -158,7 +160,8 @@ async fn deploy(
         if kept.is_empty() { Vec::new() } else { Feed::new(marathon, &plan.stack.name).next().await?.apps };
     for app in live.iter().filter(|app| kept.contains(&app.id)) {
         let progress = &app.progress;
-        let is_restarted = progress.failed > 0 || (reruns || progress.is_server) && progress.finished > 0;
+        let is_rerun = (reruns || progress.is_server) && progress.finished > 0;
+        let is_restarted = progress.failed > 0 || is_rerun;
         // The files match the cluster again, and the request clears the warning about the rollback.
         let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
         if is_restarted || is_reverted || progress.state == "delayed" {
@@ -221,7 +224,8 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) ->
     for (job, action) in
         plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
     {
-        if job.phase != phase || plan.skipped.contains(&job.id) || matches!(action, Action::Keep) && !reruns {
+        let is_left_alone = matches!(action, Action::Keep) && !reruns;
+        if job.phase != phase || plan.skipped.contains(&job.id) || is_left_alone {
             continue;
         }
         if job.one_shot && matches!(action, Action::Update(_)) {

@@ -20,8 +20,8 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
 }
 
 fn exposures(definition: &Definition) -> Exposures {
-    let all = definition.app().and_then(|app| app.labels.get()).into_iter().flatten();
-    let texts = all.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
+    let app_labels = definition.app().and_then(|app| app.labels.get()).into_iter().flatten();
+    let texts = app_labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
     labels::read(&BTreeMap::from_iter(texts), "*")
 }
 

@@ -19,7 +19,8 @@ pub(super) struct ScheduleChange {
     new: Option<Schedule>,
 }
 
-/// A schedule that was set by hand gives way only to one from the files. An older master has no `known`.
+/// The changes of the backup schedules. A schedule that was set by hand is replaced only by one from the files, and never
+/// removed. `known` is `None` if the master is too old for backups.
 pub(super) fn plan(
     stack: &Stack,
     known: Option<&BackupOverview>,

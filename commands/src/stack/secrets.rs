@@ -48,8 +48,8 @@ pub(super) async fn resolve(
         return Ok(Vec::new());
     }
     // Entries that a deleted team has left are locked, and are set again.
-    let all = master.get::<SecretList>(PATH).await?.secrets.into_iter();
-    let usable = all.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
+    let stored = master.get::<SecretList>(PATH).await?.secrets.into_iter();
+    let usable = stored.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
     let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect();
     for missing in stack.external_secrets.iter().filter(|secret| !known.contains(&secret.path)) {
         let path = &missing.path;
@@ -152,8 +152,8 @@ pub(super) async fn prune(clients: &Clients, name: &str, applied: Option<Applied
             let is_deploying = snapshot.deployments.iter().any(|deployment| {
                 deployment.affected_apps.contains(&key.id) || deployment.affected_pods.contains(&key.id)
             });
-            if is_deploying && versions["rollbackVersion"].is_null() && versions["versions"].get(1).is_some()
-            {
+            let has_earlier_versions = versions["versions"].get(1).is_some();
+            if is_deploying && versions["rollbackVersion"].is_null() && has_earlier_versions {
                 return Ok(());
             }
             remove_mentioned(&versions, &mut unused);

@@ -37,21 +37,24 @@ impl ServiceSelection {
 
     /// The named services with their dependencies.
     pub fn resolve<'a>(&'a self, project: &'a Project) -> anyhow::Result<BTreeSet<&'a str>> {
-        let all: Vec<&str> = project.services.keys().map(String::as_str).collect();
+        let service_names: Vec<&str> = project.services.keys().map(String::as_str).collect();
         if let Some(unknown) =
-            self.named.iter().chain(self.scale.keys()).find(|name| !all.contains(&name.as_str()))
+            self.named.iter().chain(self.scale.keys()).find(|name| !service_names.contains(&name.as_str()))
         {
-            bail!("no service '{}'; the project has: {}", visible(unknown), all.join(", "));
+            bail!("no service '{}'; the project has: {}", visible(unknown), service_names.join(", "));
         }
-        let mut open =
-            if self.named.is_empty() { all } else { self.named.iter().map(String::as_str).collect() };
+        let mut unvisited = if self.named.is_empty() {
+            service_names
+        } else {
+            self.named.iter().map(String::as_str).collect()
+        };
         let mut selected = BTreeSet::new();
-        while let Some(name) = open.pop() {
+        while let Some(name) = unvisited.pop() {
             if selected.insert(name)
                 && !self.no_deps
                 && let Some(node) = project.services.get(name)
             {
-                open.extend(node.map("depends_on").map(|(name, _)| name));
+                unvisited.extend(node.map("depends_on").map(|(name, _)| name));
             }
         }
         Ok(selected)
@@ -87,7 +90,7 @@ impl ServiceSelection {
         let mut replaced = Vec::new();
         for (&name, &index) in &indexes {
             let object = &plan.stack.objects[index];
-            let runs = snapshot.find(object).is_some_and(|deployed| !deployed.is_stopped());
+            let is_running = snapshot.find(object).is_some_and(|deployed| !deployed.is_stopped());
             if !selected.contains(name) {
                 plan.skipped.insert(object.id.clone());
                 plan.actions[index] = Action::Keep;
@@ -98,12 +101,12 @@ impl ServiceSelection {
             if snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name) {
                 plan.former_kinds.push(other_kind);
             }
-            if runs && self.no_recreate && plan.actions[index].replaces() {
+            if is_running && self.no_recreate && plan.actions[index].replaces() {
                 plan.actions[index] = Action::Keep;
             } else if self.recreates(name) {
                 restart(plan, index, "on request");
             }
-            if runs && plan.actions[index].replaces() {
+            if is_running && plan.actions[index].replaces() {
                 replaced.push(name);
             }
         }
@@ -132,6 +135,7 @@ fn other_kind(stack: &Stack, name: &str, index: usize) -> Key {
     if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
 }
 
+/// Makes the plan replace an object's instances by raising its generation label, unless it replaces them anyway.
 pub(super) fn restart(plan: &mut Plan, index: usize, reason: &str) {
     if plan.actions[index].replaces() {
         return;

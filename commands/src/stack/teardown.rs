@@ -28,9 +28,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Asks before volumes are destroyed. They have been listed already.
 pub(super) async fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Result<()> {
+    if is_confirmed {
+        return Ok(());
+    }
     let volumes = match removal.destroyed_count() {
         0 => return Ok(()),
-        _ if is_confirmed => return Ok(()),
         1 => "1 volume".to_owned(),
         count => format!("{count} volumes"),
     };
@@ -54,14 +56,15 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
         let sent = chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await;
         sent.with_context(|| format!("failed to delete {key}"))?;
     }
-    let mut left: Vec<&Key> = keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
-    let apps = if left.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
-    while !left.is_empty() {
-        let running = apps.iter().filter(|app| left.iter().any(|key| key.id == app.id));
+    let mut remaining: Vec<&Key> =
+        keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
+    let apps = if remaining.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
+    while !remaining.is_empty() {
+        let running = apps.iter().filter(|app| remaining.iter().any(|key| key.id == app.id));
         let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect();
-        let is_cycle = left.iter().all(|key| needed.contains(&key.id));
-        let next: Vec<&Key> = left.extract_if(.., |key| is_cycle || !needed.contains(&key.id)).collect();
-        for keys in next.chunks(MAX_PARALLEL) {
+        let is_cycle = remaining.iter().all(|key| needed.contains(&key.id));
+        let tier: Vec<&Key> = remaining.extract_if(.., |key| is_cycle || !needed.contains(&key.id)).collect();
+        for keys in tier.chunks(MAX_PARALLEL) {
             let paths: Vec<String> =
                 keys.iter().map(|key| format!("{}?force=true", app_path(&PathId::new(&key.id)))).collect();
             let sent = join_all(paths.iter().map(|path| marathon.send(Method::DELETE, path, None))).await;
@@ -69,7 +72,7 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
                 sent.with_context(|| format!("failed to delete {key}"))?;
             }
         }
-        watch::stopped(marathon, name, next.iter().map(|key| key.id.as_str()).collect()).await?;
+        watch::stopped(marathon, name, tier.iter().map(|key| key.id.as_str()).collect()).await?;
     }
     Ok(())
 }

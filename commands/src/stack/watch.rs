@@ -105,22 +105,22 @@ impl<'a> Feed<'a> {
 }
 
 /// Waits until the instances of deleted or suspended apps have terminated.
-pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut open: Vec<&str>) -> anyhow::Result<()> {
+pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut stopping: Vec<&str>) -> anyhow::Result<()> {
     let mut feed = Feed { with_apps: false, ..Feed::new(marathon, stack) };
     let mut notes = Notes::default();
     let began = Instant::now();
-    let mut explained = began;
-    while !open.is_empty() {
+    let mut last_explained = began;
+    while !stopping.is_empty() {
         let running = feed.next().await?.unfinished;
-        open.retain(|id| running.iter().any(|other| other == id));
+        stopping.retain(|id| running.iter().any(|other| other == id));
         if began.elapsed() > QUIET_TIME {
-            for app in &open {
+            for app in &stopping {
                 notes.print(app, "progress", "stopping its instances".to_owned());
             }
         }
-        if !open.is_empty() && explained.elapsed() > EXPLAIN_INTERVAL {
-            Box::pin(notes.explain_stop(marathon, &open)).await;
-            explained = Instant::now();
+        if !stopping.is_empty() && last_explained.elapsed() > EXPLAIN_INTERVAL {
+            Box::pin(notes.explain_stop(marathon, &stopping)).await;
+            last_explained = Instant::now();
         }
     }
     Ok(())
@@ -167,6 +167,7 @@ impl Target {
         self.is_early && self.first_failure.is_none_or(|first| first.elapsed() < STARTUP_GRACE)
     }
 
+    /// Decides from an app's status whether the wait is over. Also records its failures, and how long it has stalled.
     fn judge(&mut self, app: &App, wait: Wait) -> Verdict {
         let config = app.version_info.last_config_change_at.clone().unwrap_or_default();
         if self.config.is_none() {
@@ -184,6 +185,7 @@ impl Target {
             self.is_early &= !failure.is_pull();
             self.first_failure.get_or_insert_with(Instant::now);
         }
+        // A newer configuration than the awaited one is another change, and an older one is a rollback.
         match Some(&config).cmp(&self.config.as_ref()) {
             std::cmp::Ordering::Equal => {}
             std::cmp::Ordering::Greater => {
@@ -212,8 +214,8 @@ impl Target {
         let is_checked = !app.health_checks.is_empty();
         let needs_health = is_checked && (wait == Wait::Works || !self.ignores_health);
         let is_healthy = !needs_health || app.new_instances().all(|task| task.is_healthy() == Some(true));
-        if is_complete && is_healthy && (wait == Wait::Healthy || !is_deploying && progress.watch_millis == 0)
-        {
+        let has_settled = !is_deploying && progress.watch_millis == 0;
+        if is_complete && is_healthy && (wait == Wait::Healthy || has_settled) {
             return Verdict::Done;
         }
         if progress.is_unhealthy {
@@ -241,8 +243,8 @@ impl Target {
             }
         } else if progress.state != "waiting" {
             self.stalled_since = None;
-        } else if !is_deploying && self.has_stalled(OFFER_GRACE)
-            || app.labels.contains_key(STACK_FORMAT_LABEL) && self.has_stalled(MAX_STALL)
+        } else if (!is_deploying && self.has_stalled(OFFER_GRACE))
+            || (app.labels.contains_key(STACK_FORMAT_LABEL) && self.has_stalled(MAX_STALL))
         {
             return Verdict::Failed(format!("it finds no agent: {}", status::progress(app)));
         }
@@ -267,7 +269,8 @@ impl Notes {
         let watch = Duration::from_millis(app.progress.watch_millis);
         let is_watched = watch > Duration::from_secs(1)
             && app.new_instances().all(|task| task.is_healthy() != Some(false));
-        if app.progress.rolled_back.is_none() && (is_watched || !is_quiet && watch.is_zero()) {
+        let shows_progress = is_watched || (!is_quiet && watch.is_zero());
+        if app.progress.rolled_back.is_none() && shows_progress {
             self.print(&app.id, "progress", status::progress(app));
         }
         if let Some(lost) = app.tasks.iter().find(|task| task.state == "TASK_UNREACHABLE") {
@@ -344,7 +347,8 @@ async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
     };
     let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
     let is_rolled_back = app.last_task_failure.as_ref().is_some_and(|last| !app.is_current(&last.version));
-    let earlier = marathon.versions(&PathId::new(id)).await.ok().and_then(|all| all.rollback_version);
+    let earlier =
+        marathon.versions(&PathId::new(id)).await.ok().and_then(|versions| versions.rollback_version);
     let undo = match earlier.filter(|version| !is_rolled_back && !version.is_empty()) {
         Some(_) => format!(". `tepui app rollback {id}` returns to its previous definition and image"),
         None => String::new(),
@@ -364,21 +368,21 @@ pub(crate) async fn apps(
     let mut stuck = StuckApps::new();
     let pulls = Pulls::default();
     // The dependencies for which a target waits, and which this command hasn't changed.
-    let mut others: BTreeMap<String, Target> = BTreeMap::new();
+    let mut awaited_dependencies: BTreeMap<String, Target> = BTreeMap::new();
     let began = Instant::now();
-    let mut explained = began;
+    let mut last_explained = began;
     while !targets.is_empty() {
-        let StackStatus { apps: mut all, unfinished, token } = feed.next().await?;
+        let StackStatus { apps: mut stack_apps, unfinished, token } = feed.next().await?;
         // A deployment may go on for the apps of a later phase.
-        for app in all.iter_mut().filter(|app| !token.is_empty() && !unfinished.contains(&app.id)) {
+        for app in stack_apps.iter_mut().filter(|app| !token.is_empty() && !unfinished.contains(&app.id)) {
             app.deployments.clear();
         }
-        let by_id: BTreeMap<&String, &App> = all.iter().map(|app| (&app.id, app)).collect();
+        let by_id: BTreeMap<&String, &App> = stack_apps.iter().map(|app| (&app.id, app)).collect();
         // The failure of a dependency would hold its dependents back for ever.
-        let is_awaited = |id: &String| targets.contains_key(id) || others.contains_key(id);
-        let held = all.iter().filter(|app| app.progress.is_held && is_awaited(&app.id));
+        let is_awaited = |id: &String| targets.contains_key(id) || awaited_dependencies.contains_key(id);
+        let held = stack_apps.iter().filter(|app| app.progress.is_held && is_awaited(&app.id));
         let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect();
-        let is_rolling_back = all.iter().any(|app| {
+        let is_rolling_back = stack_apps.iter().any(|app| {
             let config = &app.version_info.last_config_change_at;
             !app.deployments.is_empty() && targets.get(&app.id).is_some_and(|target| *config < target.config)
         });
@@ -386,7 +390,7 @@ pub(crate) async fn apps(
         let mut errors = Vec::new();
         let unchanged = needed.iter().filter(|id| unfinished.contains(id) && !targets.contains_key(**id));
         for &app in unchanged.filter_map(|id| by_id.get(id)) {
-            let other = others.entry(app.id.clone()).or_default();
+            let other = awaited_dependencies.entry(app.id.clone()).or_default();
             match other.judge(app, Wait::Works) {
                 Verdict::Done => {}
                 Verdict::Failed(why) => errors.push(describe_failure(marathon, app, &why).await),
@@ -424,16 +428,16 @@ pub(crate) async fn apps(
             bail!("{}", errors.join("\n"));
         }
         if pending.is_empty() {
-            return Ok(all);
+            return Ok(stack_apps);
         }
-        if explained.elapsed() > EXPLAIN_INTERVAL {
+        if last_explained.elapsed() > EXPLAIN_INTERVAL {
             if let Some(problem) = marathon.problem().await {
                 notes.print(stack, "problem", problem);
             }
             for app in pending.into_iter().filter(|app| !app.progress.is_held).take(MAX_EXPLAINED) {
                 Box::pin(notes.explain(marathon, &pulls, app)).await;
             }
-            explained = Instant::now();
+            last_explained = Instant::now();
         }
     }
     Ok(Vec::new())

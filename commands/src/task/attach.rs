@@ -38,17 +38,17 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let attach_flags: AttachFlags = flags.typed();
-    let (is_typed, wanted) = (attach_flags.stdin.get()?, task_of(matches));
-    with_master(flags, async |master| attach_task(&master, wanted, is_typed).await)
+    let (forwards_stdin, wanted) = (attach_flags.stdin.get()?, task_of(matches));
+    with_master(flags, async |master| attach_task(&master, wanted, forwards_stdin).await)
 }
 
-async fn attach_task(master: &Master, wanted: &str, is_typed: bool) -> anyhow::Result<ExitCode> {
+async fn attach_task(master: &Master, wanted: &str, forwards_stdin: bool) -> anyhow::Result<ExitCode> {
     let task = find_running(master, wanted).await?;
     let client = task.containers();
     let end = background::spawn(client.clone().wait(task.container.clone()));
     let output = client.attach_output(&task.container, None).await?;
-    let (is_terminal, is_open) = accepted_input(&task.description);
-    let input = if is_typed && (is_terminal || is_open) {
+    let (is_terminal, has_open_stdin) = accepted_input(&task.description);
+    let input = if forwards_stdin && (is_terminal || has_open_stdin) {
         Input::Typed { detaches: std::io::stdin().is_terminal() }
     } else {
         Input::Others

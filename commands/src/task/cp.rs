@@ -77,13 +77,15 @@ fn endpoints(from: &OsStr, to: &OsStr) -> Result<(Endpoint, Endpoint), CommandEr
     }
 }
 
+/// Parses a local path or `TASK:PATH`. Only with `may_be_app` can the part before the colon have a slash.
 pub(crate) fn endpoint(text: &OsStr, may_be_app: bool) -> Result<Endpoint, CommandError> {
-    let here = || Ok(Endpoint::Local(text.into()));
+    let as_local = || Ok(Endpoint::Local(text.into()));
     let bytes = text.as_bytes();
-    let Some(colon) = bytes.iter().position(|byte| *byte == b':') else { return here() };
+    let Some(colon) = bytes.iter().position(|byte| *byte == b':') else { return as_local() };
     let has_slash = bytes[..colon].contains(&b'/');
-    if colon == 0 || has_slash && (!may_be_app || bytes.starts_with(b".")) {
-        return here();
+    let is_local_path = has_slash && (!may_be_app || bytes.starts_with(b"."));
+    if colon == 0 || is_local_path {
+        return as_local();
     }
     let Some((task, path)) = text.to_str().and_then(|text| text.split_once(':')) else {
         return Err(usage(format!("{}: a path in a task has to be valid UTF-8", text.display())));
@@ -180,29 +182,29 @@ pub(crate) async fn download(master: &Master, wanted: &str, from: String, to: Pa
     let task = find_running(master, wanted).await?;
     let is_content = file_copy::is_content(Path::new(&from));
     let requested = Path::new(&from).file_name().map(OsStr::to_owned);
-    let mut other = CopyProcess::start(&task, file_copy::GET, from).await?;
+    let mut process = CopyProcess::start(&task, file_copy::GET, from).await?;
     let (sender, parts) = mpsc::channel(4);
     let receiving = spawn_blocking(move || {
         let mut parts = PartReader { parts, part: Bytes::new() };
         if to.as_os_str() == "-" {
             return file_copy::receive_content(&mut parts, &mut print::Stdout);
         }
-        let what = if is_content { CopyScope::Content } else { CopyScope::Whole(requested.as_deref()) };
-        file_copy::receive(&mut parts, &to, what, &mut note)
+        let scope = if is_content { CopyScope::Content } else { CopyScope::Whole(requested.as_deref()) };
+        file_copy::receive(&mut parts, &to, scope, &mut note)
     });
-    let mut is_over = true;
-    while let Some(part) = other.next().await? {
+    let mut is_fully_read = true;
+    while let Some(part) = process.next().await? {
         if sender.send(part).await.is_err() {
             // The local side has failed, and returns the error.
-            is_over = false;
+            is_fully_read = false;
             break;
         }
     }
     drop(sender);
     let received = receiving.await?;
-    if is_over {
+    if is_fully_read {
         // An error in the task is the cause of the local one.
-        other.finish(&task).await?;
+        process.finish(&task).await?;
     }
     Ok(received?)
 }
@@ -210,7 +212,7 @@ pub(crate) async fn download(master: &Master, wanted: &str, from: String, to: Pa
 pub(crate) async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
     let task = find_running(master, wanted).await?;
     let verb = if file_copy::is_content(&from) { file_copy::FILL } else { file_copy::PUT };
-    let mut other = CopyProcess::start(&task, verb, to).await?;
+    let mut process = CopyProcess::start(&task, verb, to).await?;
     let (sender, mut parts) = mpsc::channel(4);
     let (done, mut sent) = oneshot::channel();
     // On a thread that is not joined, because standard input may stay idle after the process in the task has terminated.
@@ -224,9 +226,9 @@ pub(crate) async fn upload(master: &Master, wanted: &str, from: PathBuf, to: Str
         // Sent before the writer is dropped, so that the result is there when the receiver of the parts sees their end.
         let _ = done.send(copied.and_then(|()| writer.flush()));
     });
-    let (client, id) = (other.client.clone(), other.id.clone());
+    let (client, id) = (process.client.clone(), process.id.clone());
     {
-        let (feeding, ending) = (client.send_input(&id, &mut parts, false), other.next());
+        let (feeding, ending) = (client.send_input(&id, &mut parts, false), process.next());
         tokio::pin!(feeding, ending);
         tokio::select! {
             fed = &mut feeding => {
@@ -241,7 +243,7 @@ pub(crate) async fn upload(master: &Master, wanted: &str, from: PathBuf, to: Str
     if let Ok(Err(error)) = sent.try_recv() {
         return Err(error.into());
     }
-    other.finish(&task).await
+    process.finish(&task).await
 }
 
 struct PartReader {

@@ -65,9 +65,9 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let exec_flags: ExecFlags = flags.typed();
-    let (is_typed, is_terminal) = (exec_flags.interactive.get()?, exec_flags.tty.get()?);
+    let (is_interactive, is_terminal) = (exec_flags.interactive.get()?, exec_flags.tty.get()?);
     let command = command_of(all_values(matches, "argv"), matches, exec_flags.user.get()?)?;
-    let input = if is_typed { Input::Typed { detaches: false } } else { Input::Nothing };
+    let input = if is_interactive { Input::Typed { detaches: false } } else { Input::Nothing };
     let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
     let workdir = exec_flags.workdir.text();
     with_master(flags, async |master| exec(&master, wanted, command, workdir, streams).await)
@@ -100,8 +100,8 @@ pub(crate) async fn exec(
 ) -> anyhow::Result<ExitCode> {
     let task = pick_running(master, wanted).await?;
     let (client, id) = (task.containers(), task.nested_id()?);
-    let usual = WindowSize { rows: 24, columns: 80 };
-    let size = streams.is_terminal.then(|| terminal::size().unwrap_or(usual));
+    let default_size = WindowSize { rows: 24, columns: 80 };
+    let size = streams.is_terminal.then(|| terminal::size().unwrap_or(default_size));
     let output = client.launch(&id, command, workdir, size).await?;
     let end = background::spawn(client.clone().wait(id.clone()));
     exit_code(attach(&client, &id, output, streams).await?, end, &task.id).await

@@ -11,8 +11,8 @@ use super::names::{JOB_PREFIX, fixed_name};
 const MAX_SHOWN: usize = 5;
 
 /// The only task that matches. Several are an error.
-pub fn find<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
-    match find_all(all, wanted)?[..] {
+pub fn find<'a>(tasks: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
+    match find_all(tasks, wanted)?[..] {
         [task] => Ok(task),
         ref several => {
             let ids: Vec<String> = several.iter().take(MAX_SHOWN).map(|task| visible(&task.id)).collect();
@@ -27,8 +27,8 @@ pub fn find<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
 
 /// Like [`find`], but of several instances of one app it picks a running one: a healthy one if possible, and of those
 /// the oldest, which is the least likely to be a failing new version. Also returns whether there was a choice.
-pub fn pick<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool)> {
-    let found = find_all(all, wanted)?;
+pub fn pick<'a>(tasks: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool)> {
+    let found = find_all(tasks, wanted)?;
     let app = app_of(found[0]);
     let is_one_app = app.is_some() && found.iter().all(|task| app_of(task) == app);
     let rank = |task: &&&Task| {
@@ -38,7 +38,7 @@ pub fn pick<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool
     if is_one_app && let Some(task) = found.iter().min_by_key(rank) {
         return Ok((task, found.len() > 1));
     }
-    Ok((find(all, wanted)?, false))
+    Ok((find(tasks, wanted)?, false))
 }
 
 fn app_of(task: &Task) -> Option<PathId> {
@@ -47,34 +47,36 @@ fn app_of(task: &Task) -> Option<PathId> {
 
 /// All matching tasks, at least one: the task with this id, or else those with this name, or else those whose ids begin
 /// with the text. Terminal tasks are left out if others match; if all tasks of a name are terminal, the newest is returned.
-pub fn find_all<'a>(all: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Task>> {
+pub fn find_all<'a>(all_tasks: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Task>> {
     if wanted.trim().is_empty() {
         // Every id begins with an empty text: `tepui kill "$TASK"` would kill the only task that there is.
         bail!("the id of the task is empty");
     }
-    if let Some(task) = all.iter().rev().find(|task| task.id == wanted) {
+    if let Some(task) = all_tasks.iter().rev().find(|task| task.id == wanted) {
         return Ok(vec![task]);
     }
     let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
         tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
     };
-    let named = named(all, wanted);
+    let named = named(all_tasks, wanted);
     if let Some(&newest) = named.last() {
-        return Ok(Some(active(&named)).filter(|tasks| !tasks.is_empty()).unwrap_or_else(|| vec![newest]));
+        let active_tasks = active(&named);
+        return Ok(if active_tasks.is_empty() { vec![newest] } else { active_tasks });
     }
-    let near: Vec<&Task> = all.iter().filter(|task| task.id.starts_with(wanted)).collect();
-    if near.is_empty() {
+    let prefix_matches: Vec<&Task> = all_tasks.iter().filter(|task| task.id.starts_with(wanted)).collect();
+    if prefix_matches.is_empty() {
         bail!("no task '{wanted}'; `tepui task list --all` lists all tasks");
     }
-    Ok(Some(active(&near)).filter(|tasks| !tasks.is_empty()).unwrap_or(near))
+    let active_tasks = active(&prefix_matches);
+    Ok(if active_tasks.is_empty() { prefix_matches } else { active_tasks })
 }
 
 /// Whether a task has exactly this id or name.
-pub fn is_known(all: &[Task], wanted: &str) -> bool {
-    all.iter().any(|task| task.id == wanted) || !named(all, wanted).is_empty()
+pub fn is_known(tasks: &[Task], wanted: &str) -> bool {
+    tasks.iter().any(|task| task.id == wanted) || !named(tasks, wanted).is_empty()
 }
 
-fn named<'a>(all: &'a [Task], wanted: &str) -> Vec<&'a Task> {
+fn named<'a>(tasks: &'a [Task], wanted: &str) -> Vec<&'a Task> {
     let path = name_of_app(wanted);
     let app = PathId::new(wanted);
     let is_named = |task: &&Task| {
@@ -88,7 +90,7 @@ fn named<'a>(all: &'a [Task], wanted: &str) -> Vec<&'a Task> {
             || name.strip_prefix(JOB_PREFIX) == Some(wanted)
             || fixed_name(task).is_some_and(|name| name == wanted)
     };
-    all.iter().filter(is_named).collect()
+    tasks.iter().filter(is_named).collect()
 }
 
 /// Marathon: the tasks of `/shop/web` have the name `web.shop`.

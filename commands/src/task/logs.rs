@@ -48,14 +48,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 pub(crate) async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
-    let answer = master.tasks().await?;
-    let wanted = &expand_service(master, &answer, wanted).await?;
+    let all_tasks = master.tasks().await?;
+    let wanted = &expand_service(master, &all_tasks, wanted).await?;
     let scope = Scope::of_stack(wanted.trim_matches('/'));
-    if !is_known(&answer, wanted) && !scope.tasks(&answer).is_empty() {
+    if !is_known(&all_tasks, wanted) && !scope.tasks(&all_tasks).is_empty() {
         return StackLogs { scope, options, has_prefix: true, ..StackLogs::default() }.print(master).await;
     }
-    let (tasks, follows) = (find_all(&answer, wanted)?, options.follows);
-    let (count, mut lost) = (tasks.len(), 0);
+    let (tasks, follows) = (find_all(&all_tasks, wanted)?, options.follows);
+    let (count, mut unreadable_count) = (tasks.len(), 0);
     let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
     for &task in &tasks {
         let (end, ended) = watch::channel(!follows || task.is_terminal());
@@ -70,11 +70,11 @@ pub(crate) async fn print(master: &Master, options: LogOptions, wanted: &str) ->
         if count == 1 {
             return copied;
         }
-        lost += usize::from(copied.is_err());
+        unreadable_count += usize::from(copied.is_err());
         report(copied)?;
     }
-    if lost > 0 {
-        bail!("the output of {lost} of {count} tasks can't be read");
+    if unreadable_count > 0 {
+        bail!("the output of {unreadable_count} of {count} tasks can't be read");
     }
     let copied = async {
         while let Some(copied) = copies.join_next().await {
@@ -117,6 +117,7 @@ async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -
             let is_same = |listed: &&Task| listed.id == task.id && listed.framework_id == task.framework_id;
             // A task that the master no longer knows terminated long ago.
             let is_over = answer.iter().rev().find(is_same).is_none_or(Task::is_terminal);
+            // Notifies the reader only when the task goes from running to terminated.
             end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);
         }
     }

@@ -37,11 +37,13 @@ pub(super) fn names(tasks: &[&Task]) -> Vec<String> {
 }
 
 /// The shortest unique beginning of an id, up to the end of a word.
-fn short<'a>(id: &'a str, all: &BTreeSet<&str>) -> &'a str {
-    let before = all.range::<str, _>((Bound::Unbounded, Bound::Excluded(id))).next_back();
-    let after = all.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).next();
-    let common = |other: &&str| id.char_indices().zip(other.chars()).take_while(|((_, a), b)| a == b).count();
-    let length = before.into_iter().chain(after).map(common).max().unwrap_or(0);
+fn short<'a>(id: &'a str, ids: &BTreeSet<&str>) -> &'a str {
+    // In sorted order, the two neighbours of an id share the longest prefixes with it.
+    let before = ids.range::<str, _>((Bound::Unbounded, Bound::Excluded(id))).next_back();
+    let after = ids.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).next();
+    let common_prefix_length =
+        |other: &&str| id.char_indices().zip(other.chars()).take_while(|((_, a), b)| a == b).count();
+    let length = before.into_iter().chain(after).map(common_prefix_length).max().unwrap_or(0);
     let is_end = |(at, (_, c)): &(usize, (usize, char))| *at > length && !c.is_alphanumeric();
     id.char_indices().enumerate().find(is_end).map_or(id, |(_, (end, _))| &id[..end])
 }

@@ -64,30 +64,30 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Stops a task and returns its id.
 pub(crate) async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
-    let answer = master.tasks().await?;
-    if let Some(app) = app_of(&find_all(&answer, wanted)?) {
+    let tasks = master.tasks().await?;
+    if let Some(app) = app_of(&find_all(&tasks, wanted)?) {
         bail!(
             "'{wanted}' is the app {app} with several instances: `tepui app scale {app} 0` stops all of \
              them, `tepui app delete {app}` also deletes the app, and `tepui stop ID` stops one, which is \
              replaced"
         );
     }
-    let task = find(&answer, wanted)?;
+    let task = find(&tasks, wanted)?;
     let (id, has_ended) = (task.id.clone(), task.is_terminal());
     let is_detached =
         has_label(&task.labels, detached::LABEL) || is_framework_detached(master, &task.framework_id).await?;
     if has_ended && !is_detached {
         bail!("task {id} has ended: {}", task.state);
     }
-    // Tearing down the framework also stops tasks that don't run yet.
+    // A detached task without a container needs no signal, since tearing down its framework stops it.
     if !has_ended && (task.container_id().is_some() || !is_detached) {
         let running = find_launched(master, &id).await?;
         send_signal(&running, SIGTERM).await?;
         running.containers().wait(running.container).await?;
     }
     if is_detached {
-        let was_there = tear_down(master, &task.framework_id).await?;
-        if has_ended && !was_there {
+        let had_framework = tear_down(master, &task.framework_id).await?;
+        if has_ended && !had_framework {
             bail!("task {id} has ended: {}", task.state);
         }
     } else if let Some(instance) = InstanceId::of_task(&id) {

@@ -70,8 +70,9 @@ fn ports(task: &Task) -> String {
     if !mapped.is_empty() {
         return mapped.join(", ");
     }
-    let given = task.resources.ports();
-    let ranges = given.trim_matches(['[', ']']).split(',').map(str::trim).filter(|range| !range.is_empty());
+    let allocated = task.resources.ports();
+    let ranges =
+        allocated.trim_matches(['[', ']']).split(',').map(str::trim).filter(|range| !range.is_empty());
     let ports: Vec<&str> = ranges
         .map(|range| {
             range.split_once('-').filter(|(begin, end)| begin == end).map_or(range, |(port, _)| port)

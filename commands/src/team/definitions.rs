@@ -61,7 +61,7 @@ impl Schedulers<'_> {
     ) -> anyhow::Result<Vec<Definition>> {
         let MarathonFlag { marathon, .. } = self.flags.typed();
         let ChronosFlag { chronos, .. } = self.flags.typed();
-        // Each flag has the name of its framework.
+        // A scheduler exists if its flag isn't the default, or if a framework has the flag's name.
         let exists = |flag: &Setting<String>| {
             ![marathon.default_text(), chronos.default_text()].contains(&flag.text())
                 || workloads.frameworks().any(|framework| framework.framework_info.name == flag.name())
@@ -97,7 +97,7 @@ pub(super) fn refuse_leftovers(found: &[Definition]) -> anyhow::Result<()> {
 /// Advice for definitions that are older than their team, and so lack its role and network.
 pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
     let names: Vec<String> = older.iter().map(ToString::to_string).collect();
-    let all = (!older.is_empty()).then(|| {
+    let general_warning = (!older.is_empty()).then(|| {
         format!(
             "warning: these are older than the team, and start no new tasks until they have its role and network: {}. \
              Submit them again: `tepui app update ID FILE --replace`, `tepui job create FILE`",
@@ -111,7 +111,7 @@ pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String
              tepui policy set {path} --role={role}"
         ))
     });
-    all.into_iter().chain(resident).collect()
+    general_warning.into_iter().chain(resident).collect()
 }
 
 #[cfg(test)]

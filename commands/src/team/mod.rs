@@ -49,8 +49,8 @@ fn name_argument() -> Arg {
 
 /// The name of a team, which must also be valid for a Marathon group, a role and a network.
 fn name_of(matches: &ArgMatches) -> Result<&str, CommandError> {
-    let given = matches.get_one::<String>("team").map_or("", |text| text.trim());
-    let name = given.strip_prefix("team:").unwrap_or(given).trim_matches('/');
+    let argument = matches.get_one::<String>("team").map_or("", |text| text.trim());
+    let name = argument.strip_prefix("team:").unwrap_or(argument).trim_matches('/');
     TeamChange::check_name(name).map_err(usage)?;
     Ok(name)
 }

@@ -12,8 +12,8 @@ pub(super) fn check(
     author: Option<&str>,
 ) -> anyhow::Result<()> {
     let known = before.roles_by_name();
-    let named = settings.members.iter().chain(&settings.admins).flatten().chain(&settings.add);
-    for user in named.filter(|user| !known.contains_key(*user)) {
+    let mentioned_users = settings.members.iter().chain(&settings.admins).flatten().chain(&settings.add);
+    for user in mentioned_users.filter(|user| !known.contains_key(*user)) {
         let mut staying = known.keys().filter(|name| !settings.remove.contains(*name));
         if let Some(meant) = staying.find(|name| name.eq_ignore_ascii_case(user)) {
             bail!(visible(&format!(

@@ -98,12 +98,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if !grants.team_records.contains_key(name) {
             return Ok(None);
         }
-        if let Some(all) = &settings.team.members {
-            for user in (&users - all).difference(&grants.team_users(name)) {
+        if let Some(members) = &settings.team.members {
+            for user in (&users - members).difference(&grants.team_users(name)) {
                 print::note(visible(&format!("removed {user} from {name}")));
             }
         }
-        let leavers = settings.team.members.as_ref().map_or_else(|| remove.clone(), |all| &users - all);
+        let leavers =
+            settings.team.members.as_ref().map_or_else(|| remove.clone(), |members| &users - members);
         for user in &leavers - &settings.team.admins.clone().unwrap_or_default() {
             let rows = grants.rows.iter().filter(|row| row.path.covers(&path) || path.covers(&row.path));
             for row in rows.filter(|row| grants.includes(&row.who, &Subject::named(&user))) {

@@ -62,16 +62,16 @@ pub fn table(tokens: &[Token]) -> TextTable {
     table.with_whole_last_column()
 }
 
-/// The request for a CI token. Without `valid`, the master may shorten the default lifetime to that of the maker.
-pub fn ci_token_request(name: &str, role: Role, path: &Path, valid: Option<Duration>) -> HttpRequest {
-    let seconds = valid.unwrap_or(CI_LIFETIME).as_secs();
+/// The request for a CI token. Without `lifetime`, the master may shorten the default lifetime to that of the maker.
+pub fn ci_token_request(name: &str, role: Role, path: &Path, lifetime: Option<Duration>) -> HttpRequest {
+    let seconds = lifetime.unwrap_or(CI_LIFETIME).as_secs();
     let body = json!({ "name": name, "role": role, "path": path, "valid_seconds": seconds });
-    json_request(&format!("{ISSUED_TOKENS}?shorten={}", valid.is_none()), &body)
+    json_request(&format!("{ISSUED_TOKENS}?shorten={}", lifetime.is_none()), &body)
 }
 
 /// Tells the maker of a CI token if the master has shortened its default lifetime.
-pub fn note_if_shortened(created: &Value, valid: Option<Duration>) {
-    if valid.is_none()
+pub fn note_if_shortened(created: &Value, lifetime: Option<Duration>) {
+    if lifetime.is_none()
         && created["valid_seconds"].as_u64().is_some_and(|seconds| seconds < CI_LIFETIME.as_secs())
         && let Some(until) = created["expires"].as_u64()
     {
@@ -86,7 +86,7 @@ pub fn note_if_shortened(created: &Value, valid: Option<Duration>) {
 #[derive(Default, Serialize)]
 pub struct Ended {
     pub revoked: Vec<Token>,
-    /// Those whose maker has lost access.
+    /// The tokens whose maker has lost access.
     pub suspended: Vec<Token>,
     /// The CI tokens whose own name has lost its role.
     pub without_role: Vec<Token>,
@@ -233,7 +233,7 @@ impl TokenApi {
         self.send::<TokenList>(&HttpRequest::get(ISSUED_TOKENS)).await.unwrap_or_default().partial
     }
 
-    /// Separate daemons and older servers don't report them.
+    /// Adds the time and address of each token's last use. Separate daemons and older servers don't report these.
     pub async fn add_last_uses(&self, tokens: &mut [Token]) {
         let Some(cluster) = &self.cluster else { return };
         let uses: BTreeMap<String, TokenUse> = cluster.get(TOKEN_USES_PATH).await.unwrap_or_default();

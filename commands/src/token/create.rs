@@ -123,9 +123,9 @@ async fn create_join_token(
     };
     Box::pin(offer_binary(api, &servers, purpose, as_json.then_some(&mut result))).await;
     if io::stdout().is_terminal() && !as_json {
-        let valid = format_duration(Duration::from_secs(new.valid_seconds));
+        let lifetime = format_duration(Duration::from_secs(new.valid_seconds));
         print::note(format_args!(
-            "Within {valid}, run `{} --join=TOKEN` with this token:",
+            "Within {lifetime}, run `{} --join=TOKEN` with this token:",
             new.kind.command()
         ));
     }
@@ -144,7 +144,7 @@ async fn offer_binary(api: &ClusterApi, servers: &[HostPort], purpose: &str, res
     }
 }
 
-/// Separate daemons have no common address, so their token is the plain JWT.
+/// Creates and prints a CI token. Separate daemons have no common address, so their token is the plain JWT.
 fn create_for_ci(
     flags: &Flags,
     create_flags: &CreateFlags,
@@ -162,13 +162,13 @@ fn create_for_ci(
         is_default_role: false,
         path,
     };
-    let valid = create_flags.valid.get()?;
+    let lifetime = create_flags.valid.get()?;
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(async {
         Box::pin(review(&api, &mut user, create_flags.path.is_given())).await;
-        let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, valid)).await?;
-        note_if_shortened(&created, valid);
+        let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, lifetime)).await?;
+        note_if_shortened(&created, lifetime);
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();
         created["jwt"] = jwt.clone().into();
         if let Some(cluster) = &api.cluster {

@@ -66,10 +66,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(if as_json { print::json(&result) } else { table.print() })
 }
 
+/// The table and JSON for the backups of one volume, or an overview of the volumes below a path or of all volumes.
 async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable, Value)> {
-    let mut all = session.volumes().await?;
-    all.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &all)).await?);
-    let mut rows = summarize(&session.backups.statuses, &all);
+    let mut volumes = session.volumes().await?;
+    volumes.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &volumes)).await?);
+    let mut rows = summarize(&session.backups.statuses, &volumes);
     if wanted.is_empty() || wanted == "/" {
         for (team, share) in session.backups.shares.iter().filter(|(_, share)| share.used > 0) {
             print::note(format_args!("the backups of the team {team} take {}", describe_share(share)));
@@ -78,14 +79,14 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
     }
     let paths = paths_for(&session.master(), wanted).await;
     let mut names =
-        all.iter().map(|volume| &volume.volume).chain(rows.iter().map(|row| &row.status.volume.name));
+        volumes.iter().map(|volume| &volume.volume).chain(rows.iter().map(|row| &row.status.volume.name));
     if !names.any(|name| paths.contains(name)) {
         rows.retain(|row| is_below(&paths, &place(&row.status.volume)));
         if !rows.is_empty() {
             return Ok(overview(&rows));
         }
     }
-    let (volume, current) = session.resolve(&all, wanted).await?;
+    let (volume, current) = session.resolve(&volumes, wanted).await?;
     let (backups, names) =
         session.list_with_earlier(&session.reader(current.as_ref()).await?, &volume).await?;
     if backups.is_empty() {
@@ -97,7 +98,7 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
     for backup in &backups {
         let time = backup.time_ms / 1000;
         let name = &names[&backup.id];
-        let copy = match find_copy(&all, &volume, &backup.copy) {
+        let copy = match find_copy(&volumes, &volume, &backup.copy) {
             _ if *name != volume => format!("earlier ({name})"),
             Some(copy) => format!("on {}", copy.host),
             None if volume.path().is_some() => format!("earlier ({})", backup.copy),
@@ -123,8 +124,8 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
     Ok((table, json!({"backups": backups})))
 }
 
-fn find_copy<'a>(all: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
-    all.iter().find(|candidate| {
+fn find_copy<'a>(volumes: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
+    volumes.iter().find(|candidate| {
         candidate.volume == volume.name && candidate.copy() == copy && !candidate.agent_id.is_empty()
     })
 }
@@ -144,12 +145,12 @@ struct Row<'a> {
 }
 
 /// Sorts by path or app, newest first. A copy that is gone has a row only if it has its volume's last backup.
-fn summarize<'a>(statuses: &'a [BackupStatus], all: &'a [Volume]) -> Vec<Row<'a>> {
+fn summarize<'a>(statuses: &'a [BackupStatus], volumes: &'a [Volume]) -> Vec<Row<'a>> {
     let mut rows = Vec::new();
     for status in
         statuses.iter().filter(|status| status.history.succeeded.is_some() || status.history.failures > 0)
     {
-        let copy = find_copy(all, &status.volume, &status.copy);
+        let copy = find_copy(volumes, &status.volume, &status.copy);
         let state = match copy {
             Some(copy) => copy.state.to_string(),
             None if status.history.is_replaced => VolumeState::Replaced.to_string(),
@@ -189,15 +190,18 @@ pub(super) fn purge(
     let (volume, count, due) = with_session(flags, async |session| {
         let (volume, current) = session.resolve(&session.volumes().await?, wanted).await?;
         let agent = session.reader(current.as_ref()).await?;
-        let all = session.list(&agent, &volume).await;
-        let all = all.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
+        let backups = session.list(&agent, &volume).await;
+        let backups =
+            backups.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
         let (count, what, step) = match id_prefix {
-            None => {
-                (all.len(), format!("all backups of {volume} ({}), from every host", all.len()), Step::Purge)
-            }
+            None => (
+                backups.len(),
+                format!("all backups of {volume} ({}), from every host", backups.len()),
+                Step::Purge,
+            ),
             Some(prefix) => {
                 session.require_current_master()?;
-                let id = choose(all, &volume, prefix)?.id;
+                let id = choose(backups, &volume, prefix)?.id;
                 (1, format!("the backup {id:.8} of {volume}"), Step::Forget { id: Some(id), before_ms: 0 })
             }
         };

@@ -45,9 +45,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let is_forced = flags.typed::<DeleteFlags>().force.get()?;
     let is_confirmed = flags.typed::<DeleteFlags>().yes.get()?;
     let (volume, is_erased) = with_master(flags, async |master| {
-        let all = fetch_all(&master, &marathon).await?;
+        let volumes = fetch_all(&master, &marathon).await?;
         let volume =
-            find(flags, &master, &all, volume_of(matches), |volume| volume.state != VolumeState::Trashed)
+            find(flags, &master, &volumes, volume_of(matches), |volume| volume.state != VolumeState::Trashed)
                 .await?;
         let name = visible(&volume.volume);
         ensure!(
@@ -68,13 +68,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         );
         named::await_copies(&master, &volume.volume).await?;
         if !is_confirmed && volume.record.as_ref().is_some_and(|record| record.state == Presence::Present) {
-            let found = Box::pin(dependents::of(flags, &master, &marathon, volume)).await;
-            let found =
-                found.with_context(|| format!("failed to find the users of {name} (--yes skips that)"))?;
+            let user_names = Box::pin(dependents::of(flags, &master, &marathon, volume)).await;
+            let user_names = user_names
+                .with_context(|| format!("failed to find the users of {name} (--yes skips that)"))?;
             ensure!(
-                found.is_empty(),
+                user_names.is_empty(),
                 "{name} is mounted by {}, which would start on an empty volume; stop or delete its users first{}",
-                visible(&found.join(", ")),
+                visible(&user_names.join(", ")),
                 if volume.users.is_empty() { ", or give --yes" } else { "" }
             );
         }
@@ -99,7 +99,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             !trash
                 .volumes
                 .iter()
-                .any(|entry| entry.volume == volume.volume && all.iter().all(|old| old.id != entry.id))
+                .any(|entry| entry.volume == volume.volume && volumes.iter().all(|old| old.id != entry.id))
         };
         let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
         if !is_erased

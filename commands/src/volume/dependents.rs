@@ -24,7 +24,7 @@ fn will_mount(app: &App, definition: &Definition, path: &str) -> bool {
     is_mounted && (is_interrupted || app.progress.finished < app.instances)
 }
 
-/// The apps, pods and jobs that would get an empty volume in its place. If there is another copy, they get that.
+/// The apps, pods and jobs that would get an empty volume if this one were deleted. Empty if another copy exists.
 pub(super) async fn of(
     flags: &Flags,
     master: &Master,

@@ -52,18 +52,18 @@ pub(crate) struct Directory {
 pub(crate) async fn measure(flags: &Flags, ids: &[&String]) -> anyhow::Result<Vec<Directory>> {
     let session = Session::open(flags).await?;
     let master = session.master();
-    let all = Box::pin(fetch_all(&master, &session.marathon)).await?;
+    let volumes = Box::pin(fetch_all(&master, &session.marathon)).await?;
     let mut found = Vec::new();
-    for volume in all.iter().filter(|volume| volume.is_directory() && ids.contains(&&volume.volume)) {
+    for volume in volumes.iter().filter(|volume| volume.is_directory() && ids.contains(&&volume.volume)) {
         let request = HttpRequest::get(format!("/trash?measure={}", encode(&volume.volume)));
         let agent = master.agent(&volume.agent_id).await?;
         let reply = agent.send(&HttpRequest { timeout: MEASURE_TIMEOUT, ..request }).await?;
         let Measured { orphans } = client::parse(&reply.body).context("unexpected response")?;
-        let measured = orphans.into_iter().filter(|it| volume.directory.as_ref() == Some(&it.path));
-        found.extend(measured.map(|it| Directory {
+        let measured = orphans.into_iter().filter(|orphan| volume.directory.as_ref() == Some(&orphan.path));
+        found.extend(measured.map(|orphan| Directory {
             id: volume.volume.clone(),
             host: volume.host.clone(),
-            content: it.content,
+            content: orphan.content,
         }));
     }
     Ok(found)
@@ -80,23 +80,25 @@ pub(crate) async fn attach(
     if earlier == Earlier::Keep && is_attached(&session, app, ids).await? {
         return Ok(());
     }
-    let all = Box::pin(fetch_all(&session.master(), &session.marathon)).await?;
-    let given = with_ids(&all, ids)?;
-    ensure!(!given.is_empty(), "no agent has {}; see `tepui volume list`", visible(&ids.join(" and ")));
-    Box::pin(Attachment { session: &session, app, instance: None, earlier }.run(&all, &given)).await.map(drop)
+    let volumes = Box::pin(fetch_all(&session.master(), &session.marathon)).await?;
+    let directories = with_ids(&volumes, ids)?;
+    ensure!(!directories.is_empty(), "no agent has {}; see `tepui volume list`", visible(&ids.join(" and ")));
+    Box::pin(Attachment { session: &session, app, instance: None, earlier }.run(&volumes, &directories))
+        .await
+        .map(drop)
 }
 
 /// The directories that a list such as `ID1,ID2` names. Empty if it is the name of something else.
 pub(super) async fn find_all<'a>(
     flags: &Flags,
     master: &Master,
-    all: &'a [Volume],
+    volumes: &'a [Volume],
     list: &str,
 ) -> anyhow::Result<Vec<&'a Volume>> {
     let mut found = Vec::new();
-    if list.contains(',') && all.iter().all(|volume| volume.volume != list) {
+    if list.contains(',') && volumes.iter().all(|volume| volume.volume != list) {
         for wanted in list.split(',') {
-            let volume = find(flags, master, all, wanted.trim(), Volume::is_directory).await?;
+            let volume = find(flags, master, volumes, wanted.trim(), Volume::is_directory).await?;
             ensure!(
                 volume.is_directory(),
                 "{} is not a directory of Mesos; restore it alone",
@@ -137,9 +139,9 @@ fn instance_with_copy<'a>(app: &'a AppVolumes, hash: &[u8; 16]) -> Option<&'a st
 }
 
 /// The directories with these ids, if one agent has all of them.
-fn with_ids<'a>(all: &'a [Volume], ids: &[String]) -> anyhow::Result<Vec<&'a Volume>> {
+fn with_ids<'a>(volumes: &'a [Volume], ids: &[String]) -> anyhow::Result<Vec<&'a Volume>> {
     let mut by_place: BTreeMap<(&str, &str), Vec<&Volume>> = BTreeMap::new();
-    for volume in all.iter().filter(|volume| volume.is_directory() && ids.contains(&volume.volume)) {
+    for volume in volumes.iter().filter(|volume| volume.is_directory() && ids.contains(&volume.volume)) {
         by_place.entry((&volume.agent_id, &volume.role)).or_default().push(volume);
     }
     let mut complete = by_place.into_values().filter(|found| found.len() >= ids.len());
@@ -159,15 +161,15 @@ fn with_ids<'a>(all: &'a [Volume], ids: &[String]) -> anyhow::Result<Vec<&'a Vol
 /// Marathon: each volume of a task has its own UUID, so the ids don't tell which ones belong together.
 fn match_names<'a>(
     app: &'a AppVolumes,
-    all: &'a [Volume],
-    given: &[&'a Volume],
+    volumes: &'a [Volume],
+    requested: &[&'a Volume],
 ) -> anyhow::Result<BTreeMap<&'a str, &'a Volume>> {
-    let first = *given.first().context("no directory is given")?;
+    let first = *requested.first().context("no directory is given")?;
     ensure!(
-        given.iter().all(|directory| directory.agent_id == first.agent_id),
+        requested.iter().all(|directory| directory.agent_id == first.agent_id),
         "the directories are on several agents"
     );
-    if let ([name], [_]) = (&app.names[..], given) {
+    if let ([name], [_]) = (&app.names[..], requested) {
         return Ok([(name.as_str(), first)].into());
     }
     let is_beside = |volume: &&Volume| {
@@ -179,9 +181,9 @@ fn match_names<'a>(
     let mut chosen = BTreeMap::new();
     for name in &app.names {
         let has_name = |volume: &&Volume| parts(volume).is_some_and(|(volume_name, _)| volume_name == name);
-        let mut found: Vec<&Volume> = given.iter().copied().filter(has_name).collect();
+        let mut found: Vec<&Volume> = requested.iter().copied().filter(has_name).collect();
         if found.is_empty() {
-            found.extend(all.iter().filter(is_beside).filter(has_name));
+            found.extend(volumes.iter().filter(is_beside).filter(has_name));
         }
         let name_shown = visible(name);
         match found[..] {
@@ -195,7 +197,10 @@ fn match_names<'a>(
             ),
         };
     }
-    if let Some(extra) = given.iter().find(|directory| chosen.values().all(|it| it.id != directory.id)) {
+    if let Some(extra) = requested
+        .iter()
+        .find(|directory| chosen.values().all(|chosen_directory| chosen_directory.id != directory.id))
+    {
         let names = visible(&app.names.join(", "));
         bail!("{} has the volumes {names}; none matches {}", visible(&app.id), extra.reference());
     }
@@ -212,10 +217,10 @@ pub(super) struct Attachment<'a> {
 
 impl Attachment<'_> {
     /// Returns false if the app keeps an earlier copy.
-    pub(super) async fn run(&self, all: &[Volume], given: &[&Volume]) -> anyhow::Result<bool> {
+    pub(super) async fn run(&self, volumes: &[Volume], requested: &[&Volume]) -> anyhow::Result<bool> {
         let Attachment { session, app, .. } = *self;
         let app_volumes = handover::fetch_app(session, app).await?;
-        let directories = match_names(&app_volumes, all, given)?;
+        let directories = match_names(&app_volumes, volumes, requested)?;
         let mut uuid = hash(directories.values().map(|directory| directory.volume.as_str()));
         let earlier = instance_with_copy(&app_volumes, &uuid);
         if earlier.is_some() && self.earlier == Earlier::Keep {
@@ -237,7 +242,7 @@ impl Attachment<'_> {
             let restore = Restore { master: &session.master(), marathon: &session.marathon, app, instance };
             let entries = copies.iter().map(|(name, copy)| (*name, copy));
             restore.create(&app_volumes.role, &id, &entries.collect()).await?;
-            restore.adopt(&id.name(), given[0]).await
+            restore.adopt(&id.name(), requested[0]).await
         };
         let created = Box::pin(created).await;
         if created.is_err() {

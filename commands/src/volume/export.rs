@@ -64,7 +64,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"exported": {"volume": volume, "bytes": bytes}}), &visible(&text)))
 }
 
-/// The file gets its name only when it is complete.
+/// Downloads the archive into a partial file, which a repeated command resumes, and renames it when it is complete.
 async fn save(session: &Session<'_>, job: &Transfer, name: &str) -> anyhow::Result<u64> {
     let part_of = |run: &str| format!("{name}.{}.part", named::id_of("export", run));
     let mut progress = session.poll(job).await?;

@@ -21,7 +21,7 @@ const UNDO_TIMEOUT: Duration = Duration::from_secs(15);
 #[error("{0}")]
 pub(super) struct Interrupted(String);
 
-/// Runs `then` after the switch. Until that is done, a signal is handled too.
+/// Submits the operation, follows it, and runs `then` after the switch. A signal before the end tries to cancel it.
 pub(super) async fn run(
     session: &Session<'_>,
     plan: &Plan,

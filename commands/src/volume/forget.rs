@@ -30,8 +30,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         return forget_persistent(flags, volume_of(matches));
     }
     let volume = with_master(flags, async |master| {
-        let all = fetch_all(&master, &marathon).await?;
-        let volume = find(flags, &master, &all, volume_of(matches), |volume| {
+        let volumes = fetch_all(&master, &marathon).await?;
+        let volume = find(flags, &master, &volumes, volume_of(matches), |volume| {
             [VolumeState::Missing, VolumeState::Unreachable].contains(&volume.state)
         })
         .await?;

@@ -48,14 +48,15 @@ fn describe(volume: &VolumeRef, to: &Host, id: &str) -> (Value, String) {
     (result, visible(&format!("{volume} on {}: restored from {id:.8}", to.name)))
 }
 
-/// Leaves out the backups of other hosts' copies.
-fn keep_own(backups: &mut Vec<Backup>, all: &[Volume], current: &Volume) -> anyhow::Result<()> {
-    let others = all.iter().filter(|volume| volume.volume == current.volume && volume.id != current.id);
+/// Leaves out the backups of other hosts' copies. Fails if the volume was recreated, so that "latest" is ambiguous.
+fn keep_own(backups: &mut Vec<Backup>, volumes: &[Volume], current: &Volume) -> anyhow::Result<()> {
+    let others = volumes.iter().filter(|volume| volume.volume == current.volume && volume.id != current.id);
     let copies: Vec<&String> = others.map(Volume::copy).collect();
     backups.retain(|backup| !copies.contains(&&backup.copy));
     let Some(record) = &current.record else { return Ok(()) };
-    let is_own = |backup: &Backup| backup.copy == record.id || record.replaces.contains(&backup.copy);
-    if !backups.iter().any(is_own) || record.is_only_backed_up() {
+    let is_of_current_copy =
+        |backup: &Backup| backup.copy == record.id || record.replaces.contains(&backup.copy);
+    if !backups.iter().any(is_of_current_copy) || record.is_only_backed_up() {
         return Ok(());
     }
     let describe = |backup: &Backup| {
@@ -66,10 +67,15 @@ fn keep_own(backups: &mut Vec<Backup>, all: &[Volume], current: &Volume) -> anyh
             age(backup.time_ms / 1000)
         )
     };
-    // A restore has chosen among the earlier ones. Later ones are of a copy that a restored cluster doesn't know.
-    let is_settled = record.is_restored && backups.last().is_some_and(is_own);
-    let other = if is_settled { None } else { backups.iter().rfind(|backup| !is_own(backup)).map(describe) };
-    backups.retain(is_own);
+    // A restore has already chosen among the earlier backups. Later backups of another copy still count: they are of a
+    // copy that a restored cluster doesn't know.
+    let is_settled = record.is_restored && backups.last().is_some_and(is_of_current_copy);
+    let other = if is_settled {
+        None
+    } else {
+        backups.iter().rfind(|backup| !is_of_current_copy(backup)).map(describe)
+    };
+    backups.retain(is_of_current_copy);
     if let Some((other, latest)) = other.zip(backups.last()) {
         bail!(
             "the backups of {} have two histories, since it was created again; give {} for this copy's data, or \
@@ -89,10 +95,11 @@ fn source(names: &BTreeMap<String, VolumeRef>, backup: &Backup) -> Source {
 /// the list has only one of its volumes.
 async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec<String>> {
     let paths = paths_for(&session.master(), wanted).await;
-    let all = session.volumes().await?;
-    let named =
-        all.iter().filter(|volume| volume.state == VolumeState::Missing && is_below(&paths, &volume.volume));
-    let mut names: Vec<String> = named.map(|volume| volume.id.clone()).collect();
+    let volumes = session.volumes().await?;
+    let missing_volumes = volumes
+        .iter()
+        .filter(|volume| volume.state == VolumeState::Missing && is_below(&paths, &volume.volume));
+    let mut names: Vec<String> = missing_volumes.map(|volume| volume.id.clone()).collect();
     let mut statuses: Vec<_> =
         session.backups.statuses.iter().filter(|status| status.history.succeeded.is_some()).collect();
     statuses.retain(|status| status.volume.instance().is_some_and(|(app, _)| is_below(&paths, &app)));
@@ -167,9 +174,11 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
     finish(print::result(as_json, &json!({"restored": results}), &lines.join("\n")))
 }
 
+/// Restores a backup as a new copy, or in place with the other volumes of its instance. Returns the restored volume, its
+/// host and the backup's id.
 async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<(VolumeRef, Host, String)> {
-    let all = session.volumes().await?;
-    let (volume, current) = session.resolve(&all, request.volume).await?;
+    let volumes = session.volumes().await?;
+    let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let is_persistent = volume.path().is_none() && request.copy.is_none();
     ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
     let to = session.destination(request.to, current.as_ref()).await?;
@@ -177,13 +186,16 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     if request.backup.eq_ignore_ascii_case("latest")
         && let Some(current) = &current
     {
-        keep_own(&mut backups, &all, current)?;
+        keep_own(&mut backups, &volumes, current)?;
     }
     ensure!(!backups.is_empty(), NoBackups(volume));
     let backup = choose(backups, &volume, request.backup)?;
-    let old = age(backup.time_ms / 1000);
+    let backup_age = age(backup.time_ms / 1000);
     let size = print::bytes(backup.bytes);
-    print::note(visible(&format!("{volume}: the backup {:.8} is {old} old, and has {size}", backup.id)));
+    print::note(visible(&format!(
+        "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
+        backup.id
+    )));
     if let Some(name) = request.copy {
         let copy = match volume.path() {
             Some(path) if !name.contains('/') => {
@@ -192,10 +204,10 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
             _ => session.named(name).await?,
         };
         ensure!(
-            all.iter().all(|existing| existing.volume != copy.name),
+            volumes.iter().all(|existing| existing.volume != copy.name),
             "{copy} exists; choose another name"
         );
-        let switch = Switch::plan(session, &all, Vec::new(), to.clone()).await?;
+        let switch = Switch::plan(session, &volumes, Vec::new(), to.clone()).await?;
         Box::pin(switch.run(vec![(copy.clone(), source(&names, &backup))])).await?;
         return Ok((copy, to, backup.id));
     }
@@ -205,7 +217,7 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
         .statuses
         .iter()
         .map(|status| status.volume.clone())
-        .chain(all.iter().map(Volume::reference));
+        .chain(volumes.iter().map(Volume::reference));
     let is_sibling = |other: &VolumeRef| {
         other.role == volume.role && other.instance().is_some() && other.instance() == volume.instance()
     };
@@ -213,7 +225,7 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     let mut parts = vec![(volume.clone(), source(&names, &backup))];
     for sibling in &siblings {
         let (backups, names) = session.list_with_earlier(&to.id, sibling).await?;
-        let nearest = backups.into_iter().min_by_key(|it| it.time_ms.abs_diff(backup.time_ms));
+        let nearest = backups.into_iter().min_by_key(|candidate| candidate.time_ms.abs_diff(backup.time_ms));
         let nearest = nearest
             .with_context(|| format!("{sibling} of the same instance has no backup; use --as=NAME"))?;
         print::note(format_args!(
@@ -222,17 +234,18 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
         ));
         parts.push((sibling.clone(), source(&names, &nearest)));
     }
-    let tied = current.iter().flat_map(|current| group_of(&all, current)).skip(1);
-    let (along, apart): (Vec<Volume>, Vec<Volume>) =
+    let tied = current.iter().flat_map(|current| group_of(&volumes, current)).skip(1);
+    let (restored_too, not_restored): (Vec<Volume>, Vec<Volume>) =
         tied.partition(|other| siblings.contains(&other.reference()));
-    for other in apart {
+    for other in not_restored {
         print::note(format_args!(
             "{}: has the same users, and is not restored by this command",
             other.reference()
         ));
     }
     let mut switch =
-        Switch::plan(session, &all, current.into_iter().chain(along).collect(), to.clone()).await?;
+        Switch::plan(session, &volumes, current.into_iter().chain(restored_too).collect(), to.clone())
+            .await?;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);
     if is_persistent || switch.replaces_data() {

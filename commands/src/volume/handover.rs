@@ -31,7 +31,7 @@ pub(super) async fn fetch_app(session: &Session<'_>, app: &PathId) -> anyhow::Re
     found.with_context(|| format!("there is no app {app} with persistent volumes; create it first"))
 }
 
-/// Gives the persistent ones among some parts their successors. `instance` is the one that the user has named.
+/// Gives each persistent volume in `parts` a successor under a new reservation. `instance` is the user's `--instance`.
 pub(super) async fn plan(
     session: &Session<'_>,
     app: &PathId,
@@ -44,10 +44,10 @@ pub(super) async fn plan(
     let reservation = new_reservation(app)?;
     let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.volume.path().is_none()).collect();
     ensure!(app_volumes.names.len() <= parts.len(), "{app} has further volumes, which would start empty");
-    let is_only = parts.len() == 1;
+    let is_single_volume = parts.len() == 1;
     for part in &mut parts {
         let old = part.volume.name.split('#').nth(1);
-        let name = app_volumes.names.iter().find(|name| is_only || old == Some(name.as_str()));
+        let name = app_volumes.names.iter().find(|name| is_single_volume || old == Some(name.as_str()));
         let name = name.with_context(|| {
             format!(
                 "{app} has the volumes {}; none matches {}",
@@ -85,12 +85,13 @@ pub(super) fn choose_displaced<'a>(
     app: &'a AppVolumes,
     count: u64,
     volume: &str,
-    named: Option<&str>,
+    requested_instance: Option<&str>,
 ) -> anyhow::Result<Option<&'a str>> {
-    if let Some(named) = named {
-        let found = app.volumes.iter().find(|row| row.instance == named);
-        let row =
-            found.with_context(|| format!("{} has no instance {} with volumes", app.id, visible(named)))?;
+    if let Some(requested_instance) = requested_instance {
+        let found = app.volumes.iter().find(|row| row.instance == requested_instance);
+        let row = found.with_context(|| {
+            format!("{} has no instance {} with volumes", app.id, visible(requested_instance))
+        })?;
         return Ok(Some(&row.instance));
     }
     let rows =

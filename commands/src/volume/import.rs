@@ -54,14 +54,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         None if io::stdin().is_terminal() => return Err(usage("name a FILE, or pipe an archive in")),
         None => File::from(io::stdin().as_fd().try_clone_to_owned().map_err(failed)?),
     };
-    if file.metadata().is_ok_and(|about| about.is_dir()) {
+    if file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
         return Err(usage("that is a directory; pipe in the output of `tar -C DIR -c .`"));
     }
     let (volume, to) = with_session(flags, async |session| {
-        let all = session.volumes().await?;
-        let (volume, current) = session.resolve(&all, volume_of(matches)).await?;
+        let volumes = session.volumes().await?;
+        let (volume, current) = session.resolve(&volumes, volume_of(matches)).await?;
         let to = session.destination(text_of(matches, "to"), current.as_ref()).await?;
-        let switch = Switch::plan(session, &all, Vec::from_iter(current), to).await?;
+        let switch = Switch::plan(session, &volumes, Vec::from_iter(current), to).await?;
         if switch.replaces_data() || volume.path().is_none() {
             confirm(&switch.consequence(), is_confirmed)?;
         }
@@ -80,10 +80,10 @@ async fn upload(
     volume: &VolumeRef,
     mut file: &File,
 ) -> anyhow::Result<String> {
-    let about = file.metadata()?;
+    let metadata = file.metadata()?;
     // Only the same, unchanged file resumes.
-    let name = if about.is_file() {
-        format!("import-{}-{}-{}.{}", about.ino(), about.len(), about.ctime(), about.ctime_nsec())
+    let name = if metadata.is_file() {
+        format!("import-{}-{}-{}.{}", metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
     } else {
         random()?.to_string()
     };
@@ -101,7 +101,7 @@ async fn upload(
         session.chunk(&job, &progress.run, offset, chunk.into()).await?;
         offset += length as u64;
         is_sent = length == 0;
-        meter.show(offset, about.len());
+        meter.show(offset, metadata.len());
     }
     drop(meter);
     Ok(session.complete(&job).await?.run)

@@ -15,18 +15,20 @@ pub(super) struct Jobs {
     names: Vec<String>,
 }
 
-/// A job that has not run yet is in no record, so its definition counts as well.
-fn is_user(job: &Definition, volume: &Volume, all: &[Volume]) -> bool {
+/// Whether a job uses this copy of a volume. A job that has not run yet is in no record, so its definition counts as well.
+fn is_user(job: &Definition, volume: &Volume, all_volumes: &[Volume]) -> bool {
     let path = job.path();
     let pin = job.pinned_host();
-    let mut others = all.iter().filter(|other| other.volume == volume.volume && other.id != volume.id);
-    let has_other =
+    let mut others =
+        all_volumes.iter().filter(|other| other.volume == volume.volume && other.id != volume.id);
+    let uses_other_copy =
         others.any(|other| pin == Some(other.host.as_str()) || workloads(other).contains(path.as_str()));
-    workloads(volume).contains(path.as_str()) || !has_other && job.named_volumes().contains(&volume.volume)
+    workloads(volume).contains(path.as_str())
+        || (!uses_other_copy && job.named_volumes().contains(&volume.volume))
 }
 
 impl Jobs {
-    pub async fn of(flags: &Flags, volumes: &[Volume], all: &[Volume]) -> anyhow::Result<Jobs> {
+    pub async fn of(flags: &Flags, volumes: &[Volume], all_volumes: &[Volume]) -> anyhow::Result<Jobs> {
         let chronos = Connection::new(flags).chronos().map_err(|error| match error {
             CommandError::Usage(usage) => anyhow::anyhow!("{usage}"),
             CommandError::Failed(error) => error,
@@ -42,7 +44,7 @@ impl Jobs {
             };
         }
         let mut jobs: Vec<Definition> = jobs.iter().map(Definition::of_job).collect();
-        jobs.retain(|job| volumes.iter().any(|volume| is_user(job, volume, all)));
+        jobs.retain(|job| volumes.iter().any(|volume| is_user(job, volume, all_volumes)));
         Ok(Jobs { chronos, names: jobs.iter().map(|job| job.id().to_owned()).collect() })
     }
 

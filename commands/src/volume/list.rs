@@ -36,9 +36,9 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let is_wide = flags.typed::<ListFlags>().wide.get()?;
     let volumes = with_master(flags, async |master| {
-        let mut all = fetch_all(&master, &marathon).await?;
-        all.extend(Box::pin(fetch_unreachable(&master, &marathon, &all)).await?);
-        anyhow::Ok(all)
+        let mut listed = fetch_all(&master, &marathon).await?;
+        listed.extend(Box::pin(fetch_unreachable(&master, &marathon, &listed)).await?);
+        anyhow::Ok(listed)
     })?;
     finish(if as_json { print::json(&json!({"volumes": volumes})) } else { table(volumes, is_wide).print() })
 }
@@ -85,10 +85,9 @@ pub(super) async fn fetch_unreachable(
     if !volumes.is_empty() {
         let backups = super::named::Records::fetch(master).await?.list.backups.unwrap_or_default();
         for volume in &mut volumes {
-            let status = backups
-                .statuses
-                .iter()
-                .find(|it| it.volume.name == volume.volume && it.copy == volume.agent_id);
+            let status = backups.statuses.iter().find(|candidate| {
+                candidate.volume.name == volume.volume && candidate.copy == volume.agent_id
+            });
             volume.last_backup = status.and_then(|status| status.history.succeeded);
         }
     }
@@ -115,7 +114,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
         if is_wide {
             let users =
                 volume.users.into_iter().chain(volume.past_users.iter().map(|path| format!("({path})")));
-            let users = or_dash(users.reduce(|all, user| format!("{all},{user}")));
+            let users = or_dash(users.reduce(|joined, user| format!("{joined},{user}")));
             let backup = or_dash(volume.last_backup.map(super::backups::age));
             let used = or_dash(volume.used_bytes.map(print::bytes));
             table.row([

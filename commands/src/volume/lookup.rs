@@ -70,16 +70,16 @@ impl Volume {
 impl Session<'_> {
     /// All volumes outside of the trash, without Mesos' directories.
     pub async fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
-        let mut all = Box::pin(fetch_all(&self.master(), &self.marathon)).await?;
-        all.retain(|volume| volume.state != VolumeState::Trashed && !volume.is_directory());
-        Ok(all)
+        let mut volumes = Box::pin(fetch_all(&self.master(), &self.marathon)).await?;
+        volumes.retain(|volume| volume.state != VolumeState::Trashed && !volume.is_directory());
+        Ok(volumes)
     }
 
-    pub async fn find(&self, all: &[Volume], wanted: &str) -> anyhow::Result<Volume> {
+    pub async fn find(&self, volumes: &[Volume], wanted: &str) -> anyhow::Result<Volume> {
         let master = self.master();
-        let found = Box::pin(find(self.flags, &master, all, wanted, Volume::is_bound)).await;
+        let found = Box::pin(find(self.flags, &master, volumes, wanted, Volume::is_bound)).await;
         if found.is_err() && wanted.contains('#') {
-            let away = Box::pin(fetch_unreachable(&master, &self.marathon, all)).await?;
+            let away = Box::pin(fetch_unreachable(&master, &self.marathon, volumes)).await?;
             away.iter().filter(|volume| volume.volume == wanted).try_for_each(Volume::require_present)?;
             let listed = Box::pin(fetch_all(&master, &self.marathon)).await?;
             ensure!(
@@ -99,8 +99,12 @@ impl Session<'_> {
     }
 
     /// A volume, with its current copy if it has one.
-    pub async fn resolve(&self, all: &[Volume], wanted: &str) -> anyhow::Result<(VolumeRef, Option<Volume>)> {
-        let error = match self.find(all, wanted).await {
+    pub async fn resolve(
+        &self,
+        volumes: &[Volume],
+        wanted: &str,
+    ) -> anyhow::Result<(VolumeRef, Option<Volume>)> {
+        let error = match self.find(volumes, wanted).await {
             Ok(found) => return Ok((found.reference(), Some(found))),
             Err(error) => error,
         };
@@ -108,8 +112,9 @@ impl Session<'_> {
             Some(status) => Some(status.volume.clone()),
             None => self.named(wanted).await.ok(),
         };
-        // With copies, the name was ambiguous.
-        Ok((gone.filter(|gone| all.iter().all(|volume| volume.volume != gone.name)).ok_or(error)?, None))
+        // If copies of that name exist, the lookup failed because the name is ambiguous, so its error is returned.
+        let gone = gone.filter(|gone| volumes.iter().all(|volume| volume.volume != gone.name));
+        Ok((gone.ok_or(error)?, None))
     }
 
     async fn hosts_up(&self) -> anyhow::Result<Vec<Host>> {
@@ -139,12 +144,12 @@ impl Session<'_> {
         found.cloned().context("choose an agent for the data with --to=AGENT")
     }
 
-    /// Oldest first.
+    /// The backups of a volume, oldest first.
     pub async fn list(&self, agent: &str, volume: &VolumeRef) -> anyhow::Result<Vec<Backup>> {
         Ok(self.complete(&transfer(agent, volume, "list", Step::List)?).await?.backups)
     }
 
-    /// The same with the backups under a persistent volume's former names, and the name of each by its id.
+    /// Like `list`, with the backups under a persistent volume's former names. Also returns the volume name by backup id.
     pub async fn list_with_earlier(
         &self,
         agent: &str,

@@ -160,17 +160,17 @@ fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework
     });
     let reservation = label(row, RESERVATION_LABEL);
     let framework = label(row, FRAMEWORK_LABEL).unwrap_or_default();
-    let is_of_other = known.framework_id.as_deref() != Some(framework)
+    let is_of_other_framework = known.framework_id.as_deref() != Some(framework)
         && frameworks.iter().any(|listed| listed.id == framework && listed.active);
     // Only a client that may see all apps gets the list of reservations.
     let is_unknown = reservation
         .zip(known.reservations.as_ref())
-        .is_some_and(|(id, all)| all.iter().all(|known_id| known_id != id));
+        .is_some_and(|(id, known_ids)| known_ids.iter().all(|known_id| known_id != id));
     let state = match owner {
         // Its agent is back, which Marathon learns only from an offer.
         Some((_, row)) if row.state == VolumeState::Lost => VolumeState::Replaced,
         Some((_, row)) => row.state,
-        None if is_unknown && !is_of_other && row.used_by.is_empty() => VolumeState::Orphaned,
+        None if is_unknown && !is_of_other_framework && row.used_by.is_empty() => VolumeState::Orphaned,
         None if row.used_by.is_empty() => VolumeState::Unused,
         None => VolumeState::InUse,
     };
@@ -255,7 +255,9 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     let mut trashed = fetch_trashed(master, &list).await?;
     // A volume that is being created or destroyed has no record on its agent for a moment.
     trashed.retain(|entry| {
-        let is_same = |it: &Volume| it.agent_id == entry.agent_id && it.reference() == entry.reference();
+        let is_same = |existing: &Volume| {
+            existing.agent_id == entry.agent_id && existing.reference() == entry.reference()
+        };
         !entry.is_directory() || !volumes.iter().any(is_same)
     });
     volumes.extend(trashed);
@@ -397,14 +399,14 @@ fn is_below(paths: &[String], place: &str) -> bool {
 
 /// A line for each current volume of the apps, jobs and stacks at these paths.
 fn list_below(volumes: &[Volume], paths: &[String]) -> String {
-    let is_own = |volume: &&Volume| {
+    let is_at_paths = |volume: &&Volume| {
         ![VolumeState::Trashed, VolumeState::Replaced].contains(&volume.state)
             && (is_below(paths, &volume.volume)
                 || users::workloads(volume).iter().any(|path| is_below(paths, path)))
     };
     let lines = volumes
         .iter()
-        .filter(is_own)
+        .filter(is_at_paths)
         .map(|volume| visible(&format!("  {} on {}", volume.volume, volume.host)));
     Vec::from_iter(lines).join("\n")
 }

@@ -57,15 +57,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Result<Vec<String>> {
     let listed = session.volumes().await?;
-    // A failed move may have left a copy there.
+    // A failed move may have left a copy on the destination.
     let is_leftover = |volume: &Volume| {
         volume.agent_id == to.id
             && !volume.is_bound()
-            && listed.iter().any(|it| it.volume == volume.volume && it.agent_id != to.id)
+            && listed.iter().any(|other| other.volume == volume.volume && other.agent_id != to.id)
     };
-    let all: Vec<Volume> = listed.iter().filter(|volume| !is_leftover(volume)).cloned().collect();
-    let first = session.find(&all, wanted).await?;
-    let group = group_of(&all, &first);
+    let volumes: Vec<Volume> = listed.iter().filter(|volume| !is_leftover(volume)).cloned().collect();
+    let first = session.find(&volumes, wanted).await?;
+    let group = group_of(&volumes, &first);
     let names = group.iter().map(|copy| copy.volume.clone()).collect();
     let mut running = Records::fetch(&session.master()).await?.list.operations.into_iter().flatten();
     match running.find(|operation| operation.plan.is_move() && operation.concerns(&first.volume)) {
@@ -86,7 +86,7 @@ async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Res
         first.reference()
     );
     if first.agent_id == to.id {
-        // An earlier client may have left them sealed.
+        // The volumes are on the destination already, but an earlier client may have left them sealed.
         for copy in &group {
             session.step(&copy.agent_id, &copy.reference(), Step::Unseal).await?;
         }
@@ -99,7 +99,7 @@ async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Res
     );
     let sources = group.iter().map(|copy| (copy.reference(), Source::OldCopy)).collect();
     let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
-    let switch = Switch::plan(session, &all, group, to.clone()).await?;
+    let switch = Switch::plan(session, &volumes, group, to.clone()).await?;
     let checked = session.step(&to.id, &first.reference(), Step::CheckRoom { bytes }).await;
     checked.with_context(|| format!("{} can't take the data", visible(&to.name)))?;
     Box::pin(switch.run(sources)).await?;

@@ -53,7 +53,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Marathon gives a volume up sooner, unless its `--task_reservation_timeout` was raised.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Keeps a Marathon from an older backup off the volumes that an app has left. An older Marathon names none.
+/// Seals the volumes that an app has left, so that a Marathon that is restored from an older backup can't use them. An
+/// older version of Marathon lists no such volumes.
 pub(super) async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
     let known: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
     for volume in
@@ -86,10 +87,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let instance = restore_flags.instance.text().map(str::trim);
     let [backup, to, copy] = ["backup", "to", "as"].map(|name| text_of(matches, name));
     let is_for_missing = restore_flags.missing.get()?;
-    if is_for_missing && (backup.or(copy).or(instance).is_some() || app.is_some()) {
+    let has_single_volume_option = backup.or(copy).or(instance).is_some() || app.is_some();
+    if is_for_missing && has_single_volume_option {
         return Err(usage("--missing can be combined only with --to"));
     }
-    if is_for_missing || backup.or(to).or(copy).is_some() {
+    let is_from_backup = is_for_missing || backup.or(to).or(copy).is_some();
+    if is_from_backup {
         let volume = volume_of(matches);
         let backup = backup.unwrap_or("latest");
         let is_confirmed = restore_flags.yes.get()?;
@@ -99,18 +102,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let earlier = if restore_flags.yes.get()? { Earlier::Replace } else { Earlier::Keep };
     let mut is_changed = true;
     let volume = with_master(flags, async |master| {
-        let all = fetch_all(&master, &marathon).await?;
-        let mut given = Box::pin(directories::find_all(flags, &master, &all, volume_of(matches))).await?;
-        if given.is_empty() {
-            let found = find(flags, &master, &all, volume_of(matches), |volume| !is_live_named(volume)).await;
+        let volumes = fetch_all(&master, &marathon).await?;
+        let mut selected =
+            Box::pin(directories::find_all(flags, &master, &volumes, volume_of(matches))).await?;
+        if selected.is_empty() {
+            let found =
+                find(flags, &master, &volumes, volume_of(matches), |volume| !is_live_named(volume)).await;
             let hint = |why| anyhow::anyhow!("{why:#}\nTo restore a backup, give --backup=latest.");
-            given.push(found.map_err(hint)?);
+            selected.push(found.map_err(hint)?);
         }
-        let volume = given[0];
+        let volume = selected[0];
         match &app {
             Some(app) if volume.is_directory() => {
                 let attachment = Attachment { session: &Session::open(flags).await?, app, instance, earlier };
-                is_changed = Box::pin(attachment.run(&all, &given)).await?;
+                is_changed = Box::pin(attachment.run(&volumes, &selected)).await?;
             }
             _ if volume.kind == Kind::Named => {
                 let name = visible(&volume.volume);
@@ -128,16 +133,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 let agent = master.agent(&volume.agent_id).await?;
                 change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
                 super::named::await_report(&master, &volume.agent_id, &volume.volume, true).await?;
-                note_other_copies(&all, volume);
+                note_other_copies(&volumes, volume);
             }
             Some(app) => {
-                for sibling in all
+                for sibling in volumes
                     .iter()
                     .filter(|other| other.reservation.is_some() && other.reservation == volume.reservation)
                 {
                     Box::pin(unseal(&master, sibling)).await;
                 }
-                Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
+                Restore { master: &master, marathon: &marathon, app, instance }.run(&volumes, volume).await?;
             }
             None => {
                 ensure!(
@@ -162,11 +167,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// A deployment after the deletion may have created an empty volume on another agent, where its workloads stay.
-fn note_other_copies(all: &[Volume], restored: &Volume) {
+fn note_other_copies(volumes: &[Volume], restored: &Volume) {
     let is_other = |volume: &&Volume| {
         is_live_named(volume) && volume.volume == restored.volume && volume.agent_id != restored.agent_id
     };
-    for Volume { volume, host, .. } in all.iter().filter(is_other) {
+    for Volume { volume, host, .. } in volumes.iter().filter(is_other) {
         print::note(visible(&format!(
             "tepui: warning: workloads keep using the other copy of {volume}, on {host}. To switch to the restored one, \
              stop them, run `tepui volume delete {volume}@{host}`, and start them again"
@@ -206,10 +211,10 @@ pub(super) struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
+    async fn run(&self, volumes: &[Volume], volume: &Volume) -> anyhow::Result<()> {
         let reservation = match &volume.reservation {
             Some(reservation) => reservation.clone(),
-            None if volume.state == VolumeState::Trashed => self.recreate(all, volume).await?,
+            None if volume.state == VolumeState::Trashed => self.recreate(volumes, volume).await?,
             None => bail!("{} belongs to another framework", visible(&volume.volume)),
         };
         self.adopt(&reservation, volume).await
@@ -238,12 +243,12 @@ impl Restore<'_> {
     }
 
     /// Makes volumes of the app from a trashed one and those of the same reservation. Returns their reservation.
-    async fn recreate(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<String> {
+    async fn recreate(&self, volumes: &[Volume], volume: &Volume) -> anyhow::Result<String> {
         let app = self.fetch_app().await?;
         let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
         let sibling = |name: &str| {
             let wanted = Some((name, parts(volume)?.1));
-            all.iter().find(|other| {
+            volumes.iter().find(|other| {
                 other.state == VolumeState::Trashed
                     && other.agent_id == volume.agent_id
                     && parts(other) == wanted

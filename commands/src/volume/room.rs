@@ -39,10 +39,10 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
     for app in apps {
         let count_on = |id: &str| app.tasks.iter().filter(|task| task.slave_id == id).count();
         // The other instances of a resident app have their own volumes.
-        let most = if moved.iter().all(|volume| volume.record.is_none()) { 1 } else { usize::MAX };
-        let count = count_on(&first.agent_id).min(most);
-        for ((_, sum), each) in needs.iter_mut().zip([app.cpus, app.mem, app.gpus, app.disk]) {
-            *sum += each * count as f64;
+        let max_instances = if moved.iter().all(|volume| volume.record.is_none()) { 1 } else { usize::MAX };
+        let count = count_on(&first.agent_id).min(max_instances);
+        for ((_, sum), per_instance) in needs.iter_mut().zip([app.cpus, app.mem, app.gpus, app.disk]) {
+            *sum += per_instance * count as f64;
         }
         let id = visible(&app.id);
         let is_unique = app.constraints.iter().any(|constraint| *constraint == ["hostname", "UNIQUE"]);
@@ -70,7 +70,7 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
     Ok(())
 }
 
-/// Persistent volumes keep their reservations when they are replaced.
+/// Checks that the disk quota has room for a second copy, since replaced persistent volumes keep their reservations.
 pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result<()> {
     for role in &quotas.roles {
         let Some(limit) = role.quota.limit.scalar("disk") else { continue };

@@ -63,8 +63,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let sets = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
     let path = text_of(matches, "path").filter(|path| !path.is_empty());
     let is_unneeded = schedule_flags.never.get()?;
-    if usize::from(path.is_some()) != [sets, removes, is_unneeded].into_iter().filter(|given| *given).count()
-    {
+    let action_count = [sets, removes, is_unneeded].into_iter().filter(|is_chosen| *is_chosen).count();
+    // A path takes exactly one action, and listing takes none.
+    if action_count != usize::from(path.is_some()) {
         return Err(usage(
             "give a PATH with one of --every=DURATION, --never and --remove, or nothing to list the schedules",
         ));
@@ -106,9 +107,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         if sets {
             schedules.insert(path.as_str().to_owned(), new);
-            let all = session.volumes().await?;
-            let mut places =
-                all.iter().flat_map(|volume| [volume.app.as_ref().unwrap_or(&volume.volume), &volume.role]);
+            let volumes = session.volumes().await?;
+            let mut places = volumes
+                .iter()
+                .flat_map(|volume| [volume.app.as_ref().unwrap_or(&volume.volume), &volume.role]);
             if session.backups.target.is_none() {
                 print::note(format_args!("warning: {NO_TARGET}"));
             } else if !places.any(|place| path.covers(&Path::of(place))) {

@@ -158,6 +158,8 @@ impl<'a> Session<'a> {
         self.exchange(&request).await
     }
 
+    /// Sends a request to the leader, and retries it: without limit after 202 and 429, and for [`OUTAGE_TIMEOUT`] after
+    /// temporary errors.
     async fn exchange(&self, request: &HttpRequest) -> anyhow::Result<Bytes> {
         let mut outage = None;
         loop {

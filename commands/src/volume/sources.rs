@@ -31,11 +31,11 @@ pub(crate) fn named_paths(
         return Ok(BTreeSet::new());
     }
     let lookup = Box::pin(async {
-        let mut named = BTreeSet::new();
-        let Some(master) = master().await else { return Ok(named) };
+        let mut paths = BTreeSet::new();
+        let Some(master) = master().await else { return Ok(paths) };
         for source in sources {
             if is_volume_id(source) {
-                // As a name it would get a new, empty volume.
+                // The ID of an existing volume is refused: taken as a name, it would create a new, empty volume.
                 let records = Records::fetch(&master).await.unwrap_or_default();
                 if let Some(record) = records.all().find(|record| {
                     record.id == source || super::named::id_of(&record.agent_id, &record.path) == source
@@ -46,16 +46,18 @@ pub(crate) fn named_paths(
                     )));
                 }
             } else if is_named(&master, source).await == Some(true) {
-                named.insert(source.to_owned());
+                paths.insert(source.to_owned());
             }
         }
-        Ok::<_, CommandError>(named)
+        Ok::<_, CommandError>(paths)
     });
     block_on(async {
         tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| Ok(BTreeSet::new()))
     })
 }
 
+/// Whether an absolute source means a named volume instead of a host path, with a note about the choice. `None` if no
+/// volume is known at that path.
 async fn is_named(master: &Master, source: &str) -> Option<bool> {
     let reply = master.request(&HttpRequest::get(format!("/volumes?path={}", encode(source)))).await.ok()?;
     let list: VolumeList = serde_json::from_slice(&reply.body).ok()?;

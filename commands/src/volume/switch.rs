@@ -47,7 +47,7 @@ impl<'a> Switch<'a> {
     /// Checks that the workloads of these copies can run on an agent.
     pub async fn plan(
         session: &'a Session<'a>,
-        all: &[Volume],
+        volumes: &[Volume],
         old: Vec<Volume>,
         to: Host,
     ) -> anyhow::Result<Switch<'a>> {
@@ -58,11 +58,11 @@ impl<'a> Switch<'a> {
             let is_rival = |volume: &Volume| {
                 volume.volume == copy.volume && volume.agent_id == to.id && volume.is_bound()
             };
-            ensure!(!all.iter().any(is_rival), "{} has its own copy of {name} in use", visible(&to.name));
+            ensure!(!volumes.iter().any(is_rival), "{} has its own copy of {name} in use", visible(&to.name));
             let stays = |volume: &Volume| {
                 volume.state != VolumeState::Missing && old.iter().all(|other| other.id != volume.id)
             };
-            if let Some(other) = group_of(all, copy).into_iter().find(stays) {
+            if let Some(other) = group_of(volumes, copy).into_iter().find(stays) {
                 bail!(
                     "{name} shares a workload with {}; omit --to, and use `tepui volume move` afterwards",
                     other.reference()
@@ -70,7 +70,7 @@ impl<'a> Switch<'a> {
             }
         }
         let users = Users::of(&session.marathon, &old).await?;
-        let jobs = Jobs::of(session.flags, &old, all).await?;
+        let jobs = Jobs::of(session.flags, &old, volumes).await?;
         let switch = Switch { session, to, old, users, jobs, app: None, instance: None };
         Box::pin(switch.check_destination()).await?;
         Ok(switch)
@@ -149,7 +149,7 @@ impl<'a> Switch<'a> {
             let Some(app) = self.app.clone().or_else(|| owner.as_deref().map(PathId::new)) else {
                 return Box::pin(self.put_in_trash(&first)).await;
             };
-            // The master seals only those that this operation replaces.
+            // Seal the volumes that were replaced earlier: the master seals only the ones that this operation replaces.
             Box::pin(super::restore::seal_replaced(&self.session.master(), &self.session.marathon, &app))
                 .await?;
             handover = Some(

@@ -20,19 +20,20 @@ pub(super) struct Users<'a> {
 
 /// The apps and jobs of a volume. Tasks of `tepui run` have only the path of their team.
 pub(super) fn workloads(volume: &Volume) -> BTreeSet<&str> {
-    let all =
+    let paths =
         volume.record.iter().flat_map(|record| &record.workloads).chain(&volume.app).map(String::as_str);
-    all.filter(|path| *path != "/" && (volume.app.is_some() || path.trim_start_matches('/') != volume.role))
+    paths
+        .filter(|path| *path != "/" && (volume.app.is_some() || path.trim_start_matches('/') != volume.role))
         .collect()
 }
 
 /// The volume, and all others on its agent that workloads tie to it.
-pub(super) fn group_of(all: &[Volume], first: &Volume) -> Vec<Volume> {
+pub(super) fn group_of(volumes: &[Volume], first: &Volume) -> Vec<Volume> {
     let is_tied = |a: &Volume, b: &Volume| match (&a.reservation, &b.reservation) {
         (Some(a), Some(b)) => a == b,
         _ => !workloads(a).is_disjoint(&workloads(b)),
     };
-    let mut rest: Vec<&Volume> = all
+    let mut rest: Vec<&Volume> = volumes
         .iter()
         .filter(|volume| {
             volume.agent_id == first.agent_id

@@ -52,13 +52,15 @@ fn objection(record: &Record, found: &[Directory], is_vouched: bool) -> Option<S
         let Some(directory) = found.iter().find(|directory| directory.id == *id) else {
             return Some(format!("no agent has {id}; copy it"));
         };
-        let doubt = match directory.content {
-            _ if is_vouched => return None,
-            ref content if content.entries == 0 => "is empty",
-            ref content if record.outdated.contains(&content.changed) => {
-                "has not changed since the app stopped"
-            }
-            _ => return None,
+        if is_vouched {
+            return None;
+        }
+        let doubt = if directory.content.entries == 0 {
+            "is empty"
+        } else if record.outdated.contains(&directory.content.changed) {
+            "has not changed since the app stopped"
+        } else {
+            return None;
         };
         Some(format!(
             "{id} on {} {doubt}; copy it again, or give --copied if it is complete and current",

@@ -125,7 +125,7 @@ impl AppPair<'_> {
         self.update(Side::New, &definition, &["labels"], true).await
     }
 
-    /// `definition` is created unless tepui has the app already.
+    /// Moves the app to tepui, with its data. `definition` is created unless tepui has the app already.
     pub async fn move_here(&self, definition: Definition, options: Options<'_>) -> anyhow::Result<()> {
         let mut record = self.prepare(definition, options).await?;
         if record.is_started && self.status(Side::New).await?.state.count == 0 {
@@ -170,9 +170,10 @@ impl AppPair<'_> {
     async fn prepare(&self, mut definition: Definition, options: Options<'_>) -> anyhow::Result<Record> {
         let old = self.status(Side::Old).await?;
         let new = self.find(Side::New).await?;
-        let known = new.as_ref().and_then(Status::record);
+        let stored_record = new.as_ref().and_then(Status::record);
         if let Some(new) = &new {
-            match known.clone() {
+            match stored_record.clone() {
+                // The move has begun, so its record must be kept.
                 Some(record) if old.state.count == 0 || new.state.count > 0 => return Ok(record),
                 _ => ensure!(
                     new.state.count == 0,
@@ -194,7 +195,7 @@ impl AppPair<'_> {
             let list = if self.is_pod { "/v2/pods" } else { "/v2/apps" };
             successful(self.send(Side::New, Method::POST, list, Some(&definition.to_json())).await?)?;
             print::note(format_args!("{}: created on tepui, stopped", self.id));
-        } else if known.as_ref() != Some(&record) {
+        } else if stored_record.as_ref() != Some(&record) {
             self.write_record(&record).await?;
         }
         Ok(record)
@@ -216,7 +217,7 @@ impl AppPair<'_> {
         Ok(print::line(&format!("{}: back on the old cluster", self.id))?)
     }
 
-    /// Returns the error that ends the command.
+    /// Stops the failed target and starts the source again. Returns the error that ends the command.
     async fn undo(&self, handover: Handover, pace: Pace, why: &str) -> anyhow::Error {
         let failure = format!("it failed on {}: {why}", handover.to.name());
         print::note(format_args!("{}: {failure}", self.id));
@@ -290,7 +291,7 @@ impl AppPair<'_> {
                      they are gone",
                     side.name()
                 ),
-                Step::AwaitReady if watch.failures >= MAX_FAILURES || is_late && !target.state.is_ready => {
+                Step::AwaitReady if watch.failures >= MAX_FAILURES || (is_late && !target.state.is_ready) => {
                     let why = match &target.last_failure {
                         Some(failure) if watch.failures > 0 => visible(&failure.text),
                         _ => "not healthy within --timeout".to_owned(),
@@ -333,7 +334,7 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
             "the old Marathon lists volumes for only {found} of its {instances} instances; scale it down there, or give \
              --empty"
         );
-        // The others belong to instances that were scaled down, and could be started in place of the current ones.
+        // The surplus volume sets belong to instances that were scaled down, and could be started in place of the current ones.
         if instances > 0 {
             for id in volumes.split_off(instances as usize).into_iter().flat_map(|set| set.ids) {
                 print::note(visible(&format!(

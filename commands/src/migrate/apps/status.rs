@@ -64,13 +64,15 @@ impl Status {
 }
 
 fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment]) -> (State, Option<Failure>) {
-    // The deployment of a group may wait for another member forever.
+    // A group's deployment that is working on another member doesn't count, because it may wait there forever.
     let is_elsewhere = |app_deployment: &client::IdOnly| {
-        let is_here = |deployment: &Deployment| {
+        let affects_app_now = |deployment: &Deployment| {
             deployment.affected().count() == 1
-                || deployment.current_actions.iter().any(|it| it.app.as_ref() == Some(&app.id))
+                || deployment.current_actions.iter().any(|action| action.app.as_ref() == Some(&app.id))
         };
-        deployments.iter().any(|deployment| deployment.id == app_deployment.id && !is_here(deployment))
+        deployments
+            .iter()
+            .any(|deployment| deployment.id == app_deployment.id && !affects_app_now(deployment))
     };
     let is_deploying = !app.deployments.iter().all(is_elsewhere);
     let has_task = app.tasks.iter().any(|task| LIVE_STATES.contains(&task.state.as_str()));

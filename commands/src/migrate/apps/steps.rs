@@ -83,6 +83,9 @@ impl Handover {
         Handover { to: self.to.other(), stop_first: true, data: Data::Attached, ..self }
     }
 
+    /// The next step, given the app's state on both clusters. The order is: stop the source if `stop_first`, get the
+    /// data, start the target, wait until it is ready, and stop the source.
+    ///
     /// `has_settled` says that the target has been ready for long enough.
     pub fn next(self, source: State, target: State, has_settled: bool) -> Step {
         let from = self.to.other();
@@ -91,16 +94,23 @@ impl Handover {
             State { may_run: true, .. } => Some(Step::AwaitStop(from)),
             _ => None,
         };
-        match (stop_source, self.data) {
-            (Some(step), _) if self.stop_first => step,
-            // An app that someone has started by hand keeps the data that it has.
-            (_, Data::Old) if target.count == 0 => Step::RequestCopy,
-            (_, Data::Requested) if target.count == 0 => Step::Attach,
-            _ if target.count == 0 && self.instances > 0 => Step::Scale(self.to, self.instances),
-            _ if target.count > 0 && !(target.is_ready && has_settled) => Step::AwaitReady,
-            (Some(step), _) => step,
-            (None, _) => Step::Done,
+        if self.stop_first
+            && let Some(step) = stop_source
+        {
+            return step;
         }
+        // Only a stopped target gets the data. One that someone has started by hand keeps the data that it has.
+        if target.count == 0 {
+            match self.data {
+                Data::Old => return Step::RequestCopy,
+                Data::Requested => return Step::Attach,
+                Data::Attached if self.instances > 0 => return Step::Scale(self.to, self.instances),
+                Data::Attached => {}
+            }
+        } else if !(target.is_ready && has_settled) {
+            return Step::AwaitReady;
+        }
+        stop_source.unwrap_or(Step::Done)
     }
 }
 

@@ -146,6 +146,7 @@ fn interval(job: &JobDefinition) -> Option<Interval> {
     Interval::parse(job.schedule.as_str(), job.time_zone.as_str())
 }
 
+/// A copy of the job that is enabled or disabled, with or without [`MARK`] in its description.
 fn switched(job: &JobDefinition, is_enabled: bool, is_marked: bool) -> JobDefinition {
     let text = job.description.as_str();
     let unmarked = text.strip_suffix(MARK).map_or(text, str::trim_end);
@@ -169,7 +170,7 @@ impl JobSides<'_> {
         if side == Side::Old { &self.old } else { &self.new }
     }
 
-    /// `family` has parents first. A job that tepui lacks is created from `definitions`.
+    /// Moves a family of jobs, given parents first, to the side `to`. A job that tepui lacks is created from `definitions`.
     pub async fn hand_over(
         &self,
         family: &[String],
@@ -189,7 +190,7 @@ impl JobSides<'_> {
             };
             let is_lost = |name: &&String| {
                 !sources.contains_key(*name)
-                    && targets.get(*name).is_some_and(|(_, it)| it.is_marked && !it.is_enabled)
+                    && targets.get(*name).is_some_and(|(_, state)| state.is_marked && !state.is_enabled)
             };
             if let Some(name) = family.iter().find(is_lost) {
                 bail!(
@@ -213,12 +214,12 @@ impl JobSides<'_> {
             match steps::next(&pairs) {
                 Step::Prepare { index, is_marked } => {
                     let (name, _, existing) = jobs[index];
-                    let new = || {
+                    let find_definition = || {
                         definitions.iter().filter_map(Definition::job).find(|job| job.name.as_str() == name)
                     };
                     let job = existing
                         .map(|(job, _)| job)
-                        .or_else(new)
+                        .or_else(find_definition)
                         .with_context(|| format!("{name} no longer exists"))?;
                     target.put(&switched(job, false, is_marked), "").await.with_context(|| visible(name))?;
                     note(index, &format!("prepared on {}, disabled", to.name()));
@@ -242,9 +243,14 @@ impl JobSides<'_> {
                     note(index, &format!("disabled on {}", to.other().name()));
                 }
                 Step::Enable(index) => {
-                    let (_, (left, _), existing) = jobs[index];
+                    let (_, (source_job, _), existing) = jobs[index];
                     // The original Chronos always starts an overdue run, and ignores this parameter.
-                    target.put(&resumed(existing.map_or(left, |(job, _)| job), left), "?resume=true").await?;
+                    target
+                        .put(
+                            &resumed(existing.map_or(source_job, |(job, _)| job), source_job),
+                            "?resume=true",
+                        )
+                        .await?;
                     note(index, &format!("enabled on {}", to.name()));
                 }
                 Step::Done => {

@@ -44,7 +44,8 @@ pub(super) enum Step {
     Done,
 }
 
-/// `jobs` are a family, parents first.
+/// The next step for a family of jobs, given parents first: prepare all targets, disable the sources, and enable the
+/// targets. The last two phases wait until no source is busy.
 pub(super) fn next(jobs: &[Pair]) -> Step {
     for (index, Pair { source, target }) in jobs.iter().enumerate() {
         let lacks_mark = |target: State| source.is_enabled && !target.is_enabled && !target.is_marked;
@@ -53,11 +54,11 @@ pub(super) fn next(jobs: &[Pair]) -> Step {
         }
     }
     // Parents stop first and start last, so that no run finishes while a child is disabled.
-    let disable = jobs.iter().position(|job| job.source.is_enabled).map(Step::Disable);
+    let disable_step = jobs.iter().position(|job| job.source.is_enabled).map(Step::Disable);
     let is_in_transit = |job: &Pair| {
         job.source.is_marked && job.target.is_some_and(|target| target.is_marked && !target.is_enabled)
     };
-    let Some(step) = disable.or(jobs.iter().rposition(is_in_transit).map(Step::Enable)) else {
+    let Some(step) = disable_step.or(jobs.iter().rposition(is_in_transit).map(Step::Enable)) else {
         return Step::Done;
     };
     jobs.iter().position(|job| job.source.is_busy).map_or(step, Step::AwaitIdle)
@@ -81,7 +82,7 @@ impl Interval {
         Some(Interval { next, period: period.parse().ok()? })
     }
 
-    /// Whether a run is due around now.
+    /// Whether a run is due around now. `schedules_ahead` is for Chronos 2, which advances a schedule before the run.
     pub fn is_about_to_run(&self, now: Timestamp, schedules_ahead: bool) -> bool {
         let Ok(previous) = self.next.checked_sub(self.period) else { return false };
         let period = self.next.timestamp().duration_since(previous.timestamp());

@@ -54,7 +54,8 @@ impl Run {
             Phase::WaitingForOffer(_) => {}
             Phase::Launched(launched) => {
                 let is_unseen = !launched.seen && self.last_reconcile.elapsed() >= REPEAT_INTERVAL;
-                if is_unseen || self.killing.is_some_and(|(_, sent)| sent.elapsed() >= REPEAT_INTERVAL) {
+                let is_kill_overdue = self.killing.is_some_and(|(_, sent)| sent.elapsed() >= REPEAT_INTERVAL);
+                if is_unseen || is_kill_overdue {
                     self.repeat_requests().await;
                 }
             }
@@ -111,9 +112,9 @@ impl Run {
         let only = placement.only.as_ref().map(|_| format!("; the task's named volumes are on {placement}"));
         let only = only.unwrap_or_default();
         let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
-        let is_down = agents.is_empty() && placement.only.is_some();
+        let is_volume_host_down = agents.is_empty() && placement.only.is_some();
         let why = why.map(|why| {
-            if is_down {
+            if is_volume_host_down {
                 format!("no agent offers the task's named volumes: {placement} is down")
             } else {
                 why + &only

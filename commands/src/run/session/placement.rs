@@ -15,7 +15,8 @@ fn workload(options: &RunOptions) -> Path {
         .unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()))
 }
 
-/// The paths that the task's volumes may have, on separate lines. Workload policies decide, which come with the records.
+/// The paths that the task's volumes may have, on separate lines. Which one applies depends on workload policies,
+/// which arrive only with the volume records.
 pub(super) fn watched_paths(options: &RunOptions) -> Option<String> {
     let workload = workload(options);
     let top = workload.top_level();

@@ -94,6 +94,7 @@ pub(super) struct Output {
 }
 
 impl Run {
+    /// Launches the task on the first suitable offer if it is waiting for one, and declines all other offers.
     pub(super) async fn offers(&mut self, offers: Vec<Offer>) {
         let needs_offer = matches!(self.phase, Phase::WaitingForOffer(_)) && self.killing.is_none();
         let options = &self.options;
@@ -110,15 +111,18 @@ impl Run {
         } else {
             None
         };
-        let taken = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
-        let pause =
-            if taken.is_some() || !needs_offer { Duration::from_secs(3600) } else { Duration::from_secs(2) };
-        if let Some((offer, given, ports)) = chosen {
+        let accepted_id = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
+        let refuse_for = if accepted_id.is_some() || !needs_offer {
+            Duration::from_secs(3600)
+        } else {
+            Duration::from_secs(2)
+        };
+        if let Some((offer, resources, ports)) = chosen {
             let mut task = options.task.clone();
             task.labels.extend(self.volume_demand().label());
             self.note_copies(&offer.hostname);
             publish::apply(&ports, &mut task);
-            let mut task = task.into_task_info(&offer.agent_id, &given);
+            let mut task = task.into_task_info(&offer.agent_id, &resources);
             options.secrets.iter().for_each(|secret| secret.add_to(&mut task));
             let address = address(offer);
             let shows_pull = options.task.base.image.is_some() && !options.quiet;
@@ -143,9 +147,10 @@ impl Run {
                 answer: None,
             });
         }
-        let rest: Vec<_> = offers.into_iter().map(|o| o.id).filter(|id| Some(id) != taken.as_ref()).collect();
-        if !rest.is_empty() {
-            self.scheduler.call(launch::decline(rest, pause)).await;
+        let declined_ids: Vec<_> =
+            offers.into_iter().map(|o| o.id).filter(|id| Some(id) != accepted_id.as_ref()).collect();
+        if !declined_ids.is_empty() {
+            self.scheduler.call(launch::decline(declined_ids, refuse_for)).await;
         }
     }
 
@@ -162,11 +167,8 @@ impl Run {
             launched.pull = None;
         }
         if state.is_terminal() {
-            if never_seen
-                && self.killing.is_none()
-                && self.tries < MAX_TRIES
-                && is_lost_launch(state, &status)
-            {
+            let may_retry = never_seen && self.killing.is_none() && self.tries < MAX_TRIES;
+            if may_retry && is_lost_launch(state, &status) {
                 tracing::info!(
                     state = state.name(),
                     message = status.message(),
@@ -175,6 +177,7 @@ impl Run {
                 self.wait_for_another_offer().await;
                 return Ok(None);
             }
+            // Only the agent's own update has the exit status, so wait for that.
             if state == TaskState::Failed && is_answer(&status) {
                 launched.answer.get_or_insert_with(|| Box::new((status, Instant::now())));
                 return Ok(None);
@@ -239,21 +242,22 @@ impl Run {
             }
             _ => None,
         };
-        let reported = |work| background::spawn(report(work, self.output_errors.clone()));
+        let spawn_copy = |work| background::spawn(report(work, self.output_errors.clone()));
         let follow = |file: &'static str| -> StreamCopy {
             Box::pin(output::follow(sandbox.clone(), file, 0, is_ended.clone()))
         };
-        let shown: StreamCopy = match &container {
+        let stdout_copy: StreamCopy = match &container {
             Some(container) if container.is_terminal => {
                 Box::pin(container.clone().print_output(sandbox.clone(), is_ended.clone()))
             }
             _ => follow("stdout"),
         };
-        let mut copies = vec![reported(shown), reported(follow("stderr"))];
-        let types = |container: &Container| container.is_terminal && container.is_interactive;
-        let raw = if container.as_ref().is_some_and(types) { RawMode::enter() } else { None };
-        copies
-            .extend(container.map(|container| reported(Box::pin(container.forward_input(is_ended.clone())))));
+        let mut copies = vec![spawn_copy(stdout_copy), spawn_copy(follow("stderr"))];
+        let has_keyboard = |container: &Container| container.is_terminal && container.is_interactive;
+        let raw = if container.as_ref().is_some_and(has_keyboard) { RawMode::enter() } else { None };
+        copies.extend(
+            container.map(|container| spawn_copy(Box::pin(container.forward_input(is_ended.clone())))),
+        );
         launched.output = Some(Output { ended, copies, raw });
     }
 
@@ -293,8 +297,8 @@ fn is_answer(status: &TaskStatus) -> bool {
 
 /// Whether the launch never reached a container, so that it is safe to retry.
 fn is_lost_launch(state: TaskState, status: &TaskStatus) -> bool {
-    let lost = matches!(state, TaskState::Lost | TaskState::Dropped | TaskState::Gone);
-    let passing = matches!(
+    let is_lost = matches!(state, TaskState::Lost | TaskState::Dropped | TaskState::Gone);
+    let has_transient_reason = matches!(
         status.reason(),
         Reason::InvalidOffers
             | Reason::AgentRemoved
@@ -303,7 +307,7 @@ fn is_lost_launch(state: TaskState, status: &TaskStatus) -> bool {
             | Reason::Reconciliation
             | Reason::ResourcesUnknown
     );
-    lost && passing && status.reason.is_some() && status.source() != Source::Executor
+    is_lost && has_transient_reason && status.reason.is_some() && status.source() != Source::Executor
 }
 
 fn address(offer: &Offer) -> Option<HostPort> {

@@ -243,6 +243,7 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
                 }
             }
         }
+        // All members are pinned. If the set needs no pin, only the members that were deployed with this pin keep it.
         let unpinned = if needs_pin {
             Vec::new()
         } else {
@@ -274,7 +275,7 @@ impl<'a> Placer<'a> {
                 |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| state.volumes.is_none());
             let copies = self.map.copies(&volume.path).iter().cloned();
             let (lost, kept): (Vec<_>, Vec<_>) =
-                copies.partition(|copy| copy.is_lost() || !is_deployed && is_away(copy));
+                copies.partition(|copy| copy.is_lost() || (!is_deployed && is_away(copy)));
             given_up.extend(lost);
             self.map.set(volume.path.clone(), kept);
         }
@@ -291,28 +292,35 @@ impl<'a> Placer<'a> {
             || set.volumes.iter().any(|volume| is_ambiguous(self.map.copies(&volume.path)))
     }
 
+    /// Chooses a set's agent: the one with its volumes, else the host that it is pinned to, else a new one.
     fn choose(&mut self, demand: &Demand<'_>) -> Result<&'a AgentState, PlacementError> {
         let Demand { set, pinned, .. } = *demand;
         // A host that has registered again under a new id comes before its lost predecessor.
-        let home = self.agents.iter().find(|state| Some(state.agent.hostname.as_str()) == pinned);
+        let pinned_agent = self.agents.iter().find(|state| Some(state.agent.hostname.as_str()) == pinned);
         let unlisted = self.map.context.unlisted.as_deref();
-        if let Some(home) =
-            home.filter(|home| home.volumes.is_none() && unlisted.is_some() && !set.volumes.is_empty())
-        {
-            return if accepts(set, home) { Ok(home) } else { Err(excluded(home)) };
+        if let Some(pinned_agent) = pinned_agent.filter(|pinned_agent| {
+            pinned_agent.volumes.is_none() && unlisted.is_some() && !set.volumes.is_empty()
+        }) {
+            return if accepts(set, pinned_agent) { Ok(pinned_agent) } else { Err(excluded(pinned_agent)) };
         }
-        let found = self.find_holder(demand)?;
-        let new: Vec<_> =
+        let volume_holder = self.find_holder(demand)?;
+        let new_volumes: Vec<_> =
             set.volumes.iter().filter(|volume| self.map.copies(&volume.path).is_empty()).collect();
-        if let Some(volume) = new.iter().find(|volume| volume.external) {
+        if let Some(volume) = new_volumes.iter().find(|volume| volume.external) {
             return Err(PlacementError::MissingExternal(volume.path.clone()));
         }
-        let away = if home.is_none() && found.is_none() { pinned.or(unlisted) } else { unlisted };
-        if let (Some(volume), Some(host), false) = (new.first(), away, self.force) {
+        let unreachable_host =
+            if pinned_agent.is_none() && volume_holder.is_none() { pinned.or(unlisted) } else { unlisted };
+        if !self.force
+            && let Some(volume) = new_volumes.first()
+            && let Some(host) = unreachable_host
+        {
             return Err(PlacementError::Unreachable { volume: volume.path.clone(), host: host.to_owned() });
         }
-        let home = home.filter(|home| accepts(set, home) && (home.volumes.is_some() || new.is_empty()));
-        found.or(home).map_or_else(|| self.choose_new(demand), Ok)
+        let pinned_agent = pinned_agent.filter(|pinned_agent| {
+            accepts(set, pinned_agent) && (pinned_agent.volumes.is_some() || new_volumes.is_empty())
+        });
+        volume_holder.or(pinned_agent).map_or_else(|| self.choose_new(demand), Ok)
     }
 
     /// Refuses an agent that lacks the data of a host path, and tells what else a member will miss there.
@@ -329,24 +337,25 @@ impl<'a> Placer<'a> {
             let id = &member.id;
             let mut note = |text: String| findings.notes.push(member.location.problem(text));
             let written = member.definition.written_host_paths().next();
-            if let Some((path, before)) =
-                written.zip(cluster.host_with_data(member)).filter(|(_, before)| *before != host)
+            if let Some((path, data_host)) =
+                written.zip(cluster.host_with_data(member)).filter(|(_, data_host)| *data_host != host)
             {
-                let former = self.agents.iter().find(|state| state.agent.hostname == before);
+                let former = self.agents.iter().find(|state| state.agent.hostname == data_host);
                 // A host that has the volumes under another name was renamed.
                 let is_renamed = former.is_none()
                     && demand.set.volumes.iter().any(|volume| state.has_volume(&volume.path));
                 let is_moved_by_file =
-                    !Agent { hostname: before.to_owned(), ..former.unwrap_or(state).agent.clone() }
+                    !Agent { hostname: data_host.to_owned(), ..former.unwrap_or(state).agent.clone() }
                         .meets_all(&demand.set.constraints);
-                if !(self.force || is_renamed || is_moved_by_file) {
+                let may_leave_data = self.force || is_renamed || is_moved_by_file;
+                if !may_leave_data {
                     return Err(PlacementError::HostData {
                         id: id.clone(),
                         path: path.to_owned(),
-                        host: before.to_owned(),
+                        host: data_host.to_owned(),
                     });
                 }
-                note(format!("{id} now runs on {host}; what it has written to {path} stays on {before}"));
+                note(format!("{id} now runs on {host}; what it has written to {path} stays on {data_host}"));
             }
             for (path, _) in member.definition.host_paths().filter(|(_, is_writable)| !is_writable) {
                 if self.hosts.find(state, path) == Some(HostPath::Missing)
@@ -398,8 +407,9 @@ impl<'a> Placer<'a> {
         let is_accepted =
             |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
         let is_pinned = |copy: &VolumeRecord| Some(copy.host.as_str()) == demand.pinned && is_accepted(copy);
+        // Excludes the copies that the constraints rule out, and the other copies of a volume that the pinned host has.
         self.map.exclude(&mut wanted, |copy| {
-            !is_accepted(copy) || !is_pinned(copy) && self.map.copies(&copy.path).iter().any(is_pinned)
+            !is_accepted(copy) || (!is_pinned(copy) && self.map.copies(&copy.path).iter().any(is_pinned))
         });
         let placement = self.map.place(&wanted).map_err(|obstacle| match obstacle {
             Obstacle::Scattered(places) => PlacementError::Scattered(places),
@@ -416,8 +426,9 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The agent with the members' host paths, the home agent, or that with their former volumes, so that their data can be
-    /// copied. Otherwise that with the most free memory; one that is full for now is taken only if no other has room.
+    /// Chooses an agent for a set that has none yet. It prefers the agent with the members' host paths, the home agent,
+    /// and the agent with their former volumes, so that their data can be copied. Otherwise it takes the agent with the
+    /// most free memory; an agent that is full for now is taken only if no other has room.
     fn choose_new(&mut self, demand: &Demand<'_>) -> Result<&'a AgentState, PlacementError> {
         let set = demand.set;
         let fits = |state: &&AgentState| {
@@ -445,17 +456,17 @@ impl<'a> Placer<'a> {
             let (all_paths, together) = &self.at_home;
             let needs = if demand.uses_host { *together } else { [set.cpus, set.mem] };
             let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);
-            let has = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
-            let exists = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
+            let has_content = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
+            let is_empty_path = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
             let member_paths = || demand.members.iter().flat_map(|member| host_paths(member));
             let shared_paths = if demand.uses_host { all_paths.as_slice() } else { &[] };
             let shared = || shared_paths.iter().map(String::as_str);
             let order = [
-                member_paths().filter(has).count(),
+                member_paths().filter(has_content).count(),
                 usize::from(demand.uses_host && self.home == Some(state.agent.hostname.as_str())),
-                shared().filter(has).count(),
-                member_paths().filter(exists).count(),
-                shared().filter(exists).count(),
+                shared().filter(has_content).count(),
+                member_paths().filter(is_empty_path).count(),
+                shared().filter(is_empty_path).count(),
                 usize::from(demand.mounted.iter().any(|path| state.has_volume(path))),
                 usize::from(has_room),
             ];

@@ -47,13 +47,13 @@ fn write(text: &str) -> io::Result<()> {
 /// The text that overwrites the last frame line by line, which avoids flicker.
 fn frame(line: &str, table: &str, columns: usize, rows: usize) -> String {
     let room = rows.saturating_sub(2);
-    let (all, mut lines) = (table.lines().count(), vec![line.to_owned(), String::new()]);
-    if all <= room {
+    let (line_count, mut lines) = (table.lines().count(), vec![line.to_owned(), String::new()]);
+    if line_count <= room {
         lines.extend(table.lines().map(str::to_owned));
     } else {
         let shown = room.saturating_sub(1);
         lines.extend(table.lines().take(shown).map(str::to_owned));
-        lines.push(format!("and {} more", all - shown));
+        lines.push(format!("and {} more", line_count - shown));
     }
     let lines = lines.iter().map(|line| line.chars().take(columns).collect::<String>() + "\x1b[K");
     format!("\x1b[H{}\x1b[J", lines.collect::<Vec<_>>().join("\r\n"))

@@ -58,24 +58,24 @@ impl Snapshot {
     /// Reads the master's `/tasks` and `/slaves`, and the agents' `/monitor/statistics`.
     pub(super) fn new(tasks: &[Task], agents: &[Agent], statistics: &[ExecutorUsage]) -> Snapshot {
         let running: Vec<&Task> = tasks.iter().filter(|task| !task.is_terminal()).collect();
-        let named = running.iter().zip(names(&running)).map(|(task, shown)| {
+        let by_name = running.iter().zip(names(&running)).map(|(task, shown)| {
             let name = TaskName { framework: task.framework_id.clone(), id: task.id.clone() };
             (name, RunningTask { name: task.name.clone(), shown, agent: task.slave_id.clone() })
         });
-        let given = |name: &str| -> (f64, f64) {
+        let allocation = |name: &str| -> (f64, f64) {
             let used = agents.iter().filter_map(|agent| agent.used_resources.scalar(name)).sum();
             (used, agents.iter().filter_map(|agent| agent.resources.scalar(name)).sum())
         };
         Snapshot {
-            tasks: named.collect(),
+            tasks: by_name.collect(),
             samples: statistics.iter().filter_map(sample).collect(),
             agents: agents.len(),
-            given: ["cpus", "mem"].map(given),
+            given: ["cpus", "mem"].map(allocation),
         }
     }
 
     pub(super) fn summary(&self) -> String {
-        let [cpus, mem] = self.given.map(|(used, all)| format!("{} of {}", plain(used), plain(all)));
+        let [cpus, mem] = self.given.map(|(used, total)| format!("{} of {}", plain(used), plain(total)));
         let (agents, tasks) = (self.agents, self.tasks.len());
         format!("agents: {agents}  tasks: {tasks}  allocated: {cpus} CPUs, {mem} MiB")
     }
@@ -91,16 +91,16 @@ impl Snapshot {
             let (memory, limit) = (now.memory, now.limit);
             Some(Usage { task: task.clone(), about: about.clone(), cpus, memory, limit })
         };
-        let mut all: Vec<Usage> = self.tasks.iter().filter_map(usage).collect();
+        let mut usages: Vec<Usage> = self.tasks.iter().filter_map(usage).collect();
         let busy = |usage: &Usage| usage.cpus.unwrap_or_default();
-        all.sort_by(|a, b| busy(b).total_cmp(&busy(a)).then(b.memory.cmp(&a.memory)));
-        all
+        usages.sort_by(|a, b| busy(b).total_cmp(&busy(a)).then(b.memory.cmp(&a.memory)));
+        usages
     }
 }
 
-fn sample(of: &ExecutorUsage) -> Option<(TaskName, Sample)> {
-    let task = TaskName { framework: of.framework_id.clone(), id: of.source.clone() };
-    let figures = &of.statistics;
+fn sample(executor: &ExecutorUsage) -> Option<(TaskName, Sample)> {
+    let task = TaskName { framework: executor.framework_id.clone(), id: executor.source.clone() };
+    let figures = &executor.statistics;
     let cpu = figures.cpus_user_time_secs? + figures.cpus_system_time_secs;
     let memory = figures.mem_rss_bytes.or(figures.mem_total_bytes).unwrap_or_default();
     Some((task, Sample { at: figures.timestamp?, cpu, memory, limit: figures.mem_limit_bytes }))
