@@ -78,7 +78,9 @@ impl Admission<'_> {
             spec.role = policy.role.clone().or(spec.role.take());
             // Like a team's apps, its jobs request no disk by default: 256 MB may exceed its whole quota. A job that
             // already has that default keeps it.
-            if body["disk"].as_f64().map_or(body["disk"].is_null(), |disk| disk <= 0.0)
+            let has_no_disk_request =
+                body["disk"].as_f64().map_or(body["disk"].is_null(), |disk| disk <= 0.0);
+            if has_no_disk_request
                 && self.view.jobs.get(name).is_none_or(|known| known.spec.task.disk != spec.task.disk)
             {
                 spec.task.disk = Default::default();
@@ -147,6 +149,7 @@ impl Admission<'_> {
             return Err(Refusal::of_fields(vec![("owner".to_owned(), why)]));
         }
         let size = encode(spec).len();
+        // A job that doesn't grow is accepted even if its team is over the limits.
         if known.is_some_and(|job| size <= encode(&*job.spec).len()) {
             return Ok(());
         }

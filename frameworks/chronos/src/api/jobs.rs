@@ -28,10 +28,11 @@ fn no_method() -> Refusal {
 
 impl Api {
     pub(super) async fn change(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
-        let is_only =
+        // True also without the parameter. Mixed values are refused below.
+        let are_all_values =
             |word: &str| request.parameters.all("dryRun").all(|value| value.eq_ignore_ascii_case(word));
-        let is_dry_run = !is_only("false");
-        if is_dry_run && !is_only("true") {
+        let is_dry_run = !are_all_values("false");
+        if is_dry_run && !are_all_values("true") {
             return Err(Refusal::bad("dryRun must be true or false; nothing was changed"));
         }
         match (request.method.as_str(), &route) {
@@ -43,8 +44,8 @@ impl Api {
             ("DELETE", Route::Job(name)) => request.submit(Request::Delete(request.job_name(name)?)).await?,
             ("PUT" | "POST", Route::Job(name)) => {
                 let name = request.job_name(name)?;
-                let has_line = request.view().jobs.get(&name).is_some_and(|job| job.spec.task.shell);
-                let arguments = request.arguments(has_line);
+                let has_shell_command = request.view().jobs.get(&name).is_some_and(|job| job.spec.task.shell);
+                let arguments = request.arguments(has_shell_command);
                 let run = Request::Run(name.clone(), arguments.clone());
                 request.check_request(&run)?;
                 let view = request.leader.view();
@@ -77,13 +78,13 @@ impl Api {
         {
             body["group"] = group.into();
         }
-        let (given, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
+        let (requested_name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
         definition.resumes = request.parameters.get("resume") == Some("true");
-        let name = admission.assign_names(&given, &mut definition.spec);
+        let name = admission.assign_names(&requested_name, &mut definition.spec);
         if let Some(old) = view.jobs.get(&name) {
             definition.spec.keep_deployed_command(&old.spec);
         }
-        // A client that may not make the change learns nothing about the policy there.
+        // Permissions are checked before admission, so that an unauthorized client learns nothing about the policy.
         let mut checked = definition.clone();
         if is_dry_run {
             // The client may be about to create the parents.
@@ -92,7 +93,9 @@ impl Api {
         request.check_request(&Request::Put(name.clone(), Box::new(checked)))?;
         if let Some(role) = admission.team_role(&name, &definition.spec) {
             let is_in_use = || view.jobs.values().any(|job| job.spec.role.as_ref() == Some(&role));
-            definition.spec.role = self.has_quota(&role).await.unwrap_or_else(is_in_use).then_some(role);
+            // If the master doesn't answer, a role that a job uses already counts as having a quota.
+            let has_quota = self.has_quota(&role).await.unwrap_or_else(is_in_use);
+            definition.spec.role = has_quota.then_some(role);
         }
         admission.admit(&name, &mut definition, &body)?;
         let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
@@ -100,9 +103,9 @@ impl Api {
         let deployed = view.jobs.get(&name).map(|job| view.volumes_beyond_reach(&name, &job.spec, &may_edit));
         stack_volumes::require_unowned(&self.context.master, wanted, &deployed.unwrap_or_default()).await?;
         let mut warnings = ignored(&body, &self.config.defaults, request.now);
-        if name != given && !is_dry_run && !view.jobs.contains(&name) {
+        if name != requested_name && !is_dry_run && !view.jobs.contains(&name) {
             warnings.push(format!(
-                "the name {given} belongs to another team, so the job is listed as {name}; both names work"
+                "the name {requested_name} belongs to another team, so the job is listed as {name}; both names work"
             ));
         }
         if is_dry_run {
@@ -140,21 +143,27 @@ impl ApiRequest {
     }
 
     fn job_name(&self, name: &str) -> Result<JobName, Refusal> {
-        let given = JobName::new(name).map_err(|_| Refusal::unknown_job(name))?;
-        Ok(self.admission(&self.leader.view()).resolve(&given))
+        let requested_name = JobName::new(name).map_err(|_| Refusal::unknown_job(name))?;
+        Ok(self.admission(&self.leader.view()).resolve(&requested_name))
     }
 
     /// `?arguments=a b`, or each by itself: `?argument=a&argument=b`. Chronos has only the first form, in which a
     /// semicolon would end the command. For a shell command they are appended to it.
-    fn arguments(&self, has_line: bool) -> Option<Vec<String>> {
+    fn arguments(&self, has_shell_command: bool) -> Option<Vec<String>> {
         let each = self.parameters.all("argument");
-        let each: Vec<String> =
-            each.map(|argument| if has_line { shell_word(argument) } else { argument.to_owned() }).collect();
+        let each: Vec<String> = each
+            .map(|argument| if has_shell_command { shell_word(argument) } else { argument.to_owned() })
+            .collect();
         if !each.is_empty() {
             return Some(each);
         }
-        let given = self.parameters.get("arguments").filter(|text| !text.trim().is_empty())?.replace(';', "");
-        Some(if has_line { vec![given] } else { given.split_whitespace().map(str::to_owned).collect() })
+        let joined =
+            self.parameters.get("arguments").filter(|text| !text.trim().is_empty())?.replace(';', "");
+        Some(if has_shell_command {
+            vec![joined]
+        } else {
+            joined.split_whitespace().map(str::to_owned).collect()
+        })
     }
 
     /// `PUT /job/success/{name}`. Chronos: the response says whether the job exists.
@@ -227,10 +236,11 @@ impl ApiRequest {
         };
         let matches = |job: &JobName, state: &JobState| {
             let (job_name, line) = (job.as_str(), state.spec.task.command.as_str());
-            let is_named = (name.is_some() || command.is_some() || any.is_none())
+            let matches_fields = (name.is_some() || command.is_some() || any.is_none())
                 && has(job_name, &name)
                 && has(line, &command);
-            is_named || any.is_some() && (has(job_name, &any) || has(line, &any))
+            let matches_any = any.is_some() && (has(job_name, &any) || has(line, &any));
+            matches_fields || matches_any
         };
         Ok(ok(&list(view, matches, number("offset", 0)?, number("limit", SEARCH_LIMIT)?)))
     }

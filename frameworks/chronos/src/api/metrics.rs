@@ -10,15 +10,15 @@ impl Api {
     /// All gauges; those of the jobs only on the leader.
     pub(super) fn gauges(&self) -> Vec<(&'static str, f64)> {
         let now = clock::now();
-        let mut all = vec![("chronos.uptime.seconds", now.since(self.started).as_secs_f64())];
+        let mut values = vec![("chronos.uptime.seconds", now.since(self.started).as_secs_f64())];
         let LeadershipState::Leading(leader) = self.context.leadership.state() else {
-            all.push(("chronos.leading", 0.0));
-            return all;
+            values.push(("chronos.leading", 0.0));
+            return values;
         };
-        all.push(("chronos.leading", 1.0));
-        all.push(("chronos.master.connected", if leader.problem().is_none() { 1.0 } else { 0.0 }));
-        all.extend(gauges(&leader.view(), now.wall.into()));
-        all
+        values.push(("chronos.leading", 1.0));
+        values.push(("chronos.master.connected", if leader.problem().is_none() { 1.0 } else { 0.0 }));
+        values.extend(gauges(&leader.view(), now.wall.into()));
+        values
     }
 }
 
@@ -27,14 +27,15 @@ fn gauges(view: &View, now: Time) -> [(&'static str, f64); 6] {
     let runs = view.jobs.values().flat_map(|job| &job.record.runs);
     let failing = view.jobs.values().filter(|job| job.record.errors_since_success > 0).count();
     let missed = view.jobs.values().filter(|job| job.has_missed()).count();
-    let latest = view.waiting.values().map(|waiting| now.since(waiting.since)).max().unwrap_or_default();
+    let longest_wait =
+        view.waiting.values().map(|waiting| now.since(waiting.since)).max().unwrap_or_default();
     [
         ("chronos.jobs", count(view.jobs.len())),
         ("chronos.jobs.failing", count(failing)),
         ("chronos.jobs.last-run-missed", count(missed)),
         ("chronos.jobs.waiting", count(view.waiting.len())),
         // Grows while a due run can't start.
-        ("chronos.jobs.waiting.longest-seconds", latest.as_secs_f64()),
+        ("chronos.jobs.waiting.longest-seconds", longest_wait.as_secs_f64()),
         ("chronos.runs.running", count(runs.filter(|run| run.task.is_some()).count())),
     ]
 }

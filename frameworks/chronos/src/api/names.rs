@@ -17,12 +17,12 @@ impl Admission<'_> {
 
     /// The team's own job with this name, as it is stored.
     fn find_in(&self, team: &Path, name: &JobName) -> Option<JobName> {
-        let is_own = |stored: &JobName| {
+        let is_in_team = |stored: &JobName| {
             self.view.jobs.get(stored).is_some_and(|job| Path::of(&job.spec.group).top_level() == *team)
         };
         let marked = qualified(team, name)
             .filter(|stored| self.view.jobs.get(stored).is_some_and(|job| job.spec.is_qualified));
-        marked.into_iter().chain([name.clone()]).find(is_own)
+        marked.into_iter().chain([name.clone()]).find(is_in_team)
     }
 
     /// The job that the client means by a name: preferably one that it may edit.
@@ -32,7 +32,7 @@ impl Admission<'_> {
         }
         let found: Vec<JobName> =
             self.grants.team_paths().iter().filter_map(|team| self.find_in(team, name)).collect();
-        let only = |action| {
+        let find_unique = |action| {
             let mut allowed = found.iter().filter(|stored| {
                 self.view.jobs.get(*stored).is_some_and(|job| self.may(action, stored, job))
             });
@@ -42,15 +42,15 @@ impl Admission<'_> {
             }
         };
         let is_visible = self.view.jobs.get(name).is_some_and(|job| self.may(Action::ViewApp, name, job));
-        match only(Action::EditApp) {
+        match find_unique(Action::EditApp) {
             Some(editable) => editable.clone(),
             None if is_visible => name.clone(),
-            None => only(Action::ViewApp).unwrap_or(name).clone(),
+            None => find_unique(Action::ViewApp).unwrap_or(name).clone(),
         }
     }
 
     /// Returns the name under which a definition is stored, and replaces those of its parents likewise.
-    pub fn assign_names(&self, given: &JobName, spec: &mut Spec) -> JobName {
+    pub fn assign_names(&self, requested_name: &JobName, spec: &mut Spec) -> JobName {
         let team = Path::of(&spec.group).top_level();
         if let Trigger::Parents(parents) = &mut spec.trigger {
             *parents = parents
@@ -58,12 +58,13 @@ impl Admission<'_> {
                 .map(|name| self.find_in(&team, name).unwrap_or_else(|| name.clone()))
                 .collect();
         }
-        let name = self.stored_name(given, &team);
+        let name = self.stored_name(requested_name, &team);
         spec.is_qualified =
-            name != *given || self.view.jobs.get(&name).is_some_and(|job| job.spec.is_qualified);
+            name != *requested_name || self.view.jobs.get(&name).is_some_and(|job| job.spec.is_qualified);
         name
     }
 
+    /// The name under which a team's job is stored: its existing name, `TEAM.NAME` if others own `name`, or else `name`.
     fn stored_name(&self, name: &JobName, team: &Path) -> JobName {
         if team.is_root() {
             return name.clone();

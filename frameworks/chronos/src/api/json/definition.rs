@@ -25,7 +25,7 @@ impl JobState {
         let Trigger::Schedule(schedule) = &self.spec.trigger else { return None };
         let has_name = |zone: &Zone| zone.name().contains(|c: char| c.is_ascii_alphabetic());
         let zone = match schedule {
-            // The offset is that of the start.
+            // A zone that is only an offset isn't shown, since the start time has that offset already.
             Schedule::Interval(interval) => Some(interval.zone()).filter(|zone| has_name(zone)),
             Schedule::Cron(line) => Some(line.zone()),
         };
@@ -93,7 +93,7 @@ impl View {
         let shown = |spec: Arc<Spec>, disabled| {
             let job = JobState { record: Job { disabled, ..Job::default() }, spec, older: Arc::default() };
             let mut shown = self.job_json(name, &job);
-            // Not the shown value, which is also true after the last run.
+            // `job_json` also shows a job as disabled after its last run, so the defined value replaces that.
             shown["disabled"] = Value::Bool(disabled);
             shown
         };

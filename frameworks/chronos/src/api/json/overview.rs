@@ -43,7 +43,7 @@ impl View {
     fn condition(&self, name: &JobName, job: &JobState) -> &'static str {
         if job.is_running() {
             "running"
-        } else if job.record.disabled || job.is_off() && job.stack().is_empty() {
+        } else if job.record.disabled || (job.is_off() && job.stack().is_empty()) {
             // The one-shot jobs of stacks have no scheduled runs, and show their last result instead.
             "disabled"
         } else if job.record.errors_since_success > 0 {
@@ -65,7 +65,7 @@ impl View {
 
     /// `GET /overview/jobs`
     pub fn overview(&self, now: Time, query: &ListQuery) -> Jobs {
-        let is = |state: &str, name: &JobName, job: &JobState| match state {
+        let has_state = |state: &str, name: &JobName, job: &JobState| match state {
             "" => true,
             "attention" => self.needs_attention(now, name, job),
             state => self.condition(name, job) == state,
@@ -73,9 +73,9 @@ impl View {
         let has_words = |name: &JobName, job: &JobState| {
             query.matches(|| format!("{name}\n{}\n{}", job.spec.task.command, self.condition(name, job)))
         };
-        let count = |state: &str| self.jobs.iter().filter(|(name, job)| is(state, name, job)).count();
+        let count = |state: &str| self.jobs.iter().filter(|(name, job)| has_state(state, name, job)).count();
         let found =
-            self.jobs.iter().filter(|(name, job)| is(&query.state, name, job) && has_words(name, job));
+            self.jobs.iter().filter(|(name, job)| has_state(&query.state, name, job) && has_words(name, job));
         let found: Vec<_> = found.filter(|(_, job)| query.has_stack(job.stack())).collect();
         let mut stacks = BTreeMap::<String, StackCounts>::new();
         if !query.stack.is_empty() {
@@ -145,7 +145,7 @@ impl View {
         })
     }
 
-    /// The job with dependent jobs that runs next, followed by these: each with its expected start and duration.
+    /// The parent job that is due next, followed by its descendants: each with its expected start and duration.
     fn chain(&self) -> Vec<ChainedJob> {
         let mut children: BTreeMap<&JobName, Vec<&JobName>> = BTreeMap::new();
         for (name, job) in self.jobs.iter() {
@@ -157,17 +157,17 @@ impl View {
         let Some((due, first)) = children.keys().filter_map(|name| Some((due(name)?, *name))).min() else {
             return Vec::new();
         };
-        let (mut all, mut to_visit) = (BTreeSet::from([first]), vec![first]);
+        let (mut family, mut to_visit) = (BTreeSet::from([first]), vec![first]);
         while let Some(name) = to_visit.pop() {
-            let new = children.get(&name).into_iter().flatten().filter(|child| all.insert(**child));
+            let new = children.get(&name).into_iter().flatten().filter(|child| family.insert(**child));
             to_visit.extend(new.copied());
         }
         let (mut ends, mut rows): (BTreeMap<&JobName, Time>, Vec<ChainedJob>) = Default::default();
         while rows.len() < MAX_CHAIN {
             // The next job whose parents have ended. Parents outside of this list don't count.
-            let next = all.iter().filter(|name| !ends.contains_key(**name)).find_map(|name| {
+            let next = family.iter().filter(|name| !ends.contains_key(**name)).find_map(|name| {
                 let job = self.jobs.get(*name)?;
-                let before = job.spec.parents().filter(|parent| all.contains(parent));
+                let before = job.spec.parents().filter(|parent| family.contains(parent));
                 let before: Option<Vec<Time>> = before.map(|parent| ends.get(parent).copied()).collect();
                 Some((*name, job, before?.into_iter().max().unwrap_or(due)))
             });

@@ -59,8 +59,8 @@ impl JobState {
     pub fn stat_json(&self, name: &JobName) -> Value {
         let times = self.durations();
         let mut histogram = json!({"count": times.len()});
-        for (figure, of) in FIGURES {
-            histogram[figure] = of.of(&times).into();
+        for (figure_name, statistic) in FIGURES {
+            histogram[figure_name] = statistic.of(&times).into();
         }
         let row = |task: &Task, end: Option<Time>, status: &str| {
             json!({
@@ -86,15 +86,16 @@ impl JobState {
 impl View {
     /// `GET /stats/{figure}`: the slowest jobs first, in seconds.
     pub fn stats_json(&self, figure: Figure) -> Value {
-        let mut all: Vec<(u64, &JobName)> = Vec::new();
+        let mut values: Vec<(u64, &JobName)> = Vec::new();
         for (name, job) in self.jobs.iter() {
             let times = job.durations();
             if !times.is_empty() {
-                all.push((figure.of(&times), name));
+                values.push((figure.of(&times), name));
             }
         }
-        all.sort_unstable_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
-        let shown = all.iter().map(|(millis, name)| {
+        // Slowest first, and then by name.
+        values.sort_unstable_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
+        let shown = values.iter().map(|(millis, name)| {
             let time = Duration::from_millis(*millis).as_secs_f64();
             json!({"jobNameLabel": name.as_str(), "time": time})
         });

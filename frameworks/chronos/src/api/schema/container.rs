@@ -31,7 +31,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
         volumes: field.get("volumes").objects().iter().filter_map(volume).collect(),
         parameters: field.get("parameters").objects().iter().map(parameter).collect(),
     };
-    // From older versions.
+    // Older versions of Chronos have `networkName` instead of `networkInfos`.
     let name = field.get("networkName").loose_text().filter(|name| !name.is_empty());
     if container.networks.is_empty() {
         container.networks.extend(name.map(|name| OverlayNetwork { name, ..OverlayNetwork::default() }));

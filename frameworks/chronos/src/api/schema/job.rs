@@ -136,9 +136,9 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
 
 /// Intervals begin with `R`, cron lines never do.
 fn read_schedule(text: &str, zone: Option<Zone>, now: Time) -> Result<Schedule, String> {
-    if text.contains('/') && text.starts_with(['R', 'r'])
-        || !text.contains(|c: char| c == '@' || c.is_whitespace())
-    {
+    let has_interval_form = text.contains('/') && text.starts_with(['R', 'r']);
+    let may_be_cron = text.contains(|c: char| c == '@' || c.is_whitespace());
+    if has_interval_form || !may_be_cron {
         return Interval::new(text, zone, now).map(Schedule::Interval);
     }
     CronLine::new(text, zone.unwrap_or_else(Zone::utc)).map(Schedule::Cron)

@@ -23,8 +23,8 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
         if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job)) {
             source.refuse(&why.to_string());
         }
-        let given = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
-        if given.into_iter().filter(|is_given| *is_given).count() != 1 {
+        let target_kinds = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
+        if target_kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
             item.refuse("a secret must have exactly one of 'variable', 'file' and 'pullConfig'");
         } else if secret.variable.as_ref().is_some_and(|name| name.contains('=')) {
             item.refuse_at("/variable", "the name of a variable must not contain '='");
