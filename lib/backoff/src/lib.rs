@@ -29,7 +29,7 @@ impl Backoff {
         self.first.min(self.max)
     }
 
-    /// The delay that follows another, in whole microseconds. The first one follows zero.
+    /// The delay after `previous`, in whole microseconds. For a `previous` of zero, this is the first delay.
     pub fn after(self, previous: Duration) -> Duration {
         let micros = previous.as_micros().saturating_mul(self.factor.into()) / 1000;
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX)).max(self.first).min(self.max)
