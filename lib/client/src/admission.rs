@@ -10,7 +10,7 @@ use crate::text::visible;
 impl AgentClient {
     /// The refusals of each workload, in the same order.
     pub async fn admission(&self, workloads: &[Needs]) -> Result<Vec<Vec<Refusal>>> {
-        let mut all = Vec::new();
+        let mut refusals = Vec::new();
         for batch in workloads.chunks(MAX_WORKLOADS) {
             let response = self.send(&json_request(ROUTE, &json!(batch))).await?;
             if !response.status.is_success() {
@@ -20,8 +20,8 @@ impl AgentClient {
             let mut answers: Vec<Vec<Refusal>> =
                 parse(&response.body).map_err(|why| Error::unexpected(ROUTE, why))?;
             answers.resize_with(batch.len(), Vec::new);
-            all.extend(answers);
+            refusals.extend(answers);
         }
-        Ok(all)
+        Ok(refusals)
     }
 }

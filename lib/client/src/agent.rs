@@ -56,7 +56,7 @@ impl AgentClient {
         format!("/agent/{}", escape(&self.id))
     }
 
-    /// Sends a request and reads the whole response.
+    /// Sends a request and reads the whole response. If the master doesn't forward it, tries the agent directly.
     pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let Some(master) = self.master() else { return Ok(self.http.forward(&self.address, request).await?) };
         let answer = self.http.send_request(&master, &with_prefix(&self.path_at_master(), request)).await;

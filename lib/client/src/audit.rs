@@ -51,6 +51,7 @@ impl AuditServers {
         Ok(results)
     }
 
+    /// Searches the servers' logs through the cluster service. If that can't filter them, asks the master and each scheduler.
     async fn search_servers(&self, filter: &AuditFilter) -> Result<AuditResults, RequestError> {
         let path = format!("/audit?{}", filter.to_query());
         let mut results = AuditResults::default();
@@ -62,7 +63,7 @@ impl AuditServers {
             }
         }
         match self.master.get_within(&path, TIMEOUT).await {
-            // The master has this status if its log is turned off.
+            // A 404 only means that the master's audit log is turned off; any other error fails the search.
             Err(why) if why.status() != StatusCode::NOT_FOUND => return Err(why),
             found => results.add(&source_at(&self.master, "master"), found.map_err(failure), filter),
         }
@@ -74,14 +75,14 @@ impl AuditServers {
     }
 
     async fn agents(&self) -> Result<Vec<Agent>, RequestError> {
-        let mut all = Vec::new();
+        let mut agents = Vec::new();
         loop {
             let page: Agents =
-                self.master.get(&format!("/overview/agents?limit=1000&offset={}", all.len())).await?;
-            let is_last = page.agents.is_empty() || all.len() + page.agents.len() >= page.found;
-            all.extend(page.agents);
+                self.master.get(&format!("/overview/agents?limit=1000&offset={}", agents.len())).await?;
+            let is_last = page.agents.is_empty() || agents.len() + page.agents.len() >= page.found;
+            agents.extend(page.agents);
             if is_last {
-                return Ok(all);
+                return Ok(agents);
             }
         }
     }

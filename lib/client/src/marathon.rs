@@ -90,8 +90,8 @@ impl Marathon {
 
     /// The persistent volumes of all apps in a group. Empty after an error.
     pub async fn volumes_below(&self, group: &PathId) -> Vec<VolumeRow> {
-        let all: Volumes = self.get("/v2/volumes").await.unwrap_or_default();
-        let apps = all.apps.into_iter().filter(|app| group.contains(&PathId::new(&app.id)));
+        let volumes: Volumes = self.get("/v2/volumes").await.unwrap_or_default();
+        let apps = volumes.apps.into_iter().filter(|app| group.contains(&PathId::new(&app.id)));
         apps.flat_map(|app| app.volumes).collect()
     }
 
@@ -177,9 +177,9 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
     match &details[..] {
         [] => message,
         [only] => format!("{message}: {}", visible(only)),
-        all => {
-            all.iter().fold(format!("{message}:"), |text, detail| format!("{text}\n  {}", visible(detail)))
-        }
+        several => several
+            .iter()
+            .fold(format!("{message}:"), |text, detail| format!("{text}\n  {}", visible(detail))),
     }
 }
 

@@ -33,7 +33,7 @@ fn has_password_option(value: &Value) -> bool {
 
 /// Whether the field or one of the values of a change calls for masking both values.
 pub fn is_secret_change(change: &FieldChange) -> bool {
-    // The fields of a job's variables don't have their names.
+    // For a job, the field doesn't include the variable's name, so all of its variables count as secret.
     change.field.strip_prefix("env.").is_some_and(is_secret)
         || change.field.starts_with("environmentVariables")
         || has_password_option(&change.old)

@@ -106,8 +106,8 @@ impl Master {
 
     /// The records of the stacks that the caller may see, without deleted ones.
     pub async fn stacks(&self) -> Result<Vec<StackRecord>> {
-        let all = self.find_stacks("").await?.into_iter().flatten();
-        Ok(all.filter(|record| record.last_result.is_some()).collect())
+        let records = self.find_stacks("").await?.into_iter().flatten();
+        Ok(records.filter(|record| record.last_result.is_some()).collect())
     }
 
     /// The record with this name, or all for an empty one. `None` from a master that keeps no records.

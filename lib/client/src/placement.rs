@@ -15,7 +15,8 @@ impl Agent {
             return rule.allows(Some(&self.hostname));
         }
         // The master keeps no attributes of a lost agent, and clients don't read fault domains.
-        if !self.address.is_empty() || field.starts_with('@') {
+        let is_lost = !self.address.is_empty();
+        if is_lost || field.starts_with('@') {
             return true;
         }
         match self.attributes.get(field) {
@@ -38,7 +39,7 @@ impl Agent {
             |reserved: &str| roles.iter().any(|role| std::path::Path::new(role).starts_with(reserved));
         let foreign = self.reserved_resources.iter().filter(|(role, _)| !is_usable(role));
         let reserved: f64 = foreign.map(|(_, resources)| resources.amount(resource)).sum();
-        // The used resources may be those reservations.
+        // Usage and other roles' reservations may overlap, so only the larger of the two is subtracted.
         (self.resources.amount(resource) - self.used_resources.amount(resource).max(reserved)).max(0.0)
     }
 }

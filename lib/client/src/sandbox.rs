@@ -73,12 +73,17 @@ impl Sandbox {
                 };
                 Ok(response.read_file.map(chunk).unwrap_or_default())
             }
+            // Log rotation has removed the bytes at this offset.
             StatusCode::GONE => {
-                let next =
+                let first_kept =
                     self.read_text(file, &format!("&offset={offset}&length=0&skip_removed=true")).await?;
-                let removed = next.and_then(|next| next.offset).unwrap_or_default().saturating_sub(offset);
+                let removed = first_kept
+                    .and_then(|first_kept| first_kept.offset)
+                    .unwrap_or_default()
+                    .saturating_sub(offset);
                 Ok(FileChunk { removed, ..FileChunk::default() })
             }
+            // The file is missing. A 404 without a message would mean an unknown route instead.
             StatusCode::NOT_FOUND if !reply.body.is_empty() => Ok(FileChunk::default()),
             _ => {
                 let chunk = self.read_text(file, &format!("&offset={offset}&length={CHUNK}")).await?;

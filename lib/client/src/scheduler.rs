@@ -88,7 +88,7 @@ pub struct SchedulerClient {
     /// `Marathon` or `Chronos`. In lower case it is also the name of the address flag and of the command that starts
     /// the scheduler.
     name: &'static str,
-    /// Printed when the scheduler first responds. Some commands only look whether there is one.
+    /// Printed only once the scheduler responds, because some commands merely probe whether a scheduler exists.
     warning: Option<String>,
     /// Shows a warning to the user.
     warn: fn(&str),
@@ -137,7 +137,7 @@ impl SchedulerClient {
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
         let request = HttpRequest { method, ..request }.header(HeaderName::from_static(name), value);
-        let mut refusals = Vec::new();
+        let mut connect_errors = Vec::new();
         for address in self.addresses().await? {
             match self.http.send_request(&address, &request).await {
                 Ok(answer) => {
@@ -155,20 +155,22 @@ impl SchedulerClient {
                     return Ok(answer);
                 }
                 // The request was not sent, so the next address can get it.
-                Err(HttpError::Connect { source, .. }) => refusals.push((address, source)),
+                Err(HttpError::Connect { source, .. }) => connect_errors.push((address, source)),
                 Err(error) => {
                     return Err(Error::NoResponse { server: self.name, address, error: error.into() });
                 }
             }
         }
         *self.last_address() = None;
-        Err(Error::NoServer { server: self.name, attempts: refusals })
+        Err(Error::NoServer { server: self.name, attempts: connect_errors })
     }
 
     /// A client for each known address of the scheduler, for requests that each process answers itself.
     pub async fn servers(&self) -> Vec<Server> {
         match self.addresses().await {
-            Ok(all) => all.into_iter().map(|address| Server::at(address, self.http.clone())).collect(),
+            Ok(addresses) => {
+                addresses.into_iter().map(|address| Server::at(address, self.http.clone())).collect()
+            }
             Err(_) => vec![Server::without_leader(self.http.clone())],
         }
     }
@@ -181,8 +183,9 @@ impl SchedulerClient {
     async fn addresses(&self) -> Result<Vec<HostPort>> {
         let last_address = self.last_address().clone();
         match &self.locator {
-            SchedulerLocator::At(all) => {
-                let others = all.iter().filter(|address| last_address.as_ref() != Some(address)).cloned();
+            SchedulerLocator::At(configured) => {
+                let others =
+                    configured.iter().filter(|address| last_address.as_ref() != Some(address)).cloned();
                 Ok(last_address.clone().into_iter().chain(others).collect())
             }
             SchedulerLocator::Ensemble(_) if last_address.is_some() => Ok(last_address.into_iter().collect()),

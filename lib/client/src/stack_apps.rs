@@ -28,13 +28,14 @@ fn label<'a>(app: &'a App, key: &str) -> Option<&'a str> {
 
 /// The published ports of an app, with the host ports that an instance was given.
 pub fn ports_of(app: &WithJson<App>, instance: Option<&Instance>) -> Vec<Published> {
-    let mut given = instance.into_iter().flat_map(|instance| &instance.ports);
+    let mut assigned_ports = instance.into_iter().flat_map(|instance| &instance.ports);
     let mappings = app.container.port_mappings.items().iter().cloned();
     // Published and ingress ports have an internal host port, too.
-    let has_all = given.clone().count() == mappings.clone().count();
+    let has_port_for_each_mapping = assigned_ports.clone().count() == mappings.clone().count();
     let ports = mappings.flat_map(|mut mapping| {
-        if (has_all || mapping.host_port.is_set())
-            && let Some(port) = given.next()
+        // Consume one assigned port for each mapping that has one, but replace only host ports that the mapping declares.
+        if (has_port_for_each_mapping || mapping.host_port.is_set())
+            && let Some(port) = assigned_ports.next()
             && mapping.host_port.is_set()
         {
             mapping.host_port = u16::try_from(*port).ok().into();
@@ -55,7 +56,7 @@ pub fn stop_change(app: &App) -> Option<Value> {
     (count != "0").then(|| scale_change(app, json!(0), Some(count)))
 }
 
-/// The body of the PUT that starts it again; none if it wasn't stopped.
+/// The body of the PUT that starts a stopped app again; none if the app wasn't stopped.
 pub fn start_change(app: &App) -> Option<Value> {
     let count = stopped_count(app)?;
     Some(scale_change(app, count.parse::<u32>().map_or_else(|_| json!(count), Value::from), None))
@@ -70,7 +71,7 @@ pub fn scale_change(app: &App, instances: Value, stopped: Option<String>) -> Val
     json!({"id": app.id, "instances": instances, "labels": labels})
 }
 
-/// Applies such a change to the definition of a pod, which can only be replaced as a whole.
+/// Applies a [`scale_change`] to the definition of a pod, which can only be replaced as a whole.
 pub fn change_pod(mut pod: Value, change: &Value) -> Value {
     pod["labels"] = change["labels"].clone();
     pod["scaling"]["instances"] = change["instances"].clone();

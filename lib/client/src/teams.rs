@@ -43,8 +43,8 @@ pub struct Team {
 /// Says which agents are missing from the use of all teams: the master knows neither their tasks nor their data.
 pub fn describe_uncounted(agents: &AgentList) -> Option<String> {
     const MAX_NAMES: usize = 3;
-    let away = agents.recovered_slaves.iter().chain(&agents.lost_slaves);
-    let mut names: Vec<&str> = away.map(|agent| agent.hostname.as_str()).collect();
+    let absent_agents = agents.recovered_slaves.iter().chain(&agents.lost_slaves);
+    let mut names: Vec<&str> = absent_agents.map(|agent| agent.hostname.as_str()).collect();
     if names.is_empty() {
         return None;
     }
@@ -76,7 +76,7 @@ impl Team {
             Who::Name(_) => row.role == Role::Admin,
             Who::Everyone => false,
         };
-        let others =
+        let other_grants =
             grants.rows.iter().filter(|row| path.covers(&row.path) && !(row.path == path && is_implied(row)));
         Team {
             id: grants.team_id(&path).cloned(),
@@ -85,13 +85,17 @@ impl Team {
                 .iter()
                 .any(|row| matches!(&row.who, Who::Team(team) if team == name) && row.path.covers(&path)),
             admins: grants.team_admins(name),
-            grants: others.cloned().collect(),
+            grants: other_grants.cloned().collect(),
             name: name.to_owned(),
             members: grants.teams.get(name).cloned().unwrap_or_default(),
             quota: role.limit,
             used: role.consumed,
             stored_bytes: 0,
-            subnet: networks.networks.iter().find(|it| it.name == name).map(|it| it.subnet.clone()),
+            subnet: networks
+                .networks
+                .iter()
+                .find(|network| network.name == name)
+                .map(|network| network.subnet.clone()),
             policy: grants.restrictions_at(&path).map_or_else(
                 || WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
                 |found| found.policy.clone(),

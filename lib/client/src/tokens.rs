@@ -123,7 +123,7 @@ impl TokenList {
         Ok(TokenList { tokens, ..list })
     }
 
-    /// A CI token also has the CA's fingerprint, which the master doesn't know.
+    /// Marks the CI tokens that predate the current CA. They embed the old CA's fingerprint, which the master doesn't know.
     pub fn mark_old_ca(&mut self, view: &ClusterView) {
         for token in self.tokens.iter_mut().filter(|token| token.kind == "ci") {
             if token.state.as_deref() == Some("valid") && token.created < Some(view.keys.ca_since) {

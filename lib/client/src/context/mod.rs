@@ -53,6 +53,7 @@ impl Profile {
         gateways
     }
 
+    /// Records the gateway that has answered, so that it is tried first next time.
     fn prefer(&mut self, gateway: HostPort) {
         let is_own = self.view.endpoints(self.port()).contains(&gateway);
         self.preferred = if is_own { gateway.host.parse().ok() } else { None };
@@ -103,7 +104,7 @@ impl ClusterContext {
         Expiry::of(&self.jwt().ok()?, !self.profile.token_id.is_empty())
     }
 
-    /// Stores the CAs in the view, and has the login signed with a new token key.
+    /// Saves the view's CA certificates to disk. During a rotation of the token key, also renews the JWT through `client`.
     async fn follow_rotations(&self, client: Option<&HttpClient>) -> Result<(), ContextError> {
         let keys = &self.profile.view.keys;
         if let Some(bundle) = keys.bundle()
@@ -151,10 +152,10 @@ impl ClusterContext {
 
     /// Replaces the external addresses, if this cluster answers at one of the new ones.
     pub async fn set_addresses(&mut self, servers: &[ServerAddress]) -> Result<(), ContextError> {
-        let given = ServerAddress::endpoints(servers, self.profile.port());
+        let new_gateways = ServerAddress::endpoints(servers, self.profile.port());
         let client = self.direct_client(None)?;
-        let (gateway, _) = authority::find_gateway(given.clone(), &client, &self.ca_file()).await?;
-        self.profile.external = self.profile.view.external_addresses(&given, self.profile.port());
+        let (gateway, _) = authority::find_gateway(new_gateways.clone(), &client, &self.ca_file()).await?;
+        self.profile.external = self.profile.view.external_addresses(&new_gateways, self.profile.port());
         self.profile.prefer(gateway);
         self.write_profile()
     }
@@ -188,8 +189,9 @@ impl ClusterContext {
                 tracing::debug!("failed to update the context: {}", model::error_chain(&error));
             }
         }
-        if let Err(error) = Box::pin(self.follow_rotations((!has_other_credentials).then_some(&client))).await
-        {
+        // Only the context's stored JWT may be renewed, not credentials from a flag.
+        let renewal_client = (!has_other_credentials).then_some(&client);
+        if let Err(error) = Box::pin(self.follow_rotations(renewal_client)).await {
             tracing::warn!(
                 "failed to move this context to the cluster's new key: {}",
                 model::error_chain(&error)

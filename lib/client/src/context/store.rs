@@ -205,7 +205,7 @@ impl ContextStore {
         Ok(context)
     }
 
-    /// Leaves the selection as it is: commands must not turn to another cluster by themselves.
+    /// Deletes a context. The selection stays unchanged, so that commands don't silently switch to another cluster.
     pub fn remove(&self, name: &ContextName) -> Result<(), ContextError> {
         let dir = self.contexts().join(&name.0);
         fs::remove_dir_all(&dir).map_err(|error| match error.kind() {
