@@ -27,10 +27,10 @@ model::flags! {
 
 /// The context that a command uses, if any. That of a CI token is fetched from its cluster.
 pub fn select(flags: &Flags) -> Result<Option<ClusterContext>, CommandError> {
-    let is_named =
+    let names_cluster =
         flags.typed::<ContextFlag>().context.trimmed().is_some() || bypassing_address(flags).is_some();
     let text = match std::env::var_os(TOKEN_VARIABLE) {
-        Some(text) if !is_named => text,
+        Some(text) if !names_cluster => text,
         _ => return select_stored(flags),
     };
     // A pipeline without access to its secret must not fall back to another cluster.
@@ -72,7 +72,7 @@ pub fn warn_of_expiry(flags: &Flags) {
     }
 }
 
-/// The command reports an unusable file when it connects.
+/// The expiry of the JWT in a file. Errors are ignored, because the command reports an unusable file when it connects.
 fn expiry_in_file(path: &Path) -> Option<Expiry> {
     // A pipe can be read only once.
     let metadata = path.metadata().ok()?;
@@ -89,6 +89,8 @@ struct GivenAddress {
     value: String,
 }
 
+/// The server addresses from flags and environment variables.
+///
 /// Variables count even if the command lacks their flag. Otherwise `TEPUI_MASTER` would send `tepui ps` to one cluster
 /// and `tepui app list` to another.
 fn given_addresses(flags: &Flags) -> Vec<GivenAddress> {
@@ -101,6 +103,7 @@ fn given_addresses(flags: &Flags) -> Vec<GivenAddress> {
             })
         };
         let variable = variable("TEPUI").or_else(|| variable("MESOS"));
+        // A flag with the same value as its variable is attributed to the variable.
         match flags.values.given(flag) {
             Some(value) if variable.as_ref().is_none_or(|variable| variable.value != value) => {
                 Some(GivenAddress { source: format!("--{flag}"), value: value.to_owned() })
@@ -123,7 +126,8 @@ pub fn remote_address_source(flags: &Flags) -> Option<String> {
     remote.map(|address| address.source)
 }
 
-/// Whether a list of `host:port`, or a URL with one, includes this host. Names are not resolved.
+/// Whether a list of `host:port`, or a URL with one, includes this host. Names are not resolved; an IP address is local if it
+/// can be bound.
 fn names_this_host(addresses: &str) -> bool {
     let mut servers =
         addresses.split(['/', '@', ',']).filter_map(|part| part.trim().parse::<HostPort>().ok());

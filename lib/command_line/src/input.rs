@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 
-/// Reads a file, or standard input if the path is `-`. Of a longer one, one byte more than `limit` is read.
+/// Reads a file, or standard input if the path is `-`. Reads up to `limit + 1` bytes, so callers can detect excess.
 pub fn read_up_to(path: &str, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match path {

@@ -146,17 +146,19 @@ impl Invocation {
             Some(Legacy::Chronos) => legacy_arguments::read_variables("/etc/default/chronos")?,
             _ => Vec::new(),
         };
-        let given = |name: &str| {
+        let scheduler_variable = |name: &str| {
             variable_in_any_case(name).or_else(|| {
-                let named =
+                let assignment =
                     package_variables.iter().rfind(|variable| variable.0.eq_ignore_ascii_case(name))?;
-                named.1.as_ref().map(OsString::from)
+                assignment.1.as_ref().map(OsString::from)
             })
         };
         let variable = |name: &str| match (name.strip_prefix("MESOS_"), &scheduler_prefix) {
-            (Some(flag), Some(prefix)) => given(&format!("{prefix}_{flag}"))
-                .or_else(|| given(&format!("{prefix}_CMD_{flag}")))
-                .or_else(|| (flag == "HTTP_CREDENTIALS").then(|| given("MESOSPHERE_HTTP_CREDENTIALS"))?),
+            (Some(flag), Some(prefix)) => scheduler_variable(&format!("{prefix}_{flag}"))
+                .or_else(|| scheduler_variable(&format!("{prefix}_CMD_{flag}")))
+                .or_else(|| {
+                    (flag == "HTTP_CREDENTIALS").then(|| scheduler_variable("MESOSPHERE_HTTP_CREDENTIALS"))?
+                }),
             _ => variable_in_any_case(name),
         };
         let mut flags = table.resolve_with(
@@ -236,10 +238,12 @@ fn keep_certificate_renewed(flags: &Flags, level: Level) -> Result<(), CommandEr
 fn variable_in_any_case(name: &str) -> Option<OsString> {
     std::env::var_os(name).or_else(|| {
         let prefix = name.split_inclusive('_').next()?;
-        let same = |given: &OsString| {
-            given.to_str().is_some_and(|given| given.starts_with(prefix) && given.eq_ignore_ascii_case(name))
+        let is_same_name = |candidate: &OsString| {
+            candidate.to_str().is_some_and(|candidate| {
+                candidate.starts_with(prefix) && candidate.eq_ignore_ascii_case(name)
+            })
         };
-        std::env::vars_os().find(|(given, _)| same(given)).map(|(_, value)| value)
+        std::env::vars_os().find(|(candidate, _)| is_same_name(candidate)).map(|(_, value)| value)
     })
 }
 

@@ -31,11 +31,12 @@ pub fn of_scheduler(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
         others.push(function.to_string_lossy().into_owned());
     }
     while let Some(argument) = arguments.next() {
-        // The value may be a password.
+        // Drop the part after `=`: ignored options are logged, and their value may be a password.
         let option = argument.to_str().unwrap_or_default().split('=').next().unwrap_or_default();
         let name = option.strip_prefix("--").or_else(|| option.strip_prefix('-')).unwrap_or_default();
         let has_value = WITH_VALUE.contains(&name);
-        if has_value && argument.len() == option.len() {
+        let has_inline_value = argument.len() != option.len();
+        if has_value && !has_inline_value {
             arguments.next();
         }
         if has_value
@@ -67,16 +68,17 @@ pub fn read_variables(path: &str) -> Result<Vec<Variable>, BadUsage> {
     }
 }
 
+/// Parses the lines of the form `[export ]NAME=VALUE`, with optional quotes around the value.
 fn variables(file: &str) -> Vec<Variable> {
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let variable = |line: &str| {
         let line = line.trim();
         let (name, value) = line.strip_prefix("export ").unwrap_or(line).trim_start().split_once('=')?;
         let quote = value.chars().next().filter(|c| matches!(c, '"' | '\''));
-        let end = |c: char| quote.map_or(c.is_whitespace(), |quote| c == quote);
-        let value = value[quote.map_or(0, char::len_utf8)..].split(end).next().unwrap_or_default();
-        let is_plain = quote == Some('\'') || !value.contains(['$', '`', '\\']);
-        is_name(name).then(|| (name.to_owned(), is_plain.then(|| value.to_owned())))
+        let ends_value = |c: char| quote.map_or(c.is_whitespace(), |quote| c == quote);
+        let value = value[quote.map_or(0, char::len_utf8)..].split(ends_value).next().unwrap_or_default();
+        let is_literal = quote == Some('\'') || !value.contains(['$', '`', '\\']);
+        is_name(name).then(|| (name.to_owned(), is_literal.then(|| value.to_owned())))
     };
     file.lines().filter_map(variable).collect()
 }

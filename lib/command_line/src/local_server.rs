@@ -39,7 +39,7 @@ impl LocalServer {
         // A master at the default address, such as that of `tepui dev`, takes precedence. If the server's master
         // was moved, that port belongs to another program.
         let is_moved = member.view.settings.ports.master != Ports::default().master;
-        if member.kind != HostKind::Server || !is_moved && TcpStream::connect(master.text()).is_ok() {
+        if member.kind != HostKind::Server || (!is_moved && TcpStream::connect(master.text()).is_ok()) {
             return None;
         }
         // With ZooKeeper each server has a master, which redirects to the leader.

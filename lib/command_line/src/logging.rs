@@ -105,6 +105,7 @@ impl Write for OneLine {
     }
 }
 
+/// Escapes the control characters in an event, except for tabs, the final newline and, if `coloured`, colour sequences.
 fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
     let (mut text, end) = match event {
         [text @ .., b'\n'] => (text, &b"\n"[..]),

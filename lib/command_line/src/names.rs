@@ -73,24 +73,24 @@ pub fn verb(name: &'static str) -> Command {
 /// Replaces alternative names by those of the commands. The first argument is the program's name.
 pub fn resolve(arguments: &mut Vec<OsString>) {
     let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();
-    let (command, next) = (word(1), word(2));
-    let is_alone = next.is_empty() || next.starts_with('-') && !HELP.contains(&next);
+    let (command, next_word) = (word(1), word(2));
+    let lacks_subcommand = next_word.is_empty() || (next_word.starts_with('-') && !HELP.contains(&next_word));
     if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| *short == command) {
         arguments[1] = "task".into();
         arguments.insert(2, subcommand.into());
     } else if command == "agent"
-        && ["list", "ls", "drain", "deactivate", "reactivate", "remove"].contains(&next)
+        && ["list", "ls", "drain", "deactivate", "reactivate", "remove"].contains(&next_word)
     {
         // `tepui agent` alone starts an agent.
         arguments[1] = "agents".into();
-    } else if command == "server" && ["list", "ls", "remove"].contains(&next) {
+    } else if command == "server" && ["list", "ls", "remove"].contains(&next_word) {
         arguments[1] = "servers".into();
     } else if command == "help"
-        && let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| *short == next)
+        && let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| *short == next_word)
     {
         arguments[2] = "task".into();
         arguments.insert(3, subcommand.into());
-    } else if LISTED.contains(&command) && is_alone {
+    } else if LISTED.contains(&command) && lacks_subcommand {
         arguments.insert(2, "list".into());
     }
 }

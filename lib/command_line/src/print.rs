@@ -122,11 +122,11 @@ impl TextTable {
 /// Narrows columns until they fit, beginning with the last, because the first ones identify the row.
 fn fit(widths: &mut [usize], room: usize) {
     let gaps = GAP * widths.len().saturating_sub(1);
-    let mut over = (widths.iter().sum::<usize>() + gaps).saturating_sub(room);
+    let mut excess = (widths.iter().sum::<usize>() + gaps).saturating_sub(room);
     for width in widths.iter_mut().rev() {
-        let less = over.min(width.saturating_sub(MIN_COLUMN));
-        *width -= less;
-        over -= less;
+        let reduction = excess.min(width.saturating_sub(MIN_COLUMN));
+        *width -= reduction;
+        excess -= reduction;
     }
 }
 
@@ -188,8 +188,9 @@ pub async fn output(data: Vec<u8>, is_error: bool) -> io::Result<()> {
 
 /// Whether an error means that standard output was closed, as in `tepui task list | head -1`.
 pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
-    let pipe = |cause: &io::Error| cause.get_ref().is_some_and(|inner| inner.is::<ClosedOutput>());
-    error.chain().filter_map(|cause| cause.downcast_ref()).any(pipe)
+    let is_closed_output =
+        |cause: &io::Error| cause.get_ref().is_some_and(|inner| inner.is::<ClosedOutput>());
+    error.chain().filter_map(|cause| cause.downcast_ref()).any(is_closed_output)
 }
 
 /// Formats a size in bytes with a binary unit and at most one decimal, as the console does.

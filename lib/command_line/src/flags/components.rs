@@ -35,8 +35,8 @@ impl FlagSet {
     }
 
     fn refused(&self) -> impl Iterator<Item = (&'static String, &'static String)> {
-        let all = self.components.into_iter().flat_map(|components| &components().refused);
-        all.filter(|(name, _)| self.row(name).is_none())
+        let refusals = self.components.into_iter().flat_map(|components| &components().refused);
+        refusals.filter(|(name, _)| self.row(name).is_none())
     }
 
     pub(super) fn reads_mesos_variable(&self, name: &str) -> bool {
@@ -73,8 +73,8 @@ impl FlagSet {
 
     /// The messages about the refused flags in a command line.
     pub(super) fn refused_in(&self, matches: &ArgMatches) -> Vec<String> {
-        let given = self.refused().filter(|(name, _)| matches.contains_id(name));
-        given.map(|(name, why)| format!("--{name} {why}")).collect()
+        let used_flags = self.refused().filter(|(name, _)| matches.contains_id(name));
+        used_flags.map(|(name, why)| format!("--{name} {why}")).collect()
     }
 
     pub(super) fn refusal(&self, name: &str) -> Option<&'static String> {

@@ -31,11 +31,11 @@ pub struct Entry {
     pub path: PathBuf,
 }
 
-/// Reads the directory's files, sorted by name. A missing directory is an error only if it is `wanted`.
-pub fn read(directory: &Path, wanted: bool) -> Result<Vec<Entry>, DirError> {
+/// Reads the directory's files, sorted by name. A missing directory is an error only if `must_exist` is set.
+pub fn read(directory: &Path, must_exist: bool) -> Result<Vec<Entry>, DirError> {
     let failed = |source| DirError::Directory { path: directory.to_owned(), source };
     let files = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !wanted => return Ok(Vec::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !must_exist => return Ok(Vec::new()),
         other => other.map_err(failed)?,
     };
     let mut entries = Vec::new();

@@ -211,7 +211,7 @@ impl FlagSet {
         self.resolve_with(matches, sources, &[])
     }
 
-    /// The same for a command line that also had the flags in `unknown`, which are an error.
+    /// Like [`FlagSet::resolve`], for a command line that also had the flags in `unknown`, which are an error.
     pub(crate) fn resolve_with(
         &self,
         matches: &ArgMatches,
@@ -223,8 +223,8 @@ impl FlagSet {
         self.command_line(matches, &mut found);
         self.environment(sources, &mut found)?;
         let mut notes = Vec::new();
-        for (directory, wanted) in self.directories(&found, sources) {
-            let entries = directory::read(&directory, wanted)?;
+        for (directory, must_exist) in self.directories(&found, sources) {
+            let entries = directory::read(&directory, must_exist)?;
             found.is_reading_mesos = directory.to_string_lossy().starts_with("/etc/mesos");
             self.directory(&entries, &mut found);
             notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
@@ -246,23 +246,23 @@ impl FlagSet {
     }
 
     fn command_line(&self, matches: &ArgMatches, found: &mut FoundValues) {
-        let given = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
+        let is_on_command_line = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
         for flag in self.rows() {
-            for name in names(flag).filter(|name| given(name)) {
+            for name in names(flag).filter(|name| is_on_command_line(name)) {
                 if let Some(value) = matches.get_one::<String>(name) {
                     found.value(flag.name, name, value);
                 }
             }
         }
         for flag in self.rows().filter(|flag| flag.form == FlagType::Bool) {
-            if given(&negated(flag.name)) {
+            if is_on_command_line(&negated(flag.name)) {
                 found.value(flag.name, flag.name, "false");
             }
         }
         for name in self.ignored() {
-            if given(&negated(name)) {
+            if is_on_command_line(&negated(name)) {
                 found.ignore(name, "false");
-            } else if given(name) {
+            } else if is_on_command_line(name) {
                 found.ignore(name, matches.get_one::<String>(name).map_or("", String::as_str));
             }
         }
@@ -273,10 +273,11 @@ impl FlagSet {
         // names, so they count only if SSL_ENABLED is set.
         let legacy_prefix = (sources.variable)("SSL_ENABLED").map(|_| ("", "ssl_"));
         let prefixes = [("TEPUI_", ""), ("MESOS_", ""), (security::tls::flags::PREFIX, "ssl_")];
-        for (prefix, of) in prefixes.into_iter().chain(legacy_prefix) {
+        for (prefix, flag_prefix) in prefixes.into_iter().chain(legacy_prefix) {
             found.is_reading_mesos = prefix != "TEPUI_";
             let read = |name: &str| {
-                if !name.starts_with(of) || prefix == "MESOS_" && !self.reads_mesos_variable(name) {
+                if !name.starts_with(flag_prefix) || (prefix == "MESOS_" && !self.reads_mesos_variable(name))
+                {
                     return None;
                 }
                 text_of(sources, &format!("{prefix}{}", name.to_uppercase().replace('.', "_")))
@@ -316,16 +317,16 @@ impl FlagSet {
         for entry in entries {
             let name = spelling::underscored(&entry.name);
             // Mesos' packages also accept a file `no-name` without the mark '?'.
-            let switched_off = if entry.value.is_empty() { name.strip_prefix("no_") } else { None };
+            let negated_name = if entry.value.is_empty() { name.strip_prefix("no_") } else { None };
             let switch =
-                switched_off.and_then(|name| self.row(name)).filter(|flag| flag.form == FlagType::Bool);
+                negated_name.and_then(|name| self.row(name)).filter(|flag| flag.form == FlagType::Bool);
             if let Some(flag) = self.row(&name) {
                 found.value_in(&entry.path, flag.name, &name, &entry.value);
             } else if let Some(flag) = switch {
                 found.value(flag.name, flag.name, "false");
             } else if self.ignored().contains(name.as_str()) {
                 found.ignore(&name, &entry.value);
-            } else if let Some(name) = switched_off.filter(|name| self.ignored().contains(name)) {
+            } else if let Some(name) = negated_name.filter(|name| self.ignored().contains(name)) {
                 found.ignore(name, "false");
             } else {
                 found.refused.push(self.unknown(&entry.path.display().to_string(), &name));
@@ -345,6 +346,7 @@ impl FlagSet {
         }
     }
 
+    /// Applies the found values over the defaults, reading `file://` values and noting secrets that all users can read.
     fn values(&self, found: &FoundValues) -> Result<Flags, BadUsage> {
         let rows: Vec<Flag> = self.rows().copied().collect();
         let mut flags = Flags { values: FlagValues::defaults(&rows), ..Flags::default() };
@@ -461,8 +463,9 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
 /// Whether a value contains a password or another secret.
 fn is_secret(flag: &Flag, value: &str) -> bool {
     let is_login = coordination::ZooKeeperUrl::is_one(value) && value.contains('@');
-    // Some of these accept the path of a file instead. Its permissions are checked when it is read.
-    is_login || SECRETS.contains(&flag.name) && !value.is_empty() && !value.starts_with('/')
+    // Some secret flags accept the path of a file instead. Its permissions are checked when it is read.
+    let is_inline_secret = SECRETS.contains(&flag.name) && !value.is_empty() && !value.starts_with('/');
+    is_login || is_inline_secret
 }
 
 /// Removes surrounding whitespace, and the byte order mark that some editors write.

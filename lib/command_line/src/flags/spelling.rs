@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 /// Rewrites `--work-dir=x` to `--work_dir=x` in everything before a lone `--`.
 pub fn normalise(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut after = false;
+    let mut is_after_separator = false;
     let rewrite = |argument: OsString| {
-        after |= argument == "--";
+        is_after_separator |= argument == "--";
         match argument.to_str() {
-            Some(text) if !after && text.starts_with("--") => flag(text).into(),
+            Some(text) if !is_after_separator && text.starts_with("--") => flag(text).into(),
             _ => argument,
         }
     };

@@ -12,7 +12,8 @@ use super::{BadUsage, FlagSet, FoundValues};
 pub(super) type RefuseUnsupported = fn(&FlagValues) -> Result<(), BadFlag>;
 
 impl FlagSet {
-    /// Adds the result of this check to the error about unknown flags. Without those, the command has to call it.
+    /// Adds the result of this check to the error about unknown flags. If no flag is unknown, the check isn't run here,
+    /// and the command has to call it.
     pub const fn refusing(self, refuse_unsupported: RefuseUnsupported) -> FlagSet {
         FlagSet { refuse_unsupported, ..self }
     }
@@ -43,7 +44,8 @@ impl FlagSet {
 pub fn take_unknown(command: &Command, arguments: &mut Vec<OsString>) -> Vec<String> {
     let is_known = |name: &str| {
         let has_name = |arg: &Arg| {
-            arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name))
+            arg.get_long() == Some(name)
+                || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
         };
         ["help", "version"].contains(&name) || command.get_arguments().any(has_name)
     };
@@ -56,6 +58,7 @@ pub fn take_unknown(command: &Command, arguments: &mut Vec<OsString>) -> Vec<Str
             arguments.push(word);
             continue;
         };
+        // Without `=`, the value may be the next word.
         if flag == Some(name) {
             words.next_if(|value| !value.to_string_lossy().starts_with('-'));
         }
