@@ -79,18 +79,16 @@ pub fn run(argv: &[String]) -> i32 {
         }),
         [_, verb, path] if verb == PUT || verb == FILL => standard(io::stdin()).and_then(|input| {
             let mut input = BufReader::with_capacity(MAX_PART, input);
-            let what = if verb == FILL { CopyScope::Content } else { CopyScope::Whole(None) };
-            receive(&mut input, Path::new(path), what, &mut note)
+            let scope = if verb == FILL { CopyScope::Content } else { CopyScope::Whole(None) };
+            receive(&mut input, Path::new(path), scope, &mut note)
         }),
         _ => Err(io::Error::other(format!("usage: {PROGRAM} {GET}|{PUT}|{FILL} PATH"))),
     };
-    copied.map_or_else(
-        |error| {
-            note(&error.to_string());
-            1
-        },
-        |()| 0,
-    )
+    if let Err(error) = copied {
+        note(&error.to_string());
+        return 1;
+    }
+    0
 }
 
 /// A standard stream without the buffer of the standard library.

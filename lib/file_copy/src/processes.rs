@@ -63,7 +63,7 @@ fn read(pid: u32) -> io::Result<ProcessFiles> {
     Ok(ProcessFiles { stat: text("stat")?, status: text("status")?, cmdline: text("cmdline")? })
 }
 
-/// None for the container's init, whose arguments repeat the command.
+/// Formats one process as a line of [`COLUMNS`]. None for the container's init, whose arguments repeat the command.
 fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
     if pid == 1 && files.cmdline.starts_with("tepui-init\0") {
         return None;
@@ -72,7 +72,7 @@ fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
     let number = |index: usize| fields.split_whitespace().nth(index)?.parse::<u64>().ok();
     let ids = files.status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
     let effective_uid = ids.split_whitespace().nth(1)?;
-    let used = number(USER_TICKS)?.saturating_add(number(SYSTEM_TICKS)?) / TICKS_PER_SECOND;
+    let cpu_seconds = number(USER_TICKS)?.saturating_add(number(SYSTEM_TICKS)?) / TICKS_PER_SECOND;
     let age = clock.since_boot.saturating_sub(number(START_TICKS)? / TICKS_PER_SECOND);
     let start = clock.since_1970.saturating_sub(age) % DAY;
     let start = if age < DAY {
@@ -91,10 +91,10 @@ fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
     Some(format!(
         "{effective_uid}\t{pid}\t{}\t{}\t{start}\t{terminal}\t{:02}:{:02}:{:02}\t{}\n",
         number(PARENT)?,
-        used * 100 / age.max(1),
-        used / 3600,
-        used / 60 % 60,
-        used % 60,
+        cpu_seconds * 100 / age.max(1),
+        cpu_seconds / 3600,
+        cpu_seconds / 60 % 60,
+        cpu_seconds % 60,
         command.replace(['\0', '\t', '\n'], " ")
     ))
 }

@@ -28,17 +28,17 @@ const MAX_TARGET: usize = 4096;
 pub fn receive(
     from: &mut dyn Read,
     at: &Path,
-    what: CopyScope<'_>,
+    scope: CopyScope<'_>,
     note: &mut dyn FnMut(&str),
 ) -> io::Result<()> {
     let mut receiver = Receiver { from, note };
     let head = receiver.head()?;
-    if matches!(what, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
+    if matches!(scope, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
         return Err(damaged("its name is not the requested one"));
     }
     // The open directories, outermost first. One that existed before keeps its mode.
     let mut directories: Vec<(OwnedFd, Option<Head>)> = Vec::new();
-    if what == CopyScope::Content && head.kind == DIRECTORY && at.is_dir() {
+    if scope == CopyScope::Content && head.kind == DIRECTORY && at.is_dir() {
         let opened = openat(CWD, at, DIR_FLAGS, Mode::empty());
         directories.push((opened.map_err(|errno| on("open", at, &errno))?, None));
     } else {
@@ -141,9 +141,9 @@ impl Receiver<'_> {
         Ok(self.bytes::<1>()?[0])
     }
 
-    fn text(&mut self, most: usize) -> io::Result<Vec<u8>> {
+    fn text(&mut self, max_length: usize) -> io::Result<Vec<u8>> {
         let length = usize::from(u16::from_be_bytes(self.bytes()?));
-        if length > most {
+        if length > max_length {
             return Err(damaged("a name is too long"));
         }
         let mut text = vec![0; length];

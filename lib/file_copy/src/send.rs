@@ -21,9 +21,9 @@ const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY
 pub fn send(path: &Path, to: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::Result<()> {
     let opened = openat(CWD, path, READ, Mode::empty()).map_err(|errno| on("open", path, &errno))?;
     // `..` and `/` have no name of their own.
-    let named = path.file_name().map(|name| name.to_owned());
-    let named = named.or_else(|| path.canonicalize().ok()?.file_name().map(|name| name.to_owned()));
-    let name = named.map_or_else(|| b"root".to_vec(), OsStringExt::into_vec);
+    let file_name = path.file_name().map(|name| name.to_owned());
+    let file_name = file_name.or_else(|| path.canonicalize().ok()?.file_name().map(|name| name.to_owned()));
+    let name = file_name.map_or_else(|| b"root".to_vec(), OsStringExt::into_vec);
     let mut sender = Sender { to, note };
     let file = File::from(opened);
     let stat = file.metadata().map_err(|error| on("read", path, &error))?;
