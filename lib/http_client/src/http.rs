@@ -409,15 +409,17 @@ pub(crate) fn broken(
 
 /// The `Location` of a redirect; none for other responses.
 pub(crate) fn redirect_location(status: StatusCode, headers: &HeaderMap) -> Option<String> {
-    let redirect = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    redirect.then(|| headers.get(LOCATION)?.to_str().ok().map(str::to_owned)).flatten()
+    if !matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
+        return None;
+    }
+    headers.get(LOCATION)?.to_str().ok().map(str::to_owned)
 }
 
 /// Parses `//host:port/path` (Mesos' protocol-relative form) or `http://host:port/path`. The scheme must be that of
 /// this connection.
 fn target(scheme: &str, location: &str) -> Option<(HostPort, String)> {
-    let same = location.strip_prefix(scheme).and_then(|rest| rest.strip_prefix(':'));
-    let rest = same.unwrap_or(location).strip_prefix("//")?;
+    let without_scheme = location.strip_prefix(scheme).and_then(|rest| rest.strip_prefix(':'));
+    let rest = without_scheme.unwrap_or(location).strip_prefix("//")?;
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let path = if path.is_empty() { "/" } else { path };
     Some((host.parse().ok()?, path.to_owned()))
@@ -429,17 +431,17 @@ pub(crate) async fn read_body(
     mut body: Incoming,
     limit: usize,
 ) -> Result<Bytes, HttpError> {
-    let mut all = BytesMut::new();
+    let mut content = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| broken(to, path, error))?;
         if let Ok(data) = frame.into_data() {
-            if all.len() + data.len() > limit {
+            if content.len() + data.len() > limit {
                 return Err(HttpError::TooLong { to: to.to_string(), path: path.to_owned(), limit });
             }
-            all.extend_from_slice(&data);
+            content.extend_from_slice(&data);
         }
     }
-    Ok(all.freeze())
+    Ok(content.freeze())
 }
 
 #[cfg(test)]
