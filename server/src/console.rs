@@ -109,8 +109,8 @@ pub fn with_gateway_console(
 ) -> Result<gateway::Config, CommandError> {
     let tls = config.tls.as_ref();
     let Some(client) = client(tls) else { return Ok(config) };
-    let named = |flag| scheduler(flag, &client, tls);
-    let [marathon, chronos] = [named(&flags.marathon)?, named(&flags.chronos)?];
+    let scheduler_in = |flag| scheduler(flag, &client, tls);
+    let [marathon, chronos] = [scheduler_in(&flags.marathon)?, scheduler_in(&flags.chronos)?];
     let pages = web_console::pages(ConsoleSettings {
         cluster_service: None,
         port: config.port,

@@ -102,7 +102,7 @@ impl Running {
             let is_alone = part.config.zk.is_none();
             let master = self.master.insert(Box::pin(Master::start_with(part.config, part.election)).await?);
             if is_alone && (config.marathon.is_some() || config.chronos.is_some()) {
-                // Schedulers refuse requests until they have the master's grants. If it fails, `ended` has the cause.
+                // Schedulers refuse requests until they have the master's grants. If the master fails, `ended` has the cause.
                 master.wait_until_leading().await;
             }
         }

@@ -33,11 +33,11 @@ pub fn discover_ip(
     let failed = |why: &str| flag.invalid(why);
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]).stdin(Stdio::null()).stderr(Stdio::inherit());
-    let ended = command.output().map_err(|error| failed(&format!("can't be run: {error}")))?;
-    if !ended.status.success() {
-        return Err(failed(&format!("the command failed: {}", ended.status)));
+    let output = command.output().map_err(|error| failed(&format!("can't be run: {error}")))?;
+    if !output.status.success() {
+        return Err(failed(&format!("the command failed: {}", output.status)));
     }
-    let address = String::from_utf8_lossy(&ended.stdout).trim().to_owned();
+    let address = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     if address.parse::<IpAddr>().is_err() {
         return Err(failed(&format!("the command printed '{address}' instead of an IP address")));
     }

@@ -8,7 +8,7 @@ use model::secrets::copies::without_digest;
 
 use super::Workloads;
 
-/// The words of a record that may be the name of a secret. That of a copy is unique, since it ends with a digest.
+/// The words of a record that may be the name of a secret. A copy's name is unique, since it ends with a digest.
 fn names(record: &[u8]) -> impl Iterator<Item = &[u8]> {
     record.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_.".contains(byte))
 }
@@ -21,8 +21,8 @@ fn name_of(secret: &SecretSize) -> &[u8] {
     secret.path.as_str().rsplit('/').next().unwrap_or_default().as_bytes()
 }
 
-/// Whether an apply in progress may be about to deploy a copy. One that makes room for itself keeps only what it has
-/// written, and writes the others again if it needs them.
+/// Whether an apply in progress may be about to deploy a copy. The apply that needs the room keeps only the copies
+/// that it has written, and writes the others again if it needs them.
 fn is_being_applied(copy: &SecretSize, new: &SecretSize, workloads: &Workloads) -> bool {
     let Some(since) = workloads.applies.get(copy.path.folder()) else { return false };
     let is_same_apply = is_copy(new) && new.path.folder() == copy.path.folder();
@@ -39,7 +39,7 @@ pub(super) fn choose_evicted(shortage: &SecretShortage, workloads: &Workloads) -
             *last = (*version).max(*last);
         }
     }
-    // The copies of a version go together: it is lost with the first, and the next file of the apply needs room too.
+    // A version's copies are evicted together: losing one breaks the version, and the apply's next file needs room too.
     let mut by_version: BTreeMap<Option<i64>, Vec<&SecretSize>> = BTreeMap::new();
     for copy in shortage.neighbours.iter().filter(|secret| is_copy(secret)) {
         if !needed.contains(name_of(copy)) && !is_being_applied(copy, &shortage.new, workloads) {

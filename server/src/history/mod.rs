@@ -80,7 +80,7 @@ impl Workloads {
         Some(())
     }
 
-    /// These include the versions to which running deployments may roll back.
+    /// Marks the apps' current versions as needed, including those to which running deployments may roll back.
     fn add_current_versions(&mut self, state: StoredState, marathon: &StoreContents) -> Option<()> {
         for (id, app) in state.apps {
             let earlier = app
@@ -101,7 +101,7 @@ impl Workloads {
             let record = marathon.records.remove(&RecordChange::Spec(id, config, None).key());
             self.history.extend(record.map(|record| (version.millis(), record)));
         }
-        // These name images and files only in the messages of failures.
+        // The apps' state records name images and files only in the messages of failures.
         for id in state.apps.keys() {
             marathon.records.remove(&RecordChange::App(id.clone(), None).key());
         }

@@ -40,6 +40,7 @@ const HOST_LIMITS: [(&str, &str); 8] = [
     ("disallow_sharing_agent_pid_namespace", "namespaces"),
 ];
 
+/// Removes the words from the default of `--host_access` that a flag given by the operator already limits.
 fn narrow_host_access(default: &str, values: &FlagValues) -> String {
     let is_open = |word: &&str| {
         !HOST_LIMITS.iter().any(|(flag, limited)| limited == word && values.given(flag).is_some())
@@ -54,11 +55,15 @@ pub(super) fn find(defaults: &[(&str, &'static str)], flag: &Flag) -> Option<&'s
 /// Sets the flags of a component's `table` that the operator has not given.
 pub fn apply(defaults: Defaults, table: &[Flag], values: &mut FlagValues) {
     for flag in table {
-        let given = values.given(flag.name);
-        let server = if given.is_none_or(str::is_empty) { find(&SERVER, flag) } else { None };
-        let production =
-            if defaults == Defaults::Production && given.is_none() { find(&PRODUCTION, flag) } else { None };
-        if let Some(value) = server.or(production) {
+        let operator_value = values.given(flag.name);
+        let server_default =
+            if operator_value.is_none_or(str::is_empty) { find(&SERVER, flag) } else { None };
+        let production_default = if defaults == Defaults::Production && operator_value.is_none() {
+            find(&PRODUCTION, flag)
+        } else {
+            None
+        };
+        if let Some(value) = server_default.or(production_default) {
             let value =
                 if flag.name == "host_access" { narrow_host_access(value, values) } else { value.to_owned() };
             values.set(flag.name, value);

@@ -119,7 +119,8 @@ fn accepted() -> Vec<ComponentFlag> {
     shared.chain(PARTS.iter().flat_map(|part| part.accepted_flags().map(|flag| part.declare(flag)))).collect()
 }
 
-/// The reason for each name that a component knows. It applies unless the server has a flag with that name.
+/// Maps each flag name of the components to the reason for refusing it: the flag is derived, or needs a prefix. A reason
+/// applies unless the server has a flag with that name.
 fn refused() -> BTreeMap<String, String> {
     let mut sources: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut choices: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -128,9 +129,9 @@ fn refused() -> BTreeMap<String, String> {
             for name in std::iter::once(flag.name).chain(flag.aliases.iter().copied()) {
                 if let Some(source) = part.source_of(flag.name) {
                     sources.insert(part.prefixed(name), vec![source]);
-                    let all = sources.entry(name.to_owned()).or_default();
-                    all.retain(|other| *other != source);
-                    all.push(source);
+                    let texts = sources.entry(name.to_owned()).or_default();
+                    texts.retain(|other| *other != source);
+                    texts.push(source);
                 } else {
                     choices
                         .entry(name.to_owned())
@@ -141,9 +142,9 @@ fn refused() -> BTreeMap<String, String> {
         }
     }
     let derived =
-        sources.into_iter().map(|(name, all)| (name, format!("can't be given: {}", all.join("; "))));
+        sources.into_iter().map(|(name, texts)| (name, format!("can't be given: {}", texts.join("; "))));
     let ambiguous =
-        choices.into_iter().map(|(name, all)| (name, format!("is ambiguous; give {}", all.join(" or "))));
+        choices.into_iter().map(|(name, texts)| (name, format!("is ambiguous; give {}", texts.join(" or "))));
     derived.chain(ambiguous).collect()
 }
 

@@ -240,7 +240,7 @@ impl<'a> Components<'a> {
         config.state_file = Some(layout.gateway().join("routes.state"));
         config.certify_apps_with(layout.key(KeyFile::CaKey));
         config.share_certificates(self.certificate_store());
-        // Scripts that trust only the cluster's CA under these names would break.
+        // Not with the legacy defaults: scripts that trust only the cluster's CA for `--tls_names` would break.
         if self.defaults == Defaults::Production {
             config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());
         }
@@ -265,9 +265,9 @@ impl<'a> Components<'a> {
 
     fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {
         let mut flags: agent::Flags = self.flags_of(&AGENT);
-        // A link leads to the directory of a separate agent, whose checkpoints have that path.
+        // A symlink points to the directory of a separate agent, whose checkpoints contain the resolved path.
         let dir = membership.layout.agent();
-        let target = dir.is_symlink().then(|| dir.canonicalize().ok()).flatten();
+        let target = if dir.is_symlink() { dir.canonicalize().ok() } else { None };
         flags.work_dir.set(target.unwrap_or(dir).display());
         flags.port.set(self.flags.ports.agent_port.get()?);
         let master = self.handle.detector();

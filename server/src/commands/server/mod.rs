@@ -83,7 +83,7 @@ impl Options {
         if flags.agent.get()? {
             runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
         } else {
-            // Not an error: they may come from variables that are meant for other commands.
+            // Agent flags are not an error here: they may come from variables that are meant for other commands.
             let port = flags.ports.agent_port.given().map(|_| flags.ports.agent_port.name().to_owned());
             for name in AGENT.given_names(values).into_iter().chain(port) {
                 tracing::warn!(
@@ -179,7 +179,7 @@ async fn install(
     if agent.is_some() {
         await_registration(&membership.layout.agent());
     }
-    // The service has stored them by now.
+    // The service has stored the new settings by now.
     membership.view.settings = settings;
     if !should_print_tokens(membership) {
         print::note(TOKEN_HINT);
@@ -217,7 +217,7 @@ async fn serve(
     let parts = components.data_plane(membership)?;
     let agent = parts.agent.as_ref().map(|part| part.config.clone());
     Box::pin(data_plane.start(parts)).await.map_err(failed)?;
-    // This comes last, since it completes the first start: after a failure above, the next one prints the tokens.
+    // This comes last, since it completes the first start: after a failure above, the next start prints the tokens.
     let mut control = Control::start(&components, service, access.clone(), stores.clone()).await?;
     report_started();
     let mut background = JoinSet::new();
@@ -269,9 +269,9 @@ async fn serve(
         }
         let agent = data_plane.stop_agents().await;
         // ZooKeeper is needed until the leaders have withdrawn.
-        let (control, edge) = tokio::join!(control.stop(), data_plane.stop());
+        let (control, data_plane_result) = tokio::join!(control.stop(), data_plane.stop());
         manager.stop().await;
-        agent.and(control).and(edge)
+        agent.and(control).and(data_plane_result)
     };
     tokio::select! {
         stopped = shutdown => stopped,
@@ -287,7 +287,7 @@ fn should_print_tokens(membership: &Membership) -> bool {
         && std::env::var_os("JOURNAL_STREAM").is_none()
 }
 
-/// Other users of the host must not read them: the definitions of apps may have passwords.
+/// The directories are private to the server's user, because app definitions may contain passwords.
 fn create_directories(layout: &Layout) -> anyhow::Result<()> {
     let stores = Component::ALL.map(|component| layout.store(component.name()));
     for dir in stores.into_iter().chain([layout.gateway()]) {

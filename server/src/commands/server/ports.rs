@@ -67,11 +67,11 @@ impl PortFlags {
         self.dns_http_port.parse(parse_port)?;
         self.agent_port.parse(parse_port)?;
         for (flag, port) in self.pair(&mut ports) {
-            let given = flag.parse(parse_port)?.unwrap_or(*port);
-            if given != *port && !can_change {
+            let requested_port = flag.parse(parse_port)?.unwrap_or(*port);
+            if requested_port != *port && !can_change {
                 return Err(flag.invalid(format!("the cluster uses {port}, so leave the flag out; {FIXED}")));
             }
-            *port = given;
+            *port = requested_port;
         }
         Ok(ports)
     }
@@ -104,17 +104,18 @@ fn host_ports(
     ingress: &gateway::IngressFlags,
 ) -> Result<Vec<(&'static str, SocketAddr)>, BadFlag> {
     let PortFlags { dns_http_port, agent_port, .. } = &flags.ports;
-    let mut all = vec![(dns_http_port.name(), SocketAddr::from((Ipv4Addr::LOCALHOST, dns_http_port.get()?)))];
+    let mut ports =
+        vec![(dns_http_port.name(), SocketAddr::from((Ipv4Addr::LOCALHOST, dns_http_port.get()?)))];
     if flags.agent.get()? {
-        all.push((agent_port.name(), SocketAddr::new(ip, agent_port.get()?)));
+        ports.push((agent_port.name(), SocketAddr::new(ip, agent_port.get()?)));
     }
     let ingress_ip = ingress.ingress_address.get()?;
     for flag in [&ingress.ingress_http_port, &ingress.ingress_https_port] {
-        all.extend(
+        ports.extend(
             flag.get()?.filter(|port| *port > 0).map(|port| (flag.name(), SocketAddr::new(ingress_ip, port))),
         );
     }
-    Ok(all)
+    Ok(ports)
 }
 
 fn ingress_flags(values: &FlagValues) -> gateway::IngressFlags {
@@ -138,7 +139,8 @@ pub(super) fn changed(mut former: Ports, mut new: Ports) -> Settings {
     changed.map(|((flag, former), _)| (flag.name(), former.to_string())).collect()
 }
 
-/// `in_use` are the ports of the service that this server replaces.
+/// Checks that the server's ports are distinct and can be bound. `in_use` are the ports of the service that this server
+/// replaces, which are not probed.
 pub(super) fn check(
     member: &Membership,
     mut ports: Ports,
@@ -189,13 +191,13 @@ pub(super) fn check(
     Ok(())
 }
 
-fn check_distinct(all: &[(&str, SocketAddr)]) -> Result<(), CommandError> {
-    for (index, (flag, address)) in all.iter().enumerate() {
+fn check_distinct(listeners: &[(&str, SocketAddr)]) -> Result<(), CommandError> {
+    for (index, (flag, address)) in listeners.iter().enumerate() {
         let port = address.port();
         // Only the ingress ports, which are last, can have the unspecified address.
         let overlaps =
-            |other: &SocketAddr| other == address || other.port() == port && address.ip().is_unspecified();
-        if let Some((other, _)) = all[..index].iter().find(|(_, other)| overlaps(other)) {
+            |other: &SocketAddr| other == address || (other.port() == port && address.ip().is_unspecified());
+        if let Some((other, _)) = listeners[..index].iter().find(|(_, other)| overlaps(other)) {
             return Err(usage(format!(
                 "--{other} and --{flag} are both {port}; give one of them another port"
             )));

@@ -35,7 +35,7 @@ struct Space {
 }
 
 impl Space {
-    /// The margin keeps the ballast from being written and deleted in turns.
+    /// Whether the missing ballast files don't fit. A margin of two files keeps them from being written and deleted in turns.
     fn is_full(&self) -> bool {
         self.free < (FILES.saturating_sub(self.files) + 2) * self.file_size + WORKING_ROOM
     }

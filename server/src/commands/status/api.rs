@@ -89,7 +89,7 @@ async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<Val
 }
 
 /// Each severity also has a series of 0 without a kind, so that the metric exists in a healthy cluster.
-pub(super) fn add_problems(all: &mut Snapshot, problems: &[Problem]) {
+pub(super) fn add_problems(snapshot: &mut Snapshot, problems: &[Problem]) {
     let mut counts = BTreeMap::from([((Severity::Warning, ""), 0.0), ((Severity::Critical, ""), 0.0)]);
     for problem in problems.iter().filter(|problem| !problem.is_advice()) {
         *counts.entry((problem.severity, problem.kind.as_str())).or_default() += 1.0;
@@ -97,7 +97,7 @@ pub(super) fn add_problems(all: &mut Snapshot, problems: &[Problem]) {
     for ((severity, kind), count) in counts {
         let key = format!("tepui/problems/{}/{kind}", severity.as_str());
         let labels = [("kind", kind), ("severity", severity.as_str())];
-        all.labelled(key, (MetricKind::Gauge, count), "tepui/problems", &labels);
+        snapshot.labelled(key, (MetricKind::Gauge, count), "tepui/problems", &labels);
     }
 }
 
@@ -109,19 +109,19 @@ async fn metrics(
     let facts = collector.collect(&handle, &zookeeper).await;
     let view = &facts.view;
     let backup = view.last_backup.as_ref();
-    let mut all = Snapshot::default();
-    add_process(&mut all, Some(handle.layout().root()));
-    all.gauge_count("tepui/cluster/servers", view.servers.len());
-    all.gauge_count("tepui/cluster/leading", usize::from(handle.leader() == Some(handle.address())));
-    all.gauge("tepui/backup/last_secs", backup.map_or(0, |backup| backup.time) as f64);
-    all.gauge("tepui/backup/max_age_secs", backup.map_or(0, problems::max_backup_age) as f64);
-    add_problems(&mut all, &problems::list(&facts, authority::now()));
+    let mut snapshot = Snapshot::default();
+    add_process(&mut snapshot, Some(handle.layout().root()));
+    snapshot.gauge_count("tepui/cluster/servers", view.servers.len());
+    snapshot.gauge_count("tepui/cluster/leading", usize::from(handle.leader() == Some(handle.address())));
+    snapshot.gauge("tepui/backup/last_secs", backup.map_or(0, |backup| backup.time) as f64);
+    snapshot.gauge("tepui/backup/max_age_secs", backup.map_or(0, problems::max_backup_age) as f64);
+    add_problems(&mut snapshot, &problems::list(&facts, authority::now()));
     if let Some(ensemble) = &facts.ensemble {
         let serving = ensemble.servers.iter().filter(|member| is_serving(member.state));
-        all.gauge_count("ensemble/servers", ensemble.servers.len());
-        all.gauge_count("ensemble/servers_serving", serving.count());
+        snapshot.gauge_count("ensemble/servers", ensemble.servers.len());
+        snapshot.gauge_count("ensemble/servers_serving", serving.count());
     }
-    ([(CONTENT_TYPE, PROMETHEUS)], all.prometheus(DESCRIPTIONS))
+    ([(CONTENT_TYPE, PROMETHEUS)], snapshot.prometheus(DESCRIPTIONS))
 }
 
 async fn discover(Extension(handle): Extension<Handle>) -> Json<Vec<Value>> {

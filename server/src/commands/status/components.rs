@@ -64,10 +64,10 @@ impl Component {
 
     /// The components that a server runs in the current phase of the storage.
     pub(super) fn on(server: &Server, view: &ClusterView) -> Vec<Component> {
-        let mut all = vec![Component::Cluster, Component::Dns, Component::Gateway];
+        let mut components = vec![Component::Cluster, Component::Dns, Component::Gateway];
         if view.storage.embedded_server().is_none_or(|holder| holder == server.address) {
-            all.extend(Component::ELECTED);
+            components.extend(Component::ELECTED);
         }
-        all
+        components
     }
 }

@@ -154,14 +154,14 @@ pub(super) fn leading_master(handle: &Handle) -> Option<HostPort> {
 /// All agents that a master knows; none if it doesn't answer in time.
 pub(super) async fn fetch_agents(http: &HttpClient, master: &HostPort) -> Option<Vec<Agent>> {
     let pages = async {
-        let mut all = Vec::new();
+        let mut agents = Vec::new();
         loop {
-            let path = format!("/overview/agents?limit=1000&offset={}", all.len());
+            let path = format!("/overview/agents?limit=1000&offset={}", agents.len());
             let page: Agents = serde_json::from_slice(&get(http, master, &path).await.ok()?.body).ok()?;
-            let is_last = page.agents.is_empty() || all.len() + page.agents.len() >= page.found;
-            all.extend(page.agents);
+            let is_last = page.agents.is_empty() || agents.len() + page.agents.len() >= page.found;
+            agents.extend(page.agents);
             if is_last {
-                return Some(all);
+                return Some(agents);
             }
         }
     };

@@ -24,14 +24,14 @@ const LOG: &str = "`journalctl -u tepui-server`";
 
 pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     let hosts = facts.hosts.as_deref().unwrap_or_default();
-    let mut all: Vec<Problem> =
+    let mut problems: Vec<Problem> =
         facts.view.servers.iter().flat_map(|server| of_server(facts, server)).collect();
-    all.extend(of_leaders(facts));
-    all.extend(of_storage(facts));
-    all.extend(unregistered_agents(facts, now));
-    all.extend(no_ready_agent(facts, &all));
-    all.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
-    all.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
+    problems.extend(of_leaders(facts));
+    problems.extend(of_storage(facts));
+    problems.extend(unregistered_agents(facts, now));
+    problems.extend(no_ready_agent(facts, &problems));
+    problems.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
+    problems.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
     let keys = &facts.view.keys;
     for (since, former) in [
         (keys.ca_since, "CA, and agents won't trust a restore of it once that is retired"),
@@ -39,7 +39,7 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     ] {
         if facts.view.last_backup.as_ref().is_some_and(|backup| backup.time < since) {
             let cause = format!("the last backup has the former {former}");
-            all.push(Problem::warning(
+            problems.push(Problem::warning(
                 ProblemKind::BackupOutdated,
                 Subject::cluster(),
                 cause,
@@ -47,7 +47,7 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
             ));
         }
     }
-    ProblemList::from_iter(all).problems
+    ProblemList::from_iter(problems).problems
 }
 
 /// The age at which a backup is overdue: two intervals of its schedule, or a week without one.
@@ -104,7 +104,7 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
         Problem::critical(kind, subject_of(server), cause, remedy)
     };
     if let Err(why) = &probe.metrics {
-        // After a restart these wait for ZooKeeper.
+        // After a restart, the elected components don't answer until ZooKeeper has a quorum.
         if Component::ELECTED.contains(&probe.component) && has_lost_majority(facts) {
             return Vec::new();
         }
@@ -140,7 +140,7 @@ pub(super) fn listed_by(facts: &Facts, probe: &Probe) -> Vec<Problem> {
     let (Component::Cluster, Some(server)) = (probe.component, facts.view.server(probe.server)) else {
         return problems.clone();
     };
-    // An agent in the same process reports them too. Under one name the copies merge.
+    // An agent in the same process reports the same problems. Using its host name lets the duplicates merge.
     let agent = facts.agents.iter().flatten().find(|agent| address_of(agent) == Some(server.address));
     let host = agent.map_or(&server.name, |agent| &agent.hostname);
     problems.iter().map(|problem| problem.clone().seen_on(host)).collect()
@@ -223,7 +223,7 @@ fn of_storage(facts: &Facts) -> Vec<Problem> {
 fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
     // After a failover the master knows only the host names of the agents that are not back yet.
     let known: Option<BTreeSet<IpAddr>> =
-        facts.agents.as_ref().and_then(|all| all.iter().map(address_of).collect());
+        facts.agents.as_ref().and_then(|agents| agents.iter().map(address_of).collect());
     let is_missing = |host: &&HostInfo| {
         host.kind == HostKind::Agent
             && now.saturating_sub(host.joined) > REGISTRATION_TIMEOUT
@@ -237,7 +237,7 @@ fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
     facts.hosts.iter().flatten().filter(is_missing).map(problem).collect()
 }
 
-/// It is an outage only once a workload needs an agent.
+/// The lack of a ready agent is critical only once a workload needs one.
 fn no_ready_agent(facts: &Facts, others: &[Problem]) -> Option<Problem> {
     let counts = facts.agent_counts().filter(|counts| counts.ready == 0)?;
     let remedy = match counts.total {

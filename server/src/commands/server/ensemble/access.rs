@@ -25,7 +25,7 @@ pub fn credentials(keys: &Keys) -> String {
     format!("tepui:{}", keys.get(KeyFile::ZooKeeper))
 }
 
-/// Access to the cluster's ensemble. It has none until [`Manager`](super::Manager) has started. Cheap to clone.
+/// Access to the cluster's ensemble. It is unconnected until [`Manager`](super::Manager) has started. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Access(Arc<OnceLock<Arc<Shared>>>);
 
@@ -119,7 +119,7 @@ impl Shared {
             return Some(format!("zk://{}@{}{ROOT}/{name}", self.credentials, servers.join(",")));
         };
         let url = self.options.given_for(url).cloned().or_else(|| url.parse().ok())?;
-        // The credentials in `--zk` may be needed to create the nodes. The cluster's own let all servers use them.
+        // The credentials in `--zk` may be needed to create the nodes. The cluster's credentials give all servers access.
         let logins = [&self.credentials].into_iter().chain(url.logins());
         Some(logins.map(|login| format!("zk://{login}@{}{}/{name}\n", url.servers(), url.path())).collect())
     }

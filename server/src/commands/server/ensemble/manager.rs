@@ -133,16 +133,16 @@ impl Runner {
 
     /// Makes the next change, if this server is responsible for it.
     async fn change_ensemble(&mut self, view: &ClusterView) -> Result<(), EnsembleError> {
-        let next = match view.storage.embedded_server() {
+        let next_storage = match view.storage.embedded_server() {
             None => self.lead(view).await?,
             Some(first) if first == self.shared.handle.address() => {
                 plan::growth(view, self.shared.options.public_url())
             }
             Some(_) => None,
         };
-        if let Some(next) = next {
-            self.shared.handle.set_storage(&view.storage, next.clone()).await?;
-            tracing::info!(storage = ?next, "changed the cluster's storage");
+        if let Some(next_storage) = next_storage {
+            self.shared.handle.set_storage(&view.storage, next_storage.clone()).await?;
+            tracing::info!(storage = ?next_storage, "changed the cluster's storage");
         }
         Ok(())
     }
@@ -168,10 +168,10 @@ impl Runner {
         self.silent_since = silent.map(since).collect();
         let dead = self.silent_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
         let dead: Vec<_> = dead.map(|(address, _)| *address).collect();
-        let Some(next) = plan::replacement(view, &live, &dead) else { return Ok(None) };
+        let Some(next_storage) = plan::replacement(view, &live, &dead) else { return Ok(None) };
         // The replaced member stops if it is still running, so the others must be a quorum without it.
-        let mut kept = plan::members(&next).to_vec();
+        let mut kept = plan::members(&next_storage).to_vec();
         kept.retain(|member| plan::members(&view.storage).contains(member));
-        Ok(self.shared.are_serving(&kept).await.then_some(next))
+        Ok(self.shared.are_serving(&kept).await.then_some(next_storage))
     }
 }

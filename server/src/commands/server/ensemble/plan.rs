@@ -31,7 +31,7 @@ fn member_on(server: &Server, id: u8) -> EnsembleMember {
 pub(super) fn growth(view: &ClusterView, external: Option<String>) -> Option<Storage> {
     let from = view.storage.embedded_server()?;
     let planned = members(&view.storage);
-    let next = match (external, view.storage.ensemble()) {
+    let next_storage = match (external, view.storage.ensemble()) {
         (Some(url), _) => Storage::Moving { from, to: Ensemble::External { url } },
         (None, Some(Ensemble::External { .. })) => Storage::Embedded { server: from },
         (None, Some(_)) if planned.iter().all(|member| is_present(view, member)) => return None,
@@ -44,7 +44,7 @@ pub(super) fn growth(view: &ClusterView, external: Option<String>) -> Option<Sto
             (members.len() == SIZE).then_some(Storage::Moving { from, to: Ensemble::Own { members } })?
         }
     };
-    (next != view.storage).then_some(next)
+    (next_storage != view.storage).then_some(next_storage)
 }
 
 /// The storage after the next replacement of a member. `live` are the servers that answer, `dead` those that haven't for

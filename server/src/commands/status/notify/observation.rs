@@ -25,7 +25,7 @@ pub(super) struct Topic {
 impl Topic {
     pub(super) fn new(problem: &Problem) -> Topic {
         let kind = match &problem.kind {
-            // These last while the app is well, and would hide its next failure.
+            // These problems persist while the app is healthy. In the topic "app" they would hide its next failure.
             kind @ (ProblemKind::AppRolledBack | ProblemKind::AppHeld | ProblemKind::AppOomKilled) => {
                 kind.as_str()
             }

@@ -106,7 +106,8 @@ impl Tracker {
         announced.map(|(topic, _)| topic.clone()).collect()
     }
 
-    /// `peers` are the other servers with a webhook that have answered.
+    /// Merges an observation into the entries, then reconciles their announcers with `peers`: the other servers with a
+    /// webhook that have answered.
     pub(super) fn update(
         &mut self,
         now: Instant,
@@ -171,8 +172,8 @@ impl Tracker {
             .filter_map(|entry| Some((self.changed_at(entry)? + self.delay, entry)))
             .collect();
         // One cause, such as a dead host, shows in several problems within seconds. They share a message.
-        let latest = deadlines.iter().map(|(deadline, _)| *deadline).min()? + self.delay / 4;
-        if deadlines.iter().any(|(deadline, _)| now < *deadline && *deadline <= latest) {
+        let batch_end = deadlines.iter().map(|(deadline, _)| *deadline).min()? + self.delay / 4;
+        if deadlines.iter().any(|(deadline, _)| now < *deadline && *deadline <= batch_end) {
             return None;
         }
         let mut change = Change::default();
@@ -224,6 +225,7 @@ impl Tracker {
 }
 
 impl Entry {
+    /// Updates the announcer of this topic. If several servers have announced it, the lowest address wins.
     fn follow_peers(&mut self, this_server: IpAddr, topic: &Topic, peers: &BTreeMap<IpAddr, PeerState>) {
         let lowest_claim = peers.iter().find(|(_, peer)| peer.announced.contains(topic));
         self.announcer = match (self.announcer, lowest_claim) {
@@ -239,6 +241,7 @@ impl Entry {
         self.was_gone = lowest_claim.is_some() && matches!(self.presence, Presence::GoneSince(_));
     }
 
+    /// Tracks since when the problem has been graver than this server announced it.
     fn follow_gravity(&mut self, now: Instant) {
         let current = Gravity::new(&self.finding.problem);
         if self.announcer != Announcer::ThisServer {
