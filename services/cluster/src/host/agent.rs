@@ -21,7 +21,7 @@ const REPORT_TIME: Duration = Duration::from_secs(20);
 const REPORT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reopens the work directory, or joins with the token in `token_text`. An agent that has joined needs no server to
-/// start. It uses a token only for the addresses in it, to change its own, or to join again after its removal.
+/// start. It uses a token only for the server addresses in it, to change its address, or to rejoin after its removal.
 pub async fn open_agent(
     layout: &Layout,
     ip: Option<IpAddr>,
@@ -29,12 +29,12 @@ pub async fn open_agent(
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
-    let known = match Membership::reopen(layout, HostKind::Agent) {
+    let stored_member = match Membership::reopen(layout, HostKind::Agent) {
         // The key still identifies a host whose membership is damaged.
         Err(ClusterError::Authority(CaError::Content { .. })) if token_text.is_some() => None,
-        known => known?,
+        stored_member => stored_member?,
     };
-    let mut member = match known {
+    let mut member = match stored_member {
         Some(member) if layout.tls().join(CERT_FILE).exists() => member,
         _ => {
             let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
@@ -112,7 +112,7 @@ async fn join_as_agent(
     // The key of a removed host is replaced. Its agent was marked gone, so it needs a new id too. Volumes stay.
     let state_dir = layout.root().join(OWN_STATE_DIR);
     let link = if state_dir.is_dir() { &state_dir } else { layout.root() }.join(AGENT_ID_LINK);
-    // Mesos: its link is absolute.
+    // Mesos: writes this link with an absolute target, so a relative one is tepui's.
     let is_own_link = link.read_link().is_ok_and(|target| target.is_relative());
     if former_key.is_some() && former_key != read_key() && is_own_link {
         files::remove(&link)?;

@@ -40,15 +40,15 @@ impl CachedView {
             return Err(ClusterError::ServerRemoved(member.layout.root().to_owned()));
         }
         let must_persist = member.is_server() && view.storage != member.view.storage;
-        let next = Membership { view, ..member.clone() };
-        let copy = next.clone();
+        let updated_member = Membership { view, ..member.clone() };
+        let copy = updated_member.clone();
         match background::spawn_blocking(move || copy.write()).await.unwrap_or(Err(ClusterError::Ended)) {
             Err(error) if must_persist => return Err(error),
             Err(error) => tracing::warn!("failed to cache the list of servers: {}", error_chain(&error)),
             Ok(()) => {}
         }
-        self.published.send_replace(next.view.clone());
-        *member = next;
+        self.published.send_replace(updated_member.view.clone());
+        *member = updated_member;
         Ok(())
     }
 }

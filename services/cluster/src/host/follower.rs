@@ -100,7 +100,7 @@ impl Poller {
                 has_answered |= self.follow(&server, generation).await;
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            // A restored cluster may not know this agent, and adopts it when it checks in.
+            // Check in only after an outage or a restore. A restored cluster may not know this agent, and then adopts it.
             if has_answered && self.view.current().generation == generation {
                 continue;
             }

@@ -39,22 +39,25 @@ const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Chooses the address of this host: `--ip`, else that of the route to a server, that of the default route, or the
 /// only one.
-fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, ClusterError> {
+fn choose_address(ip_flag: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, ClusterError> {
     // A cluster that already runs on IPv6 can still grow and be restored.
     let is_ipv6 = |ip: &IpAddr| ip.to_canonical().is_ipv6() && !ip.is_loopback();
-    let is_new = servers.iter().all(|server| server.is_ipv4() && !server.is_loopback());
-    if is_new && given.is_none_or(|ip| ip.is_unspecified() || is_ipv6(&ip)) && own_addresses().is_empty() {
+    let needs_ipv4 = servers.iter().all(|server| server.is_ipv4() && !server.is_loopback());
+    if needs_ipv4
+        && ip_flag.is_none_or(|ip| ip.is_unspecified() || is_ipv6(&ip))
+        && own_addresses().is_empty()
+    {
         return Err(ClusterError::NoIpv4);
     }
-    if let Some(address) = given.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified()) {
+    if let Some(address) = ip_flag.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified()) {
         return if is_local(address) { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
     }
-    let only = || {
-        let all = own_addresses();
-        if all.len() == 1 { all.first().copied().map(IpAddr::V4) } else { None }
+    let only_address = || {
+        let addresses = own_addresses();
+        if addresses.len() == 1 { addresses.first().copied().map(IpAddr::V4) } else { None }
     };
     let routed = servers.iter().chain([&ANYWHERE]).find_map(|target| source_for(*target));
-    routed.or_else(only).ok_or(ClusterError::NoAddress)
+    routed.or_else(only_address).ok_or(ClusterError::NoAddress)
 }
 
 fn is_local(address: IpAddr) -> bool {
@@ -62,8 +65,8 @@ fn is_local(address: IpAddr) -> bool {
 }
 
 /// Whether a host that has joined at this address has lost it, or was given another `--ip`.
-fn has_moved(joined: IpAddr, given: Option<IpAddr>) -> bool {
-    given.is_some_and(|ip| !ip.is_unspecified() && ip.to_canonical() != joined) || !is_local(joined)
+fn has_moved(joined: IpAddr, ip_flag: Option<IpAddr>) -> bool {
+    ip_flag.is_some_and(|ip| !ip.is_unspecified() && ip.to_canonical() != joined) || !is_local(joined)
 }
 
 /// The IP addresses of a token's servers. A name that doesn't resolve is reported by the first request.
@@ -100,14 +103,15 @@ async fn join(
     files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
     let request =
         |key: HostKey| JoinRequest::signed(token, Claim::Host(applicant(address, kind, &key)), &key);
-    let first = request(HostKey::read_or_create(&dir)?)?;
-    let mut outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first).await;
+    let first_request = request(HostKey::read_or_create(&dir)?)?;
+    let mut outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first_request).await;
     for _ in 0..FAILOVER_RETRIES {
         if outcome.as_ref().is_err_and(|error| error.reason() == Some(Reason::Unavailable)) {
-            outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first).await;
+            outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first_request).await;
         }
     }
     match outcome {
+        // The host's key was revoked, so retry with a new one.
         Err(error) if error.reason() == Some(Reason::NotMember) => {
             if dir.join(CERT_FILE).exists() {
                 files::remove(&dir.join(CERT_FILE))?;

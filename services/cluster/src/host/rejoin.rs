@@ -12,7 +12,8 @@ use super::{
 use crate::logic::State;
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, Membership, Reason, host_port};
 
-/// The caller holds the lock of the work directory.
+/// Joins again if the server was fenced, was removed or has moved. Only the server with the embedded stores can change its
+/// address in place. The caller holds the lock of the work directory.
 pub(super) async fn reopen(
     mut member: Membership,
     host: &HostOptions,
@@ -57,8 +58,8 @@ pub(super) async fn reopen(
     Ok(member)
 }
 
-/// Asks the token's servers whether this one is still a member. If so, it adopts their view, which may have new
-/// addresses.
+/// Returns true if the token's servers no longer count this server as a member. Otherwise it adopts their view, which may
+/// have new addresses.
 async fn must_join_again(member: &mut Membership, token: &JoinToken) -> Result<bool, ClusterError> {
     let mut servers = token.endpoints();
     servers.retain(|server| *server != host_port(member.address, member.view.settings.ports.cluster));

@@ -77,10 +77,10 @@ pub(super) async fn join_as_server(
     if known.as_ref().is_some_and(|view| view.generation > admission.view.generation) {
         return Err(ClusterError::OtherCluster(layout.root().to_owned()));
     }
-    // The leader has the same record of this server as before, so it still counts on this server's data.
+    // If the leader has the same record of this server as before, it still counts on this server's stores, so they stay.
     let number = |view: &ClusterView| view.server(address).map(|server| (view.generation, server.number));
-    let is_same = known.is_some_and(|view| number(&view) == number(&admission.view));
-    if !is_same && server_dir::has_run(layout) {
+    let has_same_record = known.is_some_and(|view| number(&view) == number(&admission.view));
+    if !has_same_record && server_dir::has_run(layout) {
         let aside = server_dir::set_stores_aside(layout)?;
         tracing::info!(%address, "joined the cluster again; the previous state of this server is in {}", aside.display());
     }

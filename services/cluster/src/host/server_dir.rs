@@ -150,7 +150,7 @@ fn take_audit_logs_back(layout: &Layout, aside: &Path) {
 /// Returns where the previous state is, if there was any. The caller holds the lock of the work directory.
 pub fn replace_state(layout: &Layout, prepared: &Layout) -> Result<Option<PathBuf>, ClusterError> {
     if let Ok(Some(former)) = Membership::read(layout) {
-        // Without its key the host gets a new identity, and its agent is recognized by the address.
+        // Save the host's identity first. If its key is lost, it gets a new one, and its agent is recognized by the address.
         let _ = ServerRecord::open(layout, former.address);
     }
     let previous = state_entries(layout);

@@ -55,23 +55,24 @@ impl State {
     pub(super) fn join(
         &mut self,
         token: &str,
-        new: Applicant,
+        applicant: Applicant,
         dead_server: Option<u64>,
         now: u64,
     ) -> Result<Accepted, Refusal> {
-        let address = new.address;
-        let known = self.host(address).filter(|host| host.key == new.key && host.info.kind == new.kind);
-        let is_repeated = known.is_some_and(|host| host.token.as_deref() == Some(token));
-        let token_version = self.ledger.valid_token(token, new.kind.into(), is_repeated, now)?.version;
-        if known.is_some() {
+        let address = applicant.address;
+        let known_host =
+            self.host(address).filter(|host| host.key == applicant.key && host.info.kind == applicant.kind);
+        let is_repeated = known_host.is_some_and(|host| host.token.as_deref() == Some(token));
+        let token_version = self.ledger.valid_token(token, applicant.kind.into(), is_repeated, now)?.version;
+        if known_host.is_some() {
             self.ledger.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
             self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
         } else {
-            self.check_applicant(&new, token, token_version)?;
-            self.free_address_for_swap(&new, now);
-            self.check_room(&new, dead_server)?;
+            self.check_applicant(&applicant, token, token_version)?;
+            self.free_address_for_swap(&applicant, now);
+            self.check_room(&applicant, dead_server)?;
             self.revoke_host(address, now);
-            self.add_host(new, Some(token), now);
+            self.add_host(applicant, Some(token), now);
         }
         if !is_repeated {
             self.ledger.count_use(token);
@@ -84,8 +85,8 @@ impl State {
         Ok(Accepted { key: host.key.clone(), first_address: host.first_address, view: self.view.clone() })
     }
 
-    fn check_applicant(&self, new: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
-        let address = new.address;
+    fn check_applicant(&self, applicant: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
+        let address = applicant.address;
         let is_local_cluster = self.view.servers.iter().all(|server| server.address.is_loopback());
         let is_special =
             address.is_unspecified() || address.is_multicast() || address != address.to_canonical();
@@ -101,17 +102,19 @@ impl State {
             return Err(Reason::Denied.because(format!(
                 "{address} was removed from the cluster after the join token was created; create a new one with `tepui \
                  token create {}`",
-                crate::TokenKind::from(new.kind)
+                crate::TokenKind::from(applicant.kind)
             )));
         }
-        if self.is_revoked(&new.key) {
+        if self.is_revoked(&applicant.key) {
             return Err(Reason::NotMember.because("the key of this host was revoked; join with a new key"));
         }
-        let Some(Host { info, token: first_token, .. }) = self.host_with_key(&new.key) else { return Ok(()) };
+        let Some(Host { info, token: first_token, .. }) = self.host_with_key(&applicant.key) else {
+            return Ok(());
+        };
         let has_records =
             self.view.storage.embedded_server().is_some_and(|server| info.address.parse() == Ok(server));
         // A cloned machine has the key and the token of the original, and must not take its place by booting.
-        if first_token.as_deref() == Some(token) || info.kind != new.kind || has_records {
+        if first_token.as_deref() == Some(token) || info.kind != applicant.kind || has_records {
             return Err(Reason::Conflict.because(format!(
                 "this host has already joined as {}; to move it to {address} with its volumes, give --join with a new \
                  token from `tepui token create {}`. If it is a clone of that host, give it another --work_dir",
@@ -122,21 +125,22 @@ impl State {
         Ok(())
     }
 
-    /// A server token gives all keys of the cluster, so it may as well take over the address of a dead server.
-    fn check_room(&self, new: &Applicant, dead_server: Option<u64>) -> Result<(), Refusal> {
-        let is_server = new.kind == HostKind::Server;
-        if let Some(holder) = self.host(new.address) {
+    /// Checks that the address is free and the cluster is not full. A server may take over the address of a dead server,
+    /// since its token gives all keys of the cluster anyway.
+    fn check_room(&self, applicant: &Applicant, dead_server: Option<u64>) -> Result<(), Refusal> {
+        let is_server = applicant.kind == HostKind::Server;
+        if let Some(holder) = self.host(applicant.address) {
             let is_dead =
-                self.view.server(new.address).is_some_and(|server| Some(server.number) == dead_server);
-            let has_records = self.view.storage.embedded_server() == Some(new.address);
+                self.view.server(applicant.address).is_some_and(|server| Some(server.number) == dead_server);
+            let has_records = self.view.storage.embedded_server() == Some(applicant.address);
             let is_replaced = is_server && is_dead && !has_records;
-            return if is_replaced { Ok(()) } else { Err(address_taken(&holder.info, new.kind)) };
+            return if is_replaced { Ok(()) } else { Err(address_taken(&holder.info, applicant.kind)) };
         }
-        if self.host_with_key(&new.key).is_some() {
+        if self.host_with_key(&applicant.key).is_some() {
             return Ok(());
         }
-        if self.ledger.hosts.rows().len() >= MAX_HOSTS || is_server && self.view.servers.len() >= MAX_SERVERS
-        {
+        let exceeds_server_limit = is_server && self.view.servers.len() >= MAX_SERVERS;
+        if self.ledger.hosts.rows().len() >= MAX_HOSTS || exceeds_server_limit {
             let why = format!(
                 "a cluster has at most {MAX_SERVERS} servers and {MAX_HOSTS} hosts; remove one first"
             );
@@ -146,8 +150,8 @@ impl State {
     }
 
     /// Adds a host at a free address. One with a known key leaves its previous address.
-    pub(super) fn add_host(&mut self, new: Applicant, token: Option<&str>, now: u64) {
-        let Applicant { address, name, kind, key } = new;
+    pub(super) fn add_host(&mut self, applicant: Applicant, token: Option<&str>, now: u64) {
+        let Applicant { address, name, kind, key } = applicant;
         let first_address = self.take_previous_record(&key);
         if self.view.former_servers.contains(&address) {
             self.change_view().former_servers.retain(|former| *former != address);
@@ -179,7 +183,7 @@ impl State {
         self.ledger.extend_certificate(&address.to_string(), until);
     }
 
-    /// The signature proves the key, so this also works after the certificate has expired.
+    /// Renews a host's certificate. The signature proves the key, so this also works after its expiry.
     pub(super) fn renew(
         &mut self,
         address: IpAddr,
@@ -219,10 +223,10 @@ impl State {
         &mut self,
         address: IpAddr,
         kind: Option<HostKind>,
-        seen: Option<u64>,
+        seen_version: Option<u64>,
         now: u64,
     ) -> Result<HostInfo<String>, Refusal> {
-        let removed = || self.ledger.removed_since(&address.to_string(), seen?);
+        let removed = || self.ledger.removed_since(&address.to_string(), seen_version?);
         let Some(info) = self.host(address).map(|host| &host.info).or_else(removed).cloned() else {
             return Err(Reason::NotFound.because(format!("no host has joined as {address}")));
         };

@@ -88,15 +88,17 @@ impl State {
         rotations.push(rotation);
     }
 
+    /// Moves a rotation to its next phase (distributing, overlap, retiring), or completes it after the last one.
     fn advance(&mut self, rotation: Rotation, now: u64) {
         let keys = &mut self.change_view().keys;
-        let phase = match rotation.phase {
+        let next_phase = match rotation.phase {
             Phase::Distributing => Phase::Overlap,
             Phase::Overlap => Phase::Retiring,
             Phase::Retiring => {
                 if rotation.key == RotatedKey::Token {
                     keys.token_retired = now;
-                    // A backup from an overlap that has run out retires the key by itself.
+                    // `KeyCall::Finish` has cut the overlap short, which outdates the backups taken during it. After a full
+                    // overlap they stay valid, since a cluster restored from one retires the old key by itself.
                     if rotation.overlap == 0 {
                         keys.token_since = now;
                     }
@@ -106,19 +108,21 @@ impl State {
                 return;
             }
         };
-        match (rotation.key, phase) {
+        // Apply the effects of entering the next phase.
+        match (rotation.key, next_phase) {
             (RotatedKey::Token, Phase::Overlap) => keys.token_since = now,
             (RotatedKey::Token, _) => {}
             (RotatedKey::Ca, Phase::Overlap) => {
+                // The new CA comes first, and signs from now on.
                 keys.authorities.reverse();
                 keys.ca_since = now;
             }
             (RotatedKey::Ca, _) => {
                 keys.retired.extend(keys.authorities.pop().as_deref().and_then(authority::fingerprint));
-                // These have the fingerprint of the retired CA.
+                // Join tokens from before the overlap contain the fingerprint of the retired CA, so they are dropped.
                 self.ledger.tokens.retain(|token| token.info.origin.created >= rotation.since);
             }
         }
-        self.set_rotation(Rotation { phase, since: now, confirmed: Vec::new(), ..rotation });
+        self.set_rotation(Rotation { phase: next_phase, since: now, confirmed: Vec::new(), ..rotation });
     }
 }

@@ -42,7 +42,7 @@ impl State {
         }
     }
 
-    /// An agent that asks for the address of another one gives up its own. Otherwise two that have swapped their
+    /// An agent that asks for another agent's address releases its current one. Otherwise two agents that have swapped their
     /// addresses would wait for each other.
     pub(super) fn free_address_for_swap(&mut self, new: &Applicant, now: u64) {
         let is_agent = |host: &&Host| host.info.kind == HostKind::Agent;
@@ -54,7 +54,7 @@ impl State {
         }
     }
 
-    /// Believes an agent's certificate where it is newer than the records of a backup: the agent has joined, moved or
+    /// Trusts an agent's certificate where it is newer than the records of a backup: the agent has joined, moved or
     /// replaced another one since. Records that were written after the restore always win.
     pub(super) fn adopt(&mut self, address: IpAddr, key: PublicKey, issued: u64, now: u64) {
         let holder = self.host(address);

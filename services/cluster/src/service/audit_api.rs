@@ -47,28 +47,33 @@ async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEnt
     }
     let ListQuery { words, state, offset, limit, .. } = ListQuery::new(|name| query.get(name));
     let end = offset.saturating_add(limit);
-    let newest = format!("local=true&q={}&state={}&limit={end}", encode(&words.join(" ")), encode(&state));
+    let peer_query =
+        format!("local=true&q={}&state={}&limit={end}", encode(&words.join(" ")), encode(&state));
     let mut requests = JoinSet::new();
     for peer in handle.peers() {
         let client = handle.client().clone();
         let to = HostPort { host: peer.to_string(), port: handle.ports().cluster };
-        let request = HttpRequest { timeout: PEER_TIMEOUT, ..HttpRequest::get(format!("{PATH}?{newest}")) };
+        let request =
+            HttpRequest { timeout: PEER_TIMEOUT, ..HttpRequest::get(format!("{PATH}?{peer_query}")) };
         requests.spawn(async move {
-            let response = client.send_request(&to, &request).await.ok().filter(|it| it.status.is_success());
-            response.and_then(|it| serde_json::from_slice(&it.body).ok()).unwrap_or_else(|| AuditEntries {
-                problem: Some(format!("the entries of the server {peer} are missing")),
-                ..AuditEntries::default()
+            let response =
+                client.send_request(&to, &request).await.ok().filter(|response| response.status.is_success());
+            response.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_else(|| {
+                AuditEntries {
+                    problem: Some(format!("the entries of the server {peer} are missing")),
+                    ..AuditEntries::default()
+                }
             })
         });
     }
-    let mut all = log.list(&Query::parse(&newest)).await?;
-    for more in requests.join_all().await {
-        all.entries.extend(more.entries);
-        all.has_more |= more.has_more;
-        all.problem = all.problem.or(more.problem);
+    let mut merged = log.list(&Query::parse(&peer_query)).await?;
+    for peer_entries in requests.join_all().await {
+        merged.entries.extend(peer_entries.entries);
+        merged.has_more |= peer_entries.has_more;
+        merged.problem = merged.problem.or(peer_entries.problem);
     }
-    all.entries.sort_by(|a, b| b.time.cmp(&a.time));
-    all.has_more |= all.entries.len() > end;
-    all.entries = all.entries.into_iter().skip(offset).take(limit).collect();
-    Ok(all)
+    merged.entries.sort_by(|a, b| b.time.cmp(&a.time));
+    merged.has_more |= merged.entries.len() > end;
+    merged.entries = merged.entries.into_iter().skip(offset).take(limit).collect();
+    Ok(merged)
 }

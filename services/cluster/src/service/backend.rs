@@ -102,14 +102,14 @@ async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bo
         CandidateInfo { leader: host_port(handle.address(), handle.ports().cluster).into(), info };
     loop {
         let mut leadership = election.contend(candidate.clone());
-        let is_elected = |now: &Leadership| now.term().is_some_and(|term| term.lease.holds());
+        let is_elected = |status: &Leadership| status.term().is_some_and(|term| term.lease.holds());
         let won = leadership.wait_for(is_elected).await.ok().and_then(|won| won.term().cloned());
         let Some((lease, session)) = won.and_then(|won| Some((won.lease, won.session?))) else {
             return ClusterError::Ended;
         };
         let term =
             Term { handle, store: Box::new(ZooKeeperStore::new(session, STORE_NAME)), lease: lease.clone() };
-        let is_over = |now: &Leadership| now.term().is_none_or(|now| !now.lease.is(&lease));
+        let is_over = |status: &Leadership| status.term().is_none_or(|status| !status.lease.is(&lease));
         let outcome = tokio::select! {
             outcome = term.lead(true, stop.clone()) => outcome,
             _ = async { leadership.wait_for(is_over).await.is_ok() } => Ok(()),

@@ -82,7 +82,7 @@ async fn start(
     let permit = permits.try_acquire_owned().map_err(|_| {
         ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "Too many downloads are running; try again later")
     })?;
-    // The permit goes along, since this work continues when the client disconnects.
+    // The blocking task holds the permit, since it continues when the client disconnects.
     let (program, permit) = blocking(move || (Program::open(), permit)).await?;
     let Program { file, size, checksum } = program.map_err(|error| {
         ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &format!("Failed to read {PROGRAM}: {error}"))

@@ -66,14 +66,14 @@ struct FormerServer {
 
 async fn probe(handle: Handle, address: IpAddr) -> Option<FormerServer> {
     let view = handle.0.view.current();
-    let theirs = handle.poll(address).await?.view;
-    if theirs.id != view.id || theirs.generation >= view.generation {
+    let former_view = handle.poll(address).await?.view;
+    if former_view.id != view.id || former_view.generation >= view.generation {
         return None;
     }
     let request = HttpRequest { timeout: PROBE_TIMEOUT, ..json_request(FENCE_PATH, &view) };
     let to = host_port(address, handle.ports().cluster);
     let is_fenced = exchange::<bool>(handle.client(), &to, &request).await.unwrap_or(false);
-    Some(FormerServer { address, peers: theirs.addresses(), is_fenced })
+    Some(FormerServer { address, peers: former_view.addresses(), is_fenced })
 }
 
 /// Receives the view of a restored cluster, and answers whether this server stops.

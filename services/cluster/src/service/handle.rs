@@ -47,7 +47,7 @@ pub(super) struct Leading {
 
 #[derive(Debug)]
 pub(super) struct Shared {
-    /// Its view is that of the start.
+    /// The membership at this server's start. The current view is in `view`.
     pub(super) member: Membership,
     pub(super) view: CachedView,
     pub(super) master: MasterWatch,
@@ -183,7 +183,7 @@ impl Handle {
         let path = new.user.as_ref().map_or_else(Path::root, |user| user.path.clone());
         let origin = match self.0.grants.current_access_policy() {
             Ok(policy) => policy.grants.origin(maker, &path, created),
-            // Without a master the version is unknown. No earlier removal may void root's way back in.
+            // Without a master the version is unknown. Use the maximum, so that no earlier removal voids root's token.
             Err(_) => Origin { maker, team: None, created, version: u64::MAX },
         };
         let kind = new.kind;

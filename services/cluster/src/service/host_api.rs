@@ -31,7 +31,7 @@ use crate::messages::{
 };
 use crate::{ApiError, CERTIFICATE_LIFETIME, ClusterError, HostKind, KeyFile, Keys, Reason, Refusal, token};
 
-/// The last are the image registry's routes for agents.
+/// The paths that need no JWT. `/hosts/v2/*` are the image registry's routes for agents.
 pub(super) const PATHS: &[&str] = &[
     CA_PATH,
     SCRIPT_PATH,
@@ -63,10 +63,10 @@ pub(super) fn routes() -> Router<Handle> {
 async fn ca_certificate(State(handle): State<Handle>, uri: Uri) -> Result<impl IntoResponse, ApiError> {
     let query = Query::parse(uri.query().unwrap_or_default());
     let keys = handle.0.view.current().keys;
-    let new = keys.rotation(RotatedKey::Ca).map(|rotation| rotation.id.as_str());
+    let new_fingerprint = keys.rotation(RotatedKey::Ca).map(|rotation| rotation.id.as_str());
     let best = keys.authorities.iter().max_by_key(|pem| {
         let fingerprint = authority::fingerprint(pem);
-        (fingerprint.as_deref() == query.get("fingerprint"), fingerprint.as_deref() != new)
+        (fingerprint.as_deref() == query.get("fingerprint"), fingerprint.as_deref() != new_fingerprint)
     });
     let pem = match best {
         Some(pem) => pem.clone(),

@@ -111,7 +111,8 @@ fn generate(handle: &Handle, key: RotatedKey, overlap: u64) -> Result<KeyCall, C
     Ok(KeyCall::Start { id: id.expect("a generated key is valid"), sealed, overlap, authorities })
 }
 
-/// Keeps all claims, so the result has the same rights and expiry, and is revoked together with the original.
+/// Re-signs a login with the current key. The claims stay, so the result has the same rights and expiry, and is revoked
+/// together with the original.
 async fn renew_login(
     State(handle): State<Handle>,
     Extension(guard): Extension<Arc<RequestGuard>>,
@@ -176,8 +177,8 @@ fn outdated_tokens(handle: &Handle, rotation: &Rotation) -> Option<Problem> {
     let end = rotation.overlap_end()?;
     let record = handle.0.grants.current_access_policy().ok()?.grants;
     let tokens = record.tokens.current(end).map(|(_, token)| token);
-    let accepted = token_key(handle).ok()?.accepted_ids();
-    let tokens = tokens.filter(|token| token.key.as_ref().is_none_or(|key| accepted.contains(key)));
+    let accepted_key_ids = token_key(handle).ok()?.accepted_ids();
+    let tokens = tokens.filter(|token| token.key.as_ref().is_none_or(|key| accepted_key_ids.contains(key)));
     let count =
         tokens.filter(|token| token.kind == IssuedKind::Ci && token.created() < rotation.since).count();
     (count > 0).then(|| {
@@ -202,6 +203,8 @@ fn stall(rotation: &Rotation, view: &ClusterView) -> Option<Problem> {
     })
 }
 
+/// Writes the current phase of a rotation to this server's key files, and confirms it to the leader. Once the phase is
+/// over, it confirms again, which advances the rotation.
 async fn step(handle: &Handle, names: &[String], key: RotatedKey) -> Result<(), ClusterError> {
     let view = handle.0.view.current();
     let Some((rotation, server)) = view.keys.rotation(key).zip(view.server(handle.address())) else {

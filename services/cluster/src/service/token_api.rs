@@ -86,7 +86,7 @@ async fn managed(handle: &Handle, caller: &Caller) -> Result<Vec<TokenInfo>, Api
     Ok(tokens)
 }
 
-/// Returns a path whose admins may create the token.
+/// Requires that the caller manages the token. Returns a path whose admins may create that token.
 async fn require_managed(handle: &Handle, caller: &Caller, id: &str) -> Result<Path, ApiError> {
     if handle.require(caller, Action::ManageServers).await.is_ok() {
         return Ok(Path::root());
@@ -158,17 +158,17 @@ async fn create(
 
 /// Keeps the admins of a team from using up the cluster's tokens.
 async fn check_room(handle: &Handle, record: &AccessRecord, team: &Path) -> Result<(), ApiError> {
-    let all: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
-    let mut open = 0;
-    for token in &all {
+    let tokens: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
+    let mut open_invitations = 0;
+    for token in &tokens {
         // Void invitations aren't listed, so nobody else would revoke them.
         if matches!(check(record, token), Err(Lapse::TeamDeleted(_) | Lapse::UserRemoved(_))) {
             handle.call::<TokenInfo>(Call::RevokeToken { id: token.id.clone() }).await?;
         } else if team.covers(&path_of(token.user.as_ref())) {
-            open += 1;
+            open_invitations += 1;
         }
     }
-    if open >= MAX_TEAM_INVITATIONS || all.len() >= MAX_DELEGATED_TOKENS {
+    if open_invitations >= MAX_TEAM_INVITATIONS || tokens.len() >= MAX_DELEGATED_TOKENS {
         let why =
             format!("{team} has too many open invitations; revoke some, or ask an admin of the cluster");
         return Err(Reason::Conflict.because(why).into());

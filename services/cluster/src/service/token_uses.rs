@@ -68,7 +68,7 @@ pub(super) async fn save(handle: &Handle) {
     }
 }
 
-/// Servers that don't answer are left out.
+/// The latest use on any server of each token that the caller holds or manages. Servers that don't answer are left out.
 pub(super) async fn list(
     State(handle): State<Handle>,
     Extension(caller): Extension<Caller>,
@@ -77,9 +77,9 @@ pub(super) async fn list(
     uri: Uri,
 ) -> Result<Json<Uses>, ApiError> {
     let subject = caller.subject();
-    let mut all = local();
+    let mut uses = local();
     if subject.is_server() && uri.query() == Some(LOCAL) {
-        return Ok(Json(all));
+        return Ok(Json(uses));
     }
     let mut requests = JoinSet::new();
     for peer in handle.peers() {
@@ -91,15 +91,15 @@ pub(super) async fn list(
             serde_json::from_slice::<Uses>(&client.send_request(&to, &request).await.ok()?.body).ok()
         });
     }
-    for (id, other) in requests.join_all().await.into_iter().flatten().flatten() {
-        let last = all.entry(id).or_insert(other);
-        *last = other.max(*last);
+    for (id, peer_use) in requests.join_all().await.into_iter().flatten().flatten() {
+        let last = uses.entry(id).or_insert(peer_use);
+        *last = peer_use.max(*last);
     }
     let policy = handle.policy().await?;
     let caller_token = guard.authenticator().token_id(&headers);
-    all.retain(|id, _| {
+    uses.retain(|id, _| {
         caller_token.as_ref() == Some(id)
             || policy.grants.tokens.get(id).is_some_and(|token| policy.manages_token(&subject, token))
     });
-    Ok(Json(all))
+    Ok(Json(uses))
 }
