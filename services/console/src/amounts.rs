@@ -3,10 +3,10 @@
 /// Formats a number with at most three decimals, and with commas from 10,000 on.
 pub fn number(value: f64) -> String {
     let text = format!("{value:.3}");
-    let (whole, rest) = text.split_once('.').unwrap_or((&text, ""));
-    let rest = rest.trim_end_matches('0');
+    let (whole, decimals) = text.split_once('.').unwrap_or((&text, ""));
+    let decimals = decimals.trim_end_matches('0');
     let whole = if value.abs() < 10_000.0 { whole.to_owned() } else { with_commas(whole) };
-    if rest.is_empty() { whole } else { format!("{whole}.{rest}") }
+    if decimals.is_empty() { whole } else { format!("{whole}.{decimals}") }
 }
 
 pub fn count(value: usize) -> String {
@@ -40,10 +40,11 @@ pub fn megabytes(value: f64) -> String {
 /// `49 of 60 GiB`
 pub fn megabytes_of(part: f64, whole: f64) -> String {
     let (unit, size) = if whole < 1024.0 { ("MiB", 1.0) } else { ("GiB", 1024.0) };
-    let [short, all] = [part, whole].map(|amount| one_decimal(amount / size));
+    let [rounded_part, rounded_whole] = [part, whole].map(|amount| one_decimal(amount / size));
     // A small non-zero amount must not be shown as 0.
-    let used = if part > 0.0 && short <= 0.0 { bytes(part * 1024.0 * 1024.0) } else { number(short) };
-    format!("{used} of {} {unit}", number(all))
+    let used =
+        if part > 0.0 && rounded_part <= 0.0 { bytes(part * 1024.0 * 1024.0) } else { number(rounded_part) };
+    format!("{used} of {} {unit}", number(rounded_whole))
 }
 
 /// `12.5 of 16`

@@ -155,7 +155,7 @@ pub fn page(status: StatusCode, template: &impl Template) -> Response {
 /// Headers of all responses but static files. Browsers must not cache them.
 pub fn headers(content_type: &'static str) -> HeaderMap {
     let opener = HeaderName::from_static("cross-origin-opener-policy");
-    let all = [
+    let pairs = [
         (CONTENT_TYPE, content_type),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -164,7 +164,7 @@ pub fn headers(content_type: &'static str) -> HeaderMap {
         (opener, "same-origin"),
         (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
     ];
-    all.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect()
+    pairs.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect()
 }
 
 /// Redirects the browser to another page of the console.

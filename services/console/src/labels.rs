@@ -8,18 +8,18 @@ const INTERNAL_PREFIXES: [&str; 3] = ["tepui.", "TEPUI_", "com.docker.compose."]
 /// Names and values of labels.
 pub struct Labels {
     pub custom: Vec<(String, String)>,
-    /// These are folded away.
+    /// tepui's own labels, which the page shows collapsed.
     pub internal: Vec<(String, String)>,
 }
 
 impl Labels {
     /// `passwords` is none for a user who may see them.
-    pub fn new(mut all: Vec<(String, String)>, passwords: Option<&Passwords>) -> Labels {
+    pub fn new(mut labels: Vec<(String, String)>, passwords: Option<&Passwords>) -> Labels {
         if let Some(passwords) = passwords {
-            all.iter_mut().for_each(|(_, value)| passwords.mask_text(value));
+            labels.iter_mut().for_each(|(_, value)| passwords.mask_text(value));
         }
         let is_internal = |name: &str| INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-        let (internal, custom) = all.into_iter().partition(|(name, _)| is_internal(name));
+        let (internal, custom) = labels.into_iter().partition(|(name, _)| is_internal(name));
         Labels { custom, internal }
     }
 }

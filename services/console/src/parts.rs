@@ -164,17 +164,17 @@ impl Ticks {
             (unhealthy, "unhealthy", "bad", "h-bad"),
             (missing, "missing", "wait", "h-wait"),
         ];
-        let all: usize = groups.iter().map(|group| group.0).sum();
-        let there = groups.iter().filter(|group| group.0 > 0);
+        let total: usize = groups.iter().map(|group| group.0).sum();
+        let non_empty = groups.iter().filter(|group| group.0 > 0);
         let label =
-            there.map(|group| format!("{} {}", count(group.0), group.1)).collect::<Vec<_>>().join(", ");
-        let is_bar = all > MAX_TICKS;
+            non_empty.map(|group| format!("{} {}", count(group.0), group.1)).collect::<Vec<_>>().join(", ");
+        let is_bar = total > MAX_TICKS;
         let mut ticks = Vec::new();
         let mut bars = Vec::new();
         let mut before = 0;
         for (number, _, tick, bar) in groups {
             if is_bar {
-                bars.push((bar, width(count_share(before, all)), width(count_share(number, all))));
+                bars.push((bar, width(count_share(before, total)), width(count_share(number, total))));
                 before += number;
             } else {
                 ticks.extend(std::iter::repeat_n(tick, number));

@@ -29,8 +29,8 @@ impl Roles {
         Roles(answer.filter(|answer| answer.name.is_some() || !has_other_login).map(|answer| answer.roles))
     }
 
-    fn has(&self, role: Role, is_there: impl Fn(&Path) -> bool) -> bool {
-        self.0.as_ref().is_none_or(|all| all.iter().any(|(has, at)| *has >= role && is_there(at)))
+    fn has(&self, role: Role, matches_path: impl Fn(&Path) -> bool) -> bool {
+        self.0.as_ref().is_none_or(|grants| grants.iter().any(|(has, at)| *has >= role && matches_path(at)))
     }
 
     /// Whether the user may change the app, job or task at a path.

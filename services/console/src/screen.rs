@@ -55,9 +55,9 @@ pub struct Frame {
     rows: Vec<(usize, Vec<Run>)>,
     /// Column and row of the cursor, if it is shown.
     cursor: Option<(usize, usize)>,
-    /// Whether programs have requested application keys for the arrows; the next field does the same for marks around
-    /// pasted text.
+    /// Whether programs have enabled application cursor keys.
     has_application_keys: bool,
+    /// Whether programs have enabled bracketed paste.
     has_marked_pastes: bool,
 }
 
@@ -105,11 +105,12 @@ impl Screen {
     /// Processes the output of programs. Returns the terminal's responses to their queries.
     pub fn write(&mut self, bytes: &[u8]) -> String {
         self.rest.extend_from_slice(bytes);
+        // An incomplete UTF-8 character at the end is held back for the next call.
         let end = self.rest.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
-        let is_begun = str::from_utf8(end).is_err_and(|error| error.error_len().is_none());
-        let begun = if is_begun { end.len() } else { 0 };
-        let text = String::from_utf8_lossy(&self.rest[..self.rest.len() - begun]).into_owned();
-        self.rest.drain(..self.rest.len() - begun);
+        let is_incomplete = str::from_utf8(end).is_err_and(|error| error.error_len().is_none());
+        let held_back = if is_incomplete { end.len() } else { 0 };
+        let text = String::from_utf8_lossy(&self.rest[..self.rest.len() - held_back]).into_owned();
+        self.rest.drain(..self.rest.len() - held_back);
         let mut text = text.as_str();
         let mut answers = String::new();
         // A response must report the state at the query's position in the output.
@@ -185,12 +186,16 @@ fn runs(cells: &[Cell]) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     // A wide character has a second cell, whose width is 0.
     for cell in cells.iter().filter(|cell| cell.width() > 0) {
-        let next = run(cell);
+        let cell_run = run(cell);
+        // Field 0 is the text; 1 to 3 are the foreground, background and style letters.
         match runs.last_mut() {
-            Some(last) if (&last.1, &last.2, &last.3) == (&next.1, &next.2, &next.3) && cell.width() == 1 => {
-                last.0.push_str(&next.0);
+            Some(last)
+                if (&last.1, &last.2, &last.3) == (&cell_run.1, &cell_run.2, &cell_run.3)
+                    && cell.width() == 1 =>
+            {
+                last.0.push_str(&cell_run.0);
             }
-            _ => runs.push(next),
+            _ => runs.push(cell_run),
         }
     }
     // Spaces at the end of a row are removed.
@@ -206,8 +211,9 @@ fn run(cell: &Cell) -> Run {
         [pen.foreground(), pen.background()].map(|pen_colour| pen_colour.map(colour).unwrap_or_default());
     if pen.is_inverse() {
         // Cells without a colour of their own have the default colours of the page.
-        let or = |colour: String, default: &str| if colour.is_empty() { default.to_owned() } else { colour };
-        (ink, paper) = (or(paper, "var(--term)"), or(ink, "var(--term-ink)"));
+        let or_default =
+            |colour: String, default: &str| if colour.is_empty() { default.to_owned() } else { colour };
+        (ink, paper) = (or_default(paper, "var(--term)"), or_default(ink, "var(--term-ink)"));
     }
     let letters = [
         (pen.is_bold(), 'b'),

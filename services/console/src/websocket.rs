@@ -40,15 +40,15 @@ impl<S: Sync> FromRequestParts<S> for WebSocketRequest {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<WebSocketRequest, ErrorResponse> {
         let has = |name, value: &str| {
-            let given = parts.headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default();
-            String::from_utf8_lossy(given).to_ascii_lowercase().contains(value)
+            let header = parts.headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default();
+            String::from_utf8_lossy(header).to_ascii_lowercase().contains(value)
         };
-        let is_request =
+        let is_upgrade =
             has(UPGRADE, "websocket") && has(CONNECTION, "upgrade") && has(SEC_WEBSOCKET_VERSION, "13");
         let key = parts.headers.get(SEC_WEBSOCKET_KEY).cloned();
         let revocation = parts.extensions.remove().unwrap_or_default();
         match (key, parts.extensions.remove::<OnUpgrade>()) {
-            (Some(key), Some(upgrade)) if is_request => Ok(WebSocketRequest { key, upgrade, revocation }),
+            (Some(key), Some(upgrade)) if is_upgrade => Ok(WebSocketRequest { key, upgrade, revocation }),
             _ => Err(ErrorResponse::new(StatusCode::UPGRADE_REQUIRED, "This path is for WebSockets")),
         }
     }

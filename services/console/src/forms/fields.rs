@@ -84,9 +84,9 @@ impl Input {
 
 /// The sections with their values. Lists get an empty row for another item.
 pub fn groups(sections: &[Section], values: &Values, is_new: bool) -> Vec<Group> {
-    let inputs = |row: &&[Field], before: &str| -> Vec<Input> {
+    let inputs = |row: &&[Field], prefix: &str| -> Vec<Input> {
         let fields = row.iter().filter(|field| is_new || field.kind != Kind::Name);
-        fields.map(|field| Input::new(field, format!("{before}{}", field.name), values)).collect()
+        fields.map(|field| Input::new(field, format!("{prefix}{}", field.name), values)).collect()
     };
     let group = |section: &Section| {
         let rows = match section.list {

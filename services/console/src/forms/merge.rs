@@ -65,13 +65,14 @@ impl<'a> Versions<'a> {
 
     /// Merges lists item by item; none if their items can't be matched.
     fn merge_list(self, field: &str, conflicts: &mut Vec<Conflict>) -> Option<Value> {
-        let all = [self.opened, self.edited, self.current];
+        let lists = [self.opened, self.edited, self.current];
         let by_key = ITEM_KEYS.into_iter().find_map(|key| {
-            let [opened, edited, current] = all.map(|list| item_names(list, key));
+            let [opened, edited, current] = lists.map(|list| item_names(list, key));
             Some((key, merged_order(&opened?, &edited?, &current?)))
         });
         let Some((key, names)) = by_key else {
-            let is_single = all.iter().all(|list| matches!(items(list), [Value::Object(_)]));
+            // Without a key, items can be matched only if each list has a single object.
+            let is_single = lists.iter().all(|list| matches!(items(list), [Value::Object(_)]));
             let first = self.map(|list| &list[0]);
             return is_single
                 .then(|| Value::Array(vec![first.merge_field(&format!("{field}[0]"), conflicts)]));

@@ -80,12 +80,12 @@ fn references(app: &AppDefinition) -> Vec<(String, SecretUse)> {
     let files = files.map(|volume| (volume.secret.clone(), SecretTarget::File(volume.container_path.text())));
     let pull = app.docker().and_then(|docker| docker.pull_config.get());
     let pull = pull.map(|config| (config.secret.clone(), SecretTarget::PullConfig));
-    let all = env.chain(files).chain(pull).filter_map(|(name, target)| {
+    let entries = env.chain(files).chain(pull).filter_map(|(name, target)| {
         let name = name.get()?;
-        let source = app.secrets.get().and_then(|all| Some(all.get(name)?.source.text()));
+        let source = app.secrets.get().and_then(|entries| Some(entries.get(name)?.source.text()));
         Some((name.clone(), SecretUse { source: source.unwrap_or_default(), target }))
     });
-    all.collect()
+    entries.collect()
 }
 
 pub fn read_app(app: &AppDefinition, values: &mut Values) {
@@ -96,6 +96,7 @@ pub fn read_app(app: &AppDefinition, values: &mut Values) {
 pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String> {
     let Some(uses) = changed(typed)? else { return Ok(()) };
     let old = references(app);
+    // Remove the old references. A file that is still used keeps its volume entry.
     for (name, known) in &old {
         app.secrets.edit().remove(name);
         match &known.target {
@@ -107,6 +108,7 @@ pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), Strin
             SecretTarget::PullConfig => app.container.edit().docker.edit().pull_config.clear(),
         }
     }
+    // Add the new references. Each reuses the name of an old entry with the same source, preferably with the same target.
     for secret in &uses {
         let same_source = old.iter().filter(|(_, known)| known.source == secret.source);
         let known =

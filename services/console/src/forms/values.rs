@@ -39,7 +39,7 @@ impl Values {
                 }
                 continue;
             };
-            let known = self.items(list);
+            let existing_rows = self.items(list);
             for at in 0.. {
                 let item = fields.iter().filter_map(|field| {
                     let name = format!("{list}.{at}.{}", field.name);
@@ -50,7 +50,8 @@ impl Values {
                 if item.is_empty() {
                     break;
                 }
-                if at < known || is_blank.contains(&false) {
+                // A new row counts only if it has text. Choices always have a value, so they count as blank.
+                if at < existing_rows || is_blank.contains(&false) {
                     self.0.extend(item);
                 }
             }
@@ -87,21 +88,22 @@ impl<'a> Typed<'a> {
         let lines = |text: &'a str| text.lines().map(str::trim_end);
         // Browsers end lines with CR LF, and remove line ends from inputs with a single line.
         let is_same =
-            lines(text).eq(lines(shown)) || !text.contains('\n') && shown.replace(['\r', '\n'], "") == text;
+            lines(text).eq(lines(shown)) || (!text.contains('\n') && shown.replace(['\r', '\n'], "") == text);
         (!is_same).then_some(text)
     }
 
     /// The items of a list with the texts of some of their inputs. An item without any text is removed.
     pub fn items<const N: usize>(&self, list: &str, names: [&str; N]) -> Vec<Item<'a, N>> {
         let mut items = Vec::new();
-        let known = self.shown.items(list);
+        let existing_rows = self.shown.items(list);
         for at in 0.. {
-            let full = names.map(|name| format!("{list}.{at}.{name}"));
-            if at >= known && full.iter().all(|name| self.typed.get(name).is_none()) {
+            let input_names = names.map(|name| format!("{list}.{at}.{name}"));
+            if at >= existing_rows && input_names.iter().all(|name| self.typed.get(name).is_none()) {
                 return items;
             }
-            let was_blank = at < known && full.iter().all(|name| self.shown.get(name).is_empty());
-            let item = Item { at, texts: full.each_ref().map(|name| self.text(name)) };
+            let was_blank =
+                at < existing_rows && input_names.iter().all(|name| self.shown.get(name).is_empty());
+            let item = Item { at, texts: input_names.each_ref().map(|name| self.text(name)) };
             if was_blank || item.texts.iter().any(|text| !text.is_empty()) {
                 items.push(item);
             }
@@ -113,8 +115,9 @@ impl<'a> Typed<'a> {
     pub fn is_changed<const N: usize>(&self, list: &str, names: [&str; N]) -> bool {
         let is_changed =
             |at: usize| names.iter().any(|name| self.changed(&format!("{list}.{at}.{name}")).is_some());
-        let known = self.shown.items(list);
-        (0..known).any(is_changed) || self.items(list, names).iter().any(|item| item.at >= known)
+        let existing_rows = self.shown.items(list);
+        (0..existing_rows).any(is_changed)
+            || self.items(list, names).iter().any(|item| item.at >= existing_rows)
     }
 
     /// Copies a changed input to its field. An empty one removes the field.
@@ -147,6 +150,7 @@ pub fn number(text: &str) -> Result<Option<Number>, String> {
     if let Ok(whole) = text.parse::<u64>() {
         return Ok(Some(whole.into()));
     }
+    // In `1,500` the comma could be a thousands separator or a decimal comma.
     if let Some((whole, rest)) = text.split_once(',')
         && !whole.trim_start_matches('0').is_empty()
         && rest.len() == 3

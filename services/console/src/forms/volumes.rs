@@ -88,7 +88,7 @@ pub fn read(volumes: &[Volume], values: &mut Values) {
     }
 }
 
-/// The entries while they are edited. They keep their order, since another one would restart the instances.
+/// The entries while they are edited. They keep their order, since reordering them would restart the instances.
 struct Entries<'a> {
     old: &'a [Volume],
     new: Vec<Option<Volume>>,
@@ -106,6 +106,7 @@ impl Entries<'_> {
     }
 
     fn write_mounts(&mut self, typed: &Typed<'_>, mounts: &Mounts, positions: &[usize]) {
+        // Clear the section's entries, then restore those whose rows were submitted.
         positions.iter().for_each(|at| self.new[*at] = None);
         for item in typed.items(mounts.list, [mounts.source, "inside"]) {
             let at = positions.get(item.at).copied();

@@ -154,9 +154,9 @@ impl AgentPage {
 fn pressure(containers: &[ExecutorUsage]) -> Vec<PressureRow> {
     let kinds = [("cpu", "Cpu"), ("memory", "Memory"), ("io", "Disk")];
     let row = |(key, what): (&str, &'static str)| {
-        let all = containers.iter().filter_map(|container| container.tepui_pressure.get(key));
-        let most = all.max_by(|a: &&Pressure, b| a.some.avg10.total_cmp(&b.some.avg10))?;
-        let averages = [most.some.avg10, most.some.avg60, most.some.avg300];
+        let pressures = containers.iter().filter_map(|container| container.tepui_pressure.get(key));
+        let highest = pressures.max_by(|a: &&Pressure, b| a.some.avg10.total_cmp(&b.some.avg10))?;
+        let averages = [highest.some.avg10, highest.some.avg60, highest.some.avg300];
         Some(PressureRow { what, averages: averages.map(|percent| format!("{} %", number(percent))) })
     };
     kinds.into_iter().filter_map(row).collect()

@@ -55,20 +55,20 @@ pub struct AgentFilter {
 
 impl AgentFilter {
     fn of(request: &PageRequest) -> AgentFilter {
-        let given = |name| request.parameter(name).unwrap_or_default().to_owned();
+        let parameter = |name| request.parameter(name).unwrap_or_default().to_owned();
         AgentFilter {
-            search: given("q"),
-            state: given("state"),
-            sort: given("sort"),
-            order: given("order"),
-            offset: given("offset"),
+            search: parameter("q"),
+            state: parameter("state"),
+            sort: parameter("sort"),
+            order: parameter("order"),
+            offset: parameter("offset"),
         }
     }
 
     fn link(&self, path: &str, state: &str, sort: &str, order: &str, offset: &str) -> String {
-        let all =
+        let parameters =
             [("q", &*self.search), ("state", state), ("sort", sort), ("order", order), ("offset", offset)];
-        link(path, &all)
+        link(path, &parameters)
     }
 }
 
@@ -127,7 +127,7 @@ fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column
     let sort_key = if filter.sort.is_empty() { "hostname" } else { filter.sort.as_str() };
     let is_sorted = sort_key == key;
     let descends = filter.order == "desc";
-    let next = if is_sorted && !descends { "desc" } else { "" };
+    let order_after_click = if is_sorted && !descends { "desc" } else { "" };
     Column {
         class: match key {
             "address" => "p2",
@@ -137,7 +137,7 @@ fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column
             _ => "",
         },
         name,
-        href: filter.link("/ui/agents", &filter.state, key, next, ""),
+        href: filter.link("/ui/agents", &filter.state, key, order_after_click, ""),
         sorted: match (is_sorted, descends) {
             (false, _) => "",
             (true, false) => "ascending",

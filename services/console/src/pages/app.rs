@@ -48,7 +48,7 @@ pub struct AppPage {
     frame: Frame,
     app: App,
     row: AppRow,
-    /// Of the current definition, by image name.
+    /// The image digests of the current definition, by image name.
     digests: BTreeMap<String, String>,
     /// Marathon's framework id.
     framework: String,
@@ -205,8 +205,8 @@ impl AppPage {
     }
 
     fn labels(&self) -> Labels {
-        let all = self.app.labels.iter().map(|(name, value)| (name.clone(), review::text(value)));
-        Labels::new(all.collect(), self.passwords.as_ref())
+        let labels = self.app.labels.iter().map(|(name, value)| (name.clone(), review::text(value)));
+        Labels::new(labels.collect(), self.passwords.as_ref())
     }
 
     /// The named volumes, each with its mount.
@@ -238,17 +238,17 @@ fn short_value(value: &Value) -> String {
 }
 
 fn describe_step(deployment: &Deployment) -> String {
-    let now = deployment.actions.iter().map(|action| {
-        let what = match action.action.as_str() {
+    let actions = deployment.actions.iter().map(|action| {
+        let verb = match action.action.as_str() {
             "StopApplication" | "StopPod" => "stopping",
             "StartApplication" | "StartPod" => "creating",
             "ScaleApplication" | "ScalePod" => "scaling",
             _ => "updating",
         };
-        format!("{what} {}", action.app)
+        format!("{verb} {}", action.app)
     });
-    let now = now.collect::<Vec<_>>().join(", ");
-    format!("Step {} of {}: {now}", deployment.step, deployment.steps)
+    let actions = actions.collect::<Vec<_>>().join(", ");
+    format!("Step {} of {}: {actions}", deployment.step, deployment.steps)
 }
 
 /// The task of an instance, or the first task of a pod's instance.

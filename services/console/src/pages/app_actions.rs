@@ -16,29 +16,31 @@ use crate::session::PageRequest;
 
 /// The request to Marathon for an action.
 fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>), RequestError> {
-    let bad = |why: &str| RequestError::Refused(StatusCode::BAD_REQUEST, why.to_owned());
-    let given = |name| form.get(name).map(str::trim).filter(|text| !text.is_empty());
+    let bad_request = |why: &str| RequestError::Refused(StatusCode::BAD_REQUEST, why.to_owned());
+    let input = |name| form.get(name).map(str::trim).filter(|text| !text.is_empty());
     let path = api_path(id);
-    let scaled = format!("{path}?force=true");
-    Ok(match given("action") {
+    let forced_path = format!("{path}?force=true");
+    Ok(match input("action") {
         Some("scale") => {
-            let wanted = given("instances").and_then(|text| text.parse::<u32>().ok());
-            let wanted = wanted.ok_or_else(|| bad("Instances: expected a whole number such as 3."))?;
-            (Method::PUT, scaled, Some(json!({ "instances": wanted })))
+            let instances = input("instances").and_then(|text| text.parse::<u32>().ok());
+            let instances =
+                instances.ok_or_else(|| bad_request("Instances: expected a whole number such as 3."))?;
+            (Method::PUT, forced_path, Some(json!({ "instances": instances })))
         }
-        Some("suspend") => (Method::PUT, scaled, Some(json!({ "instances": 0 }))),
+        Some("suspend") => (Method::PUT, forced_path, Some(json!({ "instances": 0 }))),
         Some("restart") => (Method::POST, format!("{path}/restart?force=true"), None),
         Some("delete") => (Method::DELETE, path, None),
         Some("return") => {
-            let version = given("version").ok_or_else(|| bad("No version was specified."))?;
-            (Method::PUT, scaled, Some(json!({ "version": version })))
+            let version = input("version").ok_or_else(|| bad_request("No version was specified."))?;
+            (Method::PUT, forced_path, Some(json!({ "version": version })))
         }
         Some("replace") => {
-            let task = given("task").ok_or_else(|| bad("No instance was specified."))?;
+            let task = input("task").ok_or_else(|| bad_request("No instance was specified."))?;
             (Method::DELETE, format!("{path}/tasks/{}", encode(task)), None)
         }
         Some("undo") => {
-            let deployment = given("deployment").ok_or_else(|| bad("No deployment was specified."))?;
+            let deployment =
+                input("deployment").ok_or_else(|| bad_request("No deployment was specified."))?;
             (Method::DELETE, format!("/v2/deployments/{}", encode(deployment)), None)
         }
         _ => return Err(super::unknown_action()),

@@ -96,6 +96,7 @@ impl MergedLog {
         }
     }
 
+    /// Searches all sources in parallel, merges their lines into one page, and links to the page before it.
     async fn read(request: &PageRequest, sources: &[Source<'_>]) -> MergedLog {
         let mut log = MergedLog::new(request);
         let is_stored = log.latest.is_some();
@@ -170,7 +171,7 @@ impl Source<'_> {
         }
         let searching = async {
             match files::search(request, task, file, &search).await {
-                // Only the response to an unknown route has no message.
+                // A 404 without a message means that the agent is too old to have the search route.
                 Err(RequestError::Refused(StatusCode::NOT_FOUND, why)) if why.is_empty() => {
                     if is_stored {
                         Ok(None)
@@ -265,7 +266,7 @@ pub fn tasks_of(framework: &str, app: &App, details: &AppDetails) -> Vec<(String
     tasks.into_iter().map(|task| (label(app, &task), task)).collect()
 }
 
-/// Reads the output of the first tasks. `command` prints that of all.
+/// Reads the output of the first tasks. If some are left out, a note names `command`, which prints all output.
 pub async fn read_tasks(request: &PageRequest, mut tasks: Vec<(String, Task)>, command: &str) -> MergedLog {
     // An unhealthy instance is listed as failed while it still runs.
     let mut seen = std::collections::BTreeSet::new();

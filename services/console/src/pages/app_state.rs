@@ -43,9 +43,9 @@ pub fn status(app: &AppRow, now: f64) -> Status {
 
 /// The instances of an app, one tick each.
 pub fn ticks(app: &AppRow) -> Ticks {
-    let there = app.running + app.staged;
-    let well = app.running.saturating_sub(app.unhealthy);
-    Ticks::new(well, app.staged, app.unhealthy, app.instances.saturating_sub(there))
+    let launched = app.running + app.staged;
+    let healthy = app.running.saturating_sub(app.unhealthy);
+    Ticks::new(healthy, app.staged, app.unhealthy, app.instances.saturating_sub(launched))
 }
 
 #[cfg(test)]

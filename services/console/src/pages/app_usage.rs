@@ -122,6 +122,7 @@ impl Chart {
         let mut line = String::new();
         let mut area = String::new();
         let mut start = 0;
+        // Each run of measured steps becomes its own path segment, so steps without data show as gaps.
         for run in values.chunk_by(|a, b| a.is_some() == b.is_some()) {
             // A value is the usage in the step before its time.
             if let Some(first) = run[0] {

@@ -29,13 +29,13 @@ pub struct AppsPage<'a> {
 }
 
 pub async fn show(request: PageRequest) -> Response {
-    let given = |name| request.parameter(name).unwrap_or_default();
-    let search = given("q");
-    let state = given("state");
-    let wanted = [("q", search), ("state", state), ("offset", given("offset"))];
-    match app_state::read(&request, &wanted).await {
+    let parameter = |name| request.parameter(name).unwrap_or_default();
+    let search = parameter("q");
+    let state = parameter("state");
+    let parameters = [("q", search), ("state", state), ("offset", parameter("offset"))];
+    match app_state::read(&request, &parameters).await {
         Ok(apps) => {
-            let data = format!("GET {}", link("/overview/apps", &wanted));
+            let data = format!("GET {}", link("/overview/apps", &parameters));
             let frame = Frame::load(&request, NavItem::Apps, "Apps", data).await;
             page(StatusCode::OK, &AppsPage::new(frame, &apps, search, state, time::now()))
         }
@@ -44,7 +44,7 @@ pub async fn show(request: PageRequest) -> Response {
 }
 
 impl<'a> AppsPage<'a> {
-    pub fn new(mut frame: Frame, apps: &'a Apps, search: &str, wanted: &str, now: f64) -> Self {
+    pub fn new(mut frame: Frame, apps: &'a Apps, search: &str, selected_state: &str, now: f64) -> Self {
         let mut groups = BTreeMap::<String, Vec<&AppRow>>::new();
         for app in &apps.apps {
             let group = app.id.rsplit_once('/').map_or("", |(group, _)| group);
@@ -70,10 +70,10 @@ impl<'a> AppsPage<'a> {
                 rows: "apps",
                 hint: "Path, image, state",
                 text: search.to_owned(),
-                kept: vec![("state", wanted.to_owned())],
-                chips: chips(wanted, &states, in_state),
+                kept: vec![("state", selected_state.to_owned())],
+                chips: chips(selected_state, &states, in_state),
             },
-            pager: Pager::new(apps.offset, apps.apps.len(), apps.found, &in_state(wanted)),
+            pager: Pager::new(apps.offset, apps.apps.len(), apps.found, &in_state(selected_state)),
             groups,
             now,
             has_none: counts.all == 0,

@@ -96,7 +96,7 @@ impl AuditPage {
         let value = |name: &str| query.get(name).unwrap_or_default().trim();
         let values =
             |names: &[&'static str]| names.iter().map(|name| (*name, value(name).to_owned())).collect();
-        let to = |state: &str, offset: usize| {
+        let page_link = |state: &str, offset: usize| {
             let offset = if offset == 0 { String::new() } else { offset.to_string() };
             let kept = ["agent", "q", "user", "path", "since", "until"].map(|name| (name, value(name)));
             link("/ui/audit", &[&kept[..], &[("state", state), ("offset", &offset)]].concat())
@@ -104,7 +104,7 @@ impl AuditPage {
         let state = value("state");
         let chip = |(chip_state, text): (&str, &str)| Chip {
             text: text.to_owned(),
-            href: to(chip_state, 0),
+            href: page_link(chip_state, 0),
             is_current: chip_state == state,
         };
         let field = |[name, label, hint]: [&'static str; 3]| Field {
@@ -130,8 +130,8 @@ impl AuditPage {
             pager: Pager {
                 text: if found.has_more && is_last { "A filter finds older entries" } else { "Newest first" }
                     .to_owned(),
-                before: (offset > 0).then(|| to(state, offset.saturating_sub(ROWS))),
-                after: (found.has_more && !is_last).then(|| to(state, offset + ROWS)),
+                before: (offset > 0).then(|| page_link(state, offset.saturating_sub(ROWS))),
+                after: (found.has_more && !is_last).then(|| page_link(state, offset + ROWS)),
             },
         }
     }

@@ -98,13 +98,13 @@ impl Target {
 
     /// Names and addresses of the pages above this one.
     fn crumbs(&self) -> Vec<(String, String)> {
-        let (list, all) = match self.subject {
+        let (list, list_url) = match self.subject {
             Subject::App => ("Apps", "/ui/apps"),
             Subject::Job => ("Jobs", "/ui/jobs"),
         };
         let subject_crumb =
             self.name.as_ref().map(|name| (name.trim_start_matches('/').to_owned(), self.page_of(name)));
-        [(list.to_owned(), all.to_owned())].into_iter().chain(subject_crumb).collect()
+        [(list.to_owned(), list_url.to_owned())].into_iter().chain(subject_crumb).collect()
     }
 
     /// Whether the user may only view the deployed definition.
@@ -122,19 +122,19 @@ impl Target {
             (Some(id), Subject::App) => {
                 let marathon = request.marathon()?;
                 let path = api_path(id);
-                let mut now = marathon.get::<Value>(&path).await?["app"].take();
-                let is_pod = now["pod"].is_object();
+                let mut current = marathon.get::<Value>(&path).await?["app"].take();
+                let is_pod = current["pod"].is_object();
                 match version {
                     Some(version) => {
                         let past = format!("{path}/versions/{}?embed=resolvedImages", encode(version));
                         let mut past: Value = marathon.get(&past).await?;
                         // As in `tepui app rollback`, the current number of instances is kept.
                         let scaling = if is_pod { &mut past["scaling"] } else { &mut past };
-                        scaling["instances"] = now["instances"].take();
+                        scaling["instances"] = current["instances"].take();
                         past
                     }
                     None if is_pod => marathon.get(&pod_path(id)).await?,
-                    None => now,
+                    None => current,
                 }
             }
         };
@@ -165,9 +165,9 @@ impl Target {
     async fn save(&self, request: &PageRequest, definition: &Value) -> Result<Response, RequestError> {
         let refused = |why: String| Err(RequestError::Refused(StatusCode::BAD_REQUEST, why));
         let field = if self.subject == Subject::App { "id" } else { "name" };
-        let given = definition[field].as_str().unwrap_or_default().trim();
+        let entered_name = definition[field].as_str().unwrap_or_default().trim();
         if let Some(name) = &self.name
-            && name.trim_matches('/') != given.trim_matches('/')
+            && name.trim_matches('/') != entered_name.trim_matches('/')
         {
             return refused(format!(
                 "{field}: {name} can't be renamed; create a new one and delete this one."
@@ -185,15 +185,15 @@ impl Target {
                 let chronos = request.chronos()?;
                 // Chronos: creating a job replaces one with the same name.
                 if self.name.is_none()
-                    && !given.is_empty()
-                    && chronos.get::<Value>(&job::api_path(given)).await.is_ok()
+                    && !entered_name.is_empty()
+                    && chronos.get::<Value>(&job::api_path(entered_name)).await.is_ok()
                 {
-                    return refused(format!("Name: there is a job {given} already."));
+                    return refused(format!("Name: there is a job {entered_name} already."));
                 }
                 chronos.change(Method::POST, job::save_path(definition), Some(definition)).await?
             }
         };
-        let page = self.page_of(given);
+        let page = self.page_of(entered_name);
         Ok(match warning_of(&answer) {
             Some(text) => warning(request, self.nav_item(), text, page),
             None => go_to(&page),
@@ -328,8 +328,8 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
         Some(text) => Tab::Json(text.to_owned()),
         None => Tab::Form(subject.inputs(&base, Some(&typed), is_new)),
     };
-    let wanted = typed.get("do").unwrap_or("save");
-    if json.is_none() && wanted == "form" {
+    let action = typed.get("do").unwrap_or("save");
+    if json.is_none() && action == "form" {
         return target.show(request, &base, as_typed(), Some(Refusal::default())).await;
     }
     let definition = match json {
@@ -345,13 +345,13 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
     if json.is_none() && definition["networks"] != base["networks"] {
         use_team_network(request, &mut definition).await;
     }
-    match wanted {
+    match action {
         "form" if is_pod(&definition) => {
             let errors = vec!["A pod has no form. Change its JSON.".to_owned()];
             target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await
         }
         "form" | "json" => {
-            let tab = target.tab(&definition, wanted == "json");
+            let tab = target.tab(&definition, action == "json");
             target.show(request, &definition, tab, Some(Refusal::default())).await
         }
         _ => {
@@ -363,7 +363,7 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
             };
             let refusal = if conflicts.is_empty() {
                 let done = match &target.name {
-                    Some(id) if wanted == "review" => {
+                    Some(id) if action == "review" => {
                         review::show(request, id, &target.opened, &merged).await
                     }
                     _ => target.save(request, &merged).await,
@@ -378,7 +378,7 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
             if is_new {
                 return target.show(request, &base, as_typed(), Some(refusal)).await;
             }
-            // The inputs as typed would undo what the merge has taken from the current definition.
+            // Show the merged definition: resubmitting the user's original input would undo the concurrent changes.
             target.show(request, &merged, target.tab(&merged, json.is_some()), Some(refusal)).await
         }
     }
@@ -392,7 +392,7 @@ async fn use_team_network(request: &PageRequest, definition: &mut Value) {
     }
     let Ok(marathon) = request.marathon() else { return };
     let path = format!("/v2/info?policyOf={}", encode(app.id.as_str()));
-    // Saving the app reports a failure.
+    // A failed request is ignored here, since saving the app reports the error.
     let info: Value = marathon.get(&path).await.unwrap_or_default();
     if let Some(name) = info["policy"]["networks"][0].as_str() {
         app.set_networks(vec![Network::overlay(name)]);

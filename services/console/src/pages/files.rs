@@ -101,10 +101,10 @@ impl FileRow {
         let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
         let is_dir = file.mode.starts_with('d');
         let kind = if is_dir { "folder" } else { "file" };
-        let place = if is_dir { "#files" } else { "#log" };
+        let anchor = if is_dir { "#files" } else { "#log" };
         FileRow {
             name: if is_dir { format!("{name}/") } else { name.to_owned() },
-            href: link(here, &[(kind, &path)]) + place,
+            href: link(here, &[(kind, &path)]) + anchor,
             size: if is_dir { String::new() } else { bytes(file.size) },
             changed: Time::ago(file.mtime, now),
             download: (!is_dir).then(|| link(&format!("{here}/download"), &[("file", &path)])),
@@ -262,8 +262,8 @@ pub async fn log(request: PageRequest, Path((framework, id)): Path<(String, Stri
     };
     match chunk.await {
         Ok((chunk, end)) => {
-            let before = request.query.get("codes").unwrap_or_default();
-            let (lines, codes) = styled_lines(&format!("{before}{}", chunk.data));
+            let resume_codes = request.query.get("codes").unwrap_or_default();
+            let (lines, codes) = styled_lines(&format!("{resume_codes}{}", chunk.data));
             let part = json!({"end": end, "data": chunk.data, "lines": lines, "codes": codes});
             (headers(wire::media::JSON), part.to_string()).into_response()
         }

@@ -130,7 +130,7 @@ impl JobPage {
 }
 
 fn facts(job: &JobDefinition) -> Vec<(&'static str, String)> {
-    let all = [
+    let rows = [
         ("Starts", starts(&job.schedule.text(), &job.time_zone.text(), job.parents.items())),
         ("Command", job.command.text()),
         ("Image", job.image().to_owned()),
@@ -141,7 +141,7 @@ fn facts(job: &JobDefinition) -> Vec<(&'static str, String)> {
         ("Owner", job.owner.text()),
         ("Description", job.description.text()),
     ];
-    all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
+    rows.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
 fn run_status(run: &JobRun) -> Status {

@@ -43,13 +43,13 @@ pub async fn read(request: &PageRequest, parameters: &[(&str, &str)]) -> Result<
 }
 
 pub async fn show(request: PageRequest) -> Response {
-    let given = |name| request.parameter(name).unwrap_or_default();
-    let search = given("q");
-    let state = given("state");
-    let wanted = [("q", search), ("state", state), ("offset", given("offset"))];
-    match read(&request, &wanted).await {
+    let parameter = |name| request.parameter(name).unwrap_or_default();
+    let search = parameter("q");
+    let state = parameter("state");
+    let parameters = [("q", search), ("state", state), ("offset", parameter("offset"))];
+    match read(&request, &parameters).await {
         Ok(jobs) => {
-            let data = format!("GET {}", link("/overview/jobs", &wanted));
+            let data = format!("GET {}", link("/overview/jobs", &parameters));
             let frame = Frame::load(&request, NavItem::Jobs, "Jobs", data).await;
             page(StatusCode::OK, &JobsPage::new(frame, &jobs, search, state, time::now()))
         }
@@ -58,7 +58,7 @@ pub async fn show(request: PageRequest) -> Response {
 }
 
 impl<'a> JobsPage<'a> {
-    pub fn new(mut frame: Frame, jobs: &'a Jobs, search: &str, wanted: &str, now: f64) -> Self {
+    pub fn new(mut frame: Frame, jobs: &'a Jobs, search: &str, selected_state: &str, now: f64) -> Self {
         let counts = &jobs.counts;
         frame.failing_jobs = counts.attention;
         let in_state = |state: &str| link("/ui/jobs", &[("q", search), ("state", state)]);
@@ -86,12 +86,12 @@ impl<'a> JobsPage<'a> {
                 rows: "jobs",
                 hint: "Name, command, state",
                 text: search.to_owned(),
-                kept: vec![("state", wanted.to_owned())],
-                chips: chips(wanted, &states, in_state),
+                kept: vec![("state", selected_state.to_owned())],
+                chips: chips(selected_state, &states, in_state),
             },
             jobs,
             now,
-            pager: Pager::new(jobs.offset, jobs.jobs.len(), jobs.found, &in_state(wanted)),
+            pager: Pager::new(jobs.offset, jobs.jobs.len(), jobs.found, &in_state(selected_state)),
             chain: jobs.chain.iter().map(|job| span(job, begin, length)).collect(),
             clocks: [0.0, 0.5, 1.0].map(|part| time::clock(begin + part * length)[..precision].to_owned()),
         }

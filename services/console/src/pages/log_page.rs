@@ -74,6 +74,7 @@ impl LogPage {
             let Some((.., index)) = candidates.max() else { break };
             left[index] -= 1;
         }
+        // Each file's lines from its `left` index on are on this page. The earlier ones are only read for their style.
         let mut lines = Vec::new();
         let mut older = Vec::new();
         for (index, (file, left)) in files.iter().zip(left).enumerate() {

@@ -104,15 +104,15 @@ impl Pager {
     /// `link` is the address of the page, to which the offset is appended.
     pub fn new(offset: usize, shown: usize, found: usize, link: &str) -> Pager {
         let separator = if link.contains('?') { '&' } else { '?' };
-        let to = |offset: usize| format!("{link}{separator}offset={offset}");
+        let page_link = |offset: usize| format!("{link}{separator}offset={offset}");
         Pager {
             text: if shown == 0 {
                 "Nothing here".to_owned()
             } else {
                 format!("{} to {} of {}", count(offset + 1), count(offset + shown), count(found))
             },
-            before: (offset > 0).then(|| to(offset.saturating_sub(ROWS))),
-            after: (offset + shown < found).then(|| to(offset + shown)),
+            before: (offset > 0).then(|| page_link(offset.saturating_sub(ROWS))),
+            after: (offset + shown < found).then(|| page_link(offset + shown)),
         }
     }
 
@@ -124,8 +124,8 @@ impl Pager {
 
 /// A path with the parameters that have a value.
 pub fn link(path: &str, parameters: &[(&str, &str)]) -> String {
-    let given = parameters.iter().filter(|(_, value)| !value.is_empty());
-    let pairs: Vec<String> = given.map(|(name, value)| format!("{name}={}", encode(value))).collect();
+    let non_empty = parameters.iter().filter(|(_, value)| !value.is_empty());
+    let pairs: Vec<String> = non_empty.map(|(name, value)| format!("{name}={}", encode(value))).collect();
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
 }
 

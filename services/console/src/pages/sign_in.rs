@@ -36,27 +36,27 @@ fn own_page(next: Option<&str>) -> String {
 }
 
 /// The scheduler to sign in to. The server that hosts the console takes precedence.
-fn scheduler(request: &PageRequest, given: &Query) -> &'static str {
+fn scheduler(request: &PageRequest, parameters: &Query) -> &'static str {
     if !request.is_known_by(&request.logins) {
         return if request.console.settings.begins_with_apps { "marathon" } else { "" };
     }
-    let name = given.get("for").unwrap_or_default();
+    let name = parameters.get("for").unwrap_or_default();
     ["marathon", "chronos"].into_iter().find(|known| *known == name).unwrap_or_default()
 }
 
-async fn form(request: &PageRequest, given: &Query, status: StatusCode, error: String) -> Response {
+async fn form(request: &PageRequest, parameters: &Query, status: StatusCode, error: String) -> Response {
     let frame = Frame { is_live: false, ..Frame::new(request, NavItem::Other, "Sign in") };
-    let next = own_page(given.get("next"));
+    let next = own_page(parameters.get("next"));
     let provider = match request.console.settings.master.sign_in_client() {
         Ok(client) => client.provider().await,
         Err(_) => None,
     };
     let template = SignInPage {
         frame,
-        scheduler: scheduler(request, given),
+        scheduler: scheduler(request, parameters),
         single_sign_on: provider.map(|provider| (provider, format!("{SIGN_IN_PATH}?next={}", encode(&next)))),
         next,
-        name: given.get("name").unwrap_or_default().to_owned(),
+        name: parameters.get("name").unwrap_or_default().to_owned(),
         error,
     };
     page(status, &template)
@@ -76,13 +76,14 @@ async fn accepts(server: &Server, path: &str, login: &str) -> Result<bool, Reque
     }
 }
 
+/// Starts a session with a token, or with a name and secret, which are tried at the master and at each scheduler.
 pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -> Response {
-    let given = Query::parse(&String::from_utf8_lossy(&body));
-    let refused = |error: &str| form(&request, &given, StatusCode::FORBIDDEN, error.to_owned());
-    let name = given.get("name").unwrap_or_default().trim();
-    let secret = given.get("secret").unwrap_or_default();
+    let inputs = Query::parse(&String::from_utf8_lossy(&body));
+    let refused = |error: &str| form(&request, &inputs, StatusCode::FORBIDDEN, error.to_owned());
+    let name = inputs.get("name").unwrap_or_default().trim();
+    let secret = inputs.get("secret").unwrap_or_default();
     if let Some(logins) = request.logins_of_token(secret.trim()) {
-        return begin_session(&request, &logins, given.get("next"));
+        return begin_session(&request, &logins, inputs.get("next"));
     }
     audit::set_sign_in(Some(name), false);
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
@@ -90,12 +91,12 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     };
     let settings = &request.console.settings;
     let mut logins = SessionCredentials { name: name.to_owned(), ..request.logins.clone() };
-    let wanted = scheduler(&request, &given);
+    let requested_scheduler = scheduler(&request, &inputs);
     let mut is_known = false;
-    if wanted.is_empty() || !request.is_known_by(&request.logins) {
+    if requested_scheduler.is_empty() || !request.is_known_by(&request.logins) {
         match accepts(&settings.master, "/overview", &login).await {
-            Ok(true) => (logins.master, is_known) = (Some(login.clone()), wanted.is_empty()),
-            Err(why) if wanted.is_empty() => {
+            Ok(true) => (logins.master, is_known) = (Some(login.clone()), requested_scheduler.is_empty()),
+            Err(why) if requested_scheduler.is_empty() => {
                 return refused(&format!("The master can't verify the credentials. {}", why.text())).await;
             }
             Ok(false) | Err(_) => {}
@@ -106,19 +107,19 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
         ("marathon", &settings.marathon, "/v2/info", &mut logins.marathon),
         ("chronos", &settings.chronos, "/overview/jobs?limit=1", &mut logins.chronos),
     ];
-    for (name, server, path, place) in schedulers {
+    for (name, server, path, stored_login) in schedulers {
         if let Some(server) = server
             && accepts(server, path, &login).await.unwrap_or(false)
         {
-            *place = Some(login.clone());
-            // A server without authentication accepts any credentials.
-            is_known |= name == wanted;
+            *stored_login = Some(login.clone());
+            // Only the requested scheduler counts, since a server without authentication accepts any credentials.
+            is_known |= name == requested_scheduler;
         }
     }
     if !is_known || !request.is_known_by(&logins) {
         return refused("Incorrect name or secret.").await;
     }
-    begin_session(&request, &logins, given.get("next"))
+    begin_session(&request, &logins, inputs.get("next"))
 }
 
 /// Sends the browser to the identity provider, and starts a session when it returns.

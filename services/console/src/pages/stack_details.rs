@@ -80,22 +80,23 @@ pub async fn log(request: &PageRequest, apps: &[WithJson<App>], rows: &Apps, job
     apps.sort_by_cached_key(|app| is_fine(app));
     let mut app_requests = Vec::new();
     for (index, app) in apps.into_iter().enumerate() {
-        let has_ended = index < MAX_TASKS && (app.tasks.is_empty() || !is_fine(app));
+        let includes_ended = index < MAX_TASKS && (app.tasks.is_empty() || !is_fine(app));
         app_requests.push(app_tasks(
             request,
             rows.framework_id.as_deref().unwrap_or_default(),
             app,
-            has_ended,
+            includes_ended,
         ));
     }
-    let mut shown: Vec<_> = jobs.jobs.iter().collect();
-    shown.sort_by_key(|job| job.failures == 0);
-    shown.truncate(MAX_TASKS);
-    let failed = shown.partition_point(|job| job.failures > 0);
+    let mut shown_jobs: Vec<_> = jobs.jobs.iter().collect();
+    shown_jobs.sort_by_key(|job| job.failures == 0);
+    shown_jobs.truncate(MAX_TASKS);
+    let failed = shown_jobs.partition_point(|job| job.failures > 0);
     let chronos = jobs.framework_id.as_deref().unwrap_or_default();
-    let job_requests: Vec<_> = shown.iter().map(|job| last_run(request, chronos, &job.name)).collect();
+    let job_requests: Vec<_> = shown_jobs.iter().map(|job| last_run(request, chronos, &job.name)).collect();
     let (tasks_by_app, last_runs) = tokio::join!(join_all(app_requests), join_all(job_requests));
     let mut services: Vec<Vec<(String, Task)>> = last_runs.into_iter().map(Vec::from_iter).collect();
+    // The order is: failing jobs, apps, other jobs.
     services.splice(failed..failed, tasks_by_app);
     // One task of each service, before the second of any.
     let mut tasks: Vec<_> = services.into_iter().flat_map(|tasks| tasks.into_iter().enumerate()).collect();
@@ -108,9 +109,10 @@ async fn app_tasks(
     request: &PageRequest,
     framework: &str,
     app: &App,
-    has_ended: bool,
+    includes_ended: bool,
 ) -> Vec<(String, Task)> {
-    let overview = if has_ended { app_state::read(request, &[("id", &app.id)]).await.ok() } else { None };
+    let overview =
+        if includes_ended { app_state::read(request, &[("id", &app.id)]).await.ok() } else { None };
     let details = overview.and_then(|overview| overview.details).unwrap_or_default();
     let mut tasks = app_log::tasks_of(framework, app, &details);
     let service = app.id.rsplit('/').next().unwrap_or_default();

@@ -71,14 +71,14 @@ impl Members {
     }
 
     fn summaries(&self) -> BTreeMap<String, Summary> {
-        let mut all = BTreeMap::<String, Summary>::new();
+        let mut by_stack = BTreeMap::<String, Summary>::new();
         for (name, counts) in &self.apps.stacks {
-            all.entry(name.clone()).or_default().apps = counts.clone();
+            by_stack.entry(name.clone()).or_default().apps = counts.clone();
         }
         for (name, counts) in &self.jobs.stacks {
-            all.entry(name.clone()).or_default().jobs = counts.clone();
+            by_stack.entry(name.clone()).or_default().jobs = counts.clone();
         }
-        all
+        by_stack
     }
 }
 
@@ -93,11 +93,11 @@ struct StacksPage {
 pub async fn list(request: PageRequest) -> Response {
     match Members::read(&request, ALL_STACKS, "0").await {
         Ok((frame, members)) => {
-            let all = members.summaries();
-            let found = all.len();
+            let by_stack = members.summaries();
+            let found = by_stack.len();
             let offset =
                 request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0).min(found);
-            let stacks: Vec<_> = all.into_iter().skip(offset).take(ROWS).collect();
+            let stacks: Vec<_> = by_stack.into_iter().skip(offset).take(ROWS).collect();
             let pager = Pager::new(offset, stacks.len(), found, "/ui/stacks");
             page(StatusCode::OK, &StacksPage { frame, stacks, pager })
         }

@@ -137,8 +137,8 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
 async fn container(request: &PageRequest, task: &Task) -> Option<ExecutorUsage> {
     let (agent, container) = (encode(&task.agent_id), encode(container_id(task)));
     let path = format!("/agent/{agent}/containers?container_id={container}");
-    let all = request.master().get_within::<Vec<ExecutorUsage>>(&path, STATISTICS_TIMEOUT).await;
-    all.ok()?.into_iter().next()
+    let containers = request.master().get_within::<Vec<ExecutorUsage>>(&path, STATISTICS_TIMEOUT).await;
+    containers.ok()?.into_iter().next()
 }
 
 /// Data from the task's agent.
@@ -152,12 +152,12 @@ pub struct AgentData {
 }
 
 impl TaskPage {
-    pub fn new(mut frame: Frame, task: Task, shown: AgentData, now: f64) -> TaskPage {
+    pub fn new(mut frame: Frame, task: Task, agent_data: AgentData, now: f64) -> TaskPage {
         let here = task_link(&task.framework_id, &task.id);
-        let stream = |text, name| (text, link(&here, &[("file", name)]), shown.file == name);
-        let dir_up = shown.directory.rsplit_once('/').map_or("", |(up, _)| up);
-        let dir_up = (!shown.directory.is_empty()).then(|| link(&here, &[("folder", dir_up)]));
-        let container = shown.container.as_ref();
+        let stream = |text, name| (text, link(&here, &[("file", name)]), agent_data.file == name);
+        let dir_up = agent_data.directory.rsplit_once('/').map_or("", |(up, _)| up);
+        let dir_up = (!agent_data.directory.is_empty()).then(|| link(&here, &[("folder", dir_up)]));
+        let container = agent_data.container.as_ref();
         let terminal = if may_edit(&frame, &task) { terminal(&task) } else { String::new() };
         let crumbs;
         (frame.nav_item, crumbs) = breadcrumbs(&frame.schedulers, &task);
@@ -174,11 +174,11 @@ impl TaskPage {
             addresses: addresses(&task, container),
             uses: container.map(|container| uses(&container.statistics, &task, now)).unwrap_or_default(),
             now,
-            logs: shown.logs.map_err(|why| why.text()),
+            logs: agent_data.logs.map_err(|why| why.text()),
             log: MergedLog::default(),
-            directory: shown.directory,
+            directory: agent_data.directory,
             dir_up,
-            files: shown.files.map_err(|why| why.text()),
+            files: agent_data.files.map_err(|why| why.text()),
             streams: [stream("Both", ""), stream("stdout", "stdout"), stream("stderr", "stderr")],
             terminal,
             // Frameworks choose the ids of their tasks, so an id in a copied command must not run anything.
@@ -188,22 +188,22 @@ impl TaskPage {
     }
 
     fn labels(&self) -> Labels {
-        let all = self.task.details.iter().flat_map(|details| &details.labels);
-        let all = all.map(|label| (label.name.clone(), label.value.clone().unwrap_or_default()));
+        let labels = self.task.details.iter().flat_map(|details| &details.labels);
+        let labels = labels.map(|label| (label.name.clone(), label.value.clone().unwrap_or_default()));
         let is_masked = !self.frame.roles.may_see_passwords(access_path(&self.task).unwrap_or("/"));
-        Labels::new(all.collect(), is_masked.then(Passwords::default).as_ref())
+        Labels::new(labels.collect(), is_masked.then(Passwords::default).as_ref())
     }
 }
 
 /// Breadcrumbs of a task: its app or job if this console shows them, or else its framework.
 fn breadcrumbs([apps, jobs]: &[String; 2], task: &Task) -> (NavItem, [(String, String); 2]) {
-    let is_of = |framework: &String| !framework.is_empty() && *framework == task.framework_id;
-    let (place, all, href, owner) = if is_of(apps)
+    let belongs_to = |framework: &String| !framework.is_empty() && *framework == task.framework_id;
+    let (nav_item, list_title, href, owner) = if belongs_to(apps)
         && let Some(app) = app_of(&task.id)
     {
         let owner = (app.trim_start_matches('/').to_owned(), app_link(&app));
         (NavItem::Apps, "Apps", "/ui/apps", owner)
-    } else if is_of(jobs)
+    } else if belongs_to(jobs)
         && let Some(job) = task.name.strip_prefix("ChronosTask:")
     {
         (NavItem::Jobs, "Jobs", "/ui/jobs", (job.to_owned(), job_link(job)))
@@ -213,21 +213,21 @@ fn breadcrumbs([apps, jobs]: &[String; 2], task: &Task) -> (NavItem, [(String, S
         let owner = (name.clone(), framework_link(id));
         (NavItem::Frameworks, "Frameworks", "/ui/frameworks", owner)
     };
-    (place, [(all.to_owned(), href.to_owned()), owner])
+    (nav_item, [(list_title.to_owned(), href.to_owned()), owner])
 }
 
 /// The task's addresses. Only its agent knows the names of their networks.
 fn addresses(task: &Task, container: Option<&ExecutorUsage>) -> Vec<(String, String)> {
     let networks = container.into_iter().flat_map(|container| &container.status.network_infos);
-    let named = networks.flat_map(|network| {
+    let from_agent = networks.flat_map(|network| {
         network.ip_addresses.iter().map(|address| (address.ip_address.clone(), network.name.clone()))
     });
-    let named: Vec<(String, String)> = named.collect();
-    if !named.is_empty() {
-        return named;
+    let from_agent: Vec<(String, String)> = from_agent.collect();
+    if !from_agent.is_empty() {
+        return from_agent;
     }
-    let known = task.details.iter().flat_map(|details| &details.addresses);
-    known.map(|address| (address.clone(), String::new())).collect()
+    let from_master = task.details.iter().flat_map(|details| &details.addresses);
+    from_master.map(|address| (address.clone(), String::new())).collect()
 }
 
 fn container_id(task: &Task) -> &str {
@@ -257,18 +257,18 @@ fn terminal(task: &Task) -> String {
 }
 
 fn uses(used: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar)> {
-    let mut all = Vec::new();
+    let mut bars = Vec::new();
     if let Some((mem, limit)) = memory_use(used) {
-        all.push(("Memory", UsageBar::limited_megabytes(mem, limit)));
+        bars.push(("Memory", UsageBar::limited_megabytes(mem, limit)));
     }
-    let running = (now - task.began).max(1.0);
-    let cpus = (used.cpus_user_time_secs.unwrap_or_default() + used.cpus_system_time_secs) / running;
+    let running_seconds = (now - task.began).max(1.0);
+    let cpus = (used.cpus_user_time_secs.unwrap_or_default() + used.cpus_system_time_secs) / running_seconds;
     let limit = used.cpus_limit.unwrap_or(task.resources.cpus);
-    all.push(("Cpus, on average", UsageBar::cpus((cpus * 100.0).round() / 100.0, limit)));
+    bars.push(("Cpus, on average", UsageBar::cpus((cpus * 100.0).round() / 100.0, limit)));
     if let Some(disk) = used.disk_used_bytes.map(|bytes| bytes / 1024.0 / 1024.0) {
-        all.push(("Disk", UsageBar::limited_megabytes(disk, task.resources.disk)));
+        bars.push(("Disk", UsageBar::limited_megabytes(disk, task.resources.disk)));
     }
-    all
+    bars
 }
 
 #[cfg(test)]

@@ -29,16 +29,16 @@ async fn fetch(request: &PageRequest) -> Result<Vec<Team>, RequestError> {
     let grants: AccessRecord = master.get("/access").await?;
     let mut roles = Vec::new();
     loop {
-        let more: RoleList =
+        let batch: RoleList =
             master.get(&format!("/overview/roles?limit=1000&offset={}", roles.len())).await?;
-        let is_last = more.roles.is_empty();
-        roles.extend(more.roles);
-        if is_last || roles.len() >= more.total {
+        let is_last = batch.roles.is_empty();
+        roles.extend(batch.roles);
+        if is_last || roles.len() >= batch.total {
             break;
         }
     }
     let networks: Networks = master.get("/networks").await?;
-    // An older master doesn't know it.
+    // Older masters don't report the teams' storage.
     let storage: TeamStorage = master.get(TEAMS_PATH).await.unwrap_or_default();
     Ok(list_teams(&grants, &roles, &networks, &storage))
 }
@@ -93,7 +93,7 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
     };
     let team = fetch(&request)
         .await
-        .and_then(|all| all.into_iter().find(|team| team.name == name).ok_or_else(unknown));
+        .and_then(|teams| teams.into_iter().find(|team| team.name == name).ok_or_else(unknown));
     let team = match team {
         Ok(team) => team,
         Err(why) => return error_page(&request, NavItem::Teams, "team", &why),

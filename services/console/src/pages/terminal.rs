@@ -105,9 +105,9 @@ impl Shell {
     /// Sends keys one request after another. Keys that arrive during a request are sent together in the next one.
     async fn write_all(self: Arc<Shell>, mut waiting: mpsc::Receiver<WaitingKeys>) {
         while let Some((mut keys, mut room)) = waiting.recv().await {
-            while let Ok((next, more)) = waiting.try_recv() {
-                keys = Keys { size: next.size, text: keys.text + &next.text };
-                room.merge(more);
+            while let Ok((later_keys, later_room)) = waiting.try_recv() {
+                keys = Keys { size: later_keys.size, text: keys.text + &later_keys.text };
+                room.merge(later_room);
             }
             if let Err(why) = self.write(&keys).await {
                 tracing::debug!(agent_id = self.agent, "failed to send terminal input: {}", why.text());
@@ -218,8 +218,8 @@ struct Typed {
 }
 
 /// Starts a shell, and opens a WebSocket for its frames and keys.
-pub async fn connect(request: PageRequest, place: ShellPath, upgrade: WebSocketRequest) -> Response {
-    let shell = Shell::new(&request, place);
+pub async fn connect(request: PageRequest, shell_path: ShellPath, upgrade: WebSocketRequest) -> Response {
+    let shell = Shell::new(&request, shell_path);
     let size = size(&request);
     upgrade.accept(async move |mut socket| {
         let end = match Terminal::start(shell, size, request.connection).await {
@@ -261,9 +261,9 @@ async fn exchange(socket: &mut WebSocket, terminal: &mut Terminal) -> Result<(),
 }
 
 /// Starts a shell, and streams the frames of its screen.
-pub async fn start(request: PageRequest, place: ShellPath) -> Response {
+pub async fn start(request: PageRequest, shell_path: ShellPath) -> Response {
     let terminal =
-        Terminal::start(Shell::new(&request, place), size(&request), request.connection.clone()).await;
+        Terminal::start(Shell::new(&request, shell_path), size(&request), request.connection.clone()).await;
     let terminal = match terminal {
         Ok(terminal) => terminal,
         Err(why) => return plain_error(&why),
@@ -280,8 +280,8 @@ pub async fn start(request: PageRequest, place: ShellPath) -> Response {
 }
 
 /// Receives keys by POST.
-pub async fn write(request: PageRequest, place: ShellPath, text: String) -> Response {
-    match Shell::new(&request, place).write(&Keys { size: size(&request), text }).await {
+pub async fn write(request: PageRequest, shell_path: ShellPath, text: String) -> Response {
+    match Shell::new(&request, shell_path).write(&Keys { size: size(&request), text }).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(why) => plain_error(&why),
     }
@@ -290,7 +290,7 @@ pub async fn write(request: PageRequest, place: ShellPath, text: String) -> Resp
 /// The terminal size from the script, or the default one.
 fn size(request: &PageRequest) -> Size {
     let number =
-        |name, usual: u16| request.parameter(name).and_then(|text| text.parse().ok()).unwrap_or(usual);
+        |name, default: u16| request.parameter(name).and_then(|text| text.parse().ok()).unwrap_or(default);
     Size { rows: number("rows", 24), columns: number("columns", 80) }.limited()
 }
 

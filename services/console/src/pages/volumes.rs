@@ -51,16 +51,17 @@ pub async fn show(request: PageRequest) -> Response {
     let mut reserved = Reservations::default();
     let is_complete = loop {
         let path = format!("/overview/reservations?offset={}", reserved.reservations.len());
-        let Ok(more) = request.master().get::<Reservations>(&path).await else { break false };
-        let is_last = more.reservations.is_empty();
-        reserved.reservations.extend(more.reservations);
-        if is_last || reserved.reservations.len() >= more.found.min(MAX_RESERVATIONS) {
-            break more.found <= MAX_RESERVATIONS;
+        let Ok(batch) = request.master().get::<Reservations>(&path).await else { break false };
+        let is_last = batch.reservations.is_empty();
+        reserved.reservations.extend(batch.reservations);
+        if is_last || reserved.reservations.len() >= batch.found.min(MAX_RESERVATIONS) {
+            break batch.found <= MAX_RESERVATIONS;
         }
     };
     // The page also works without Marathon.
-    let known = async { request.marathon()?.get::<Volumes>("/v2/volumes").await }.await.unwrap_or_default();
-    let mut rows = rows_of(&list, &reserved, &known, time::now());
+    let marathon_volumes =
+        async { request.marathon()?.get::<Volumes>("/v2/volumes").await }.await.unwrap_or_default();
+    let mut rows = rows_of(&list, &reserved, &marathon_volumes, time::now());
     let is_partial = !is_complete || rows.len() > MAX_ROWS;
     rows.truncate(MAX_ROWS);
     let target = list.backups.and_then(|backups| backups.target).unwrap_or_default();
@@ -77,10 +78,10 @@ fn users_of(volume: &ListedVolume) -> String {
         .join(", ")
 }
 
-fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64) -> Vec<Row> {
+fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volumes, now: f64) -> Vec<Row> {
     let outage =
         |agent: &str| if list.down.contains(agent) { "its agent doesn't respond" } else { "" }.to_owned();
-    let named = list.volumes.iter().map(|volume| Row {
+    let named_rows = list.volumes.iter().map(|volume| Row {
         name: volume.record.path.clone(),
         copy: volume.record.id.clone(),
         link: agent_link(&volume.record.agent_id),
@@ -95,7 +96,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64
         ..Row::default()
     });
     let mut app_volumes = BTreeMap::new();
-    for app in &known.apps {
+    for app in &marathon_volumes.apps {
         for volume in &app.volumes {
             let users = match volume.state {
                 VolumeState::InUse => app.id.clone(),
@@ -105,7 +106,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64
             app_volumes.insert(volume.persistence_id.as_str(), (volume, users));
         }
     }
-    let persistent = reserved.reservations.iter().filter_map(|reservation| {
+    let persistent_rows = reserved.reservations.iter().filter_map(|reservation| {
         let size = reservation.amounts.strip_prefix("disk:").and_then(|size| size.parse::<f64>().ok());
         Some(Row {
             name: reservation.volume.clone()?,
@@ -123,7 +124,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, known: &Volumes, now: f64
     let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
     let mut histories: BTreeMap<(String, String), &History> =
         statuses.map(|status| ((status.volume.name.clone(), status.copy.clone()), &status.history)).collect();
-    let mut rows: Vec<Row> = named.chain(persistent).collect();
+    let mut rows: Vec<Row> = named_rows.chain(persistent_rows).collect();
     // The master doesn't know the reservations of a lost agent.
     let lost = app_volumes.into_values().filter(|(volume, _)| list.down.contains(&volume.agent_id));
     rows.extend(lost.map(|(volume, users)| Row {

@@ -99,13 +99,16 @@ pub fn read(app: &AppDefinition) -> Values {
     values.set("image", app.docker().map_or("", |docker| docker.image.as_str()));
     values.set("networks", app.networks.names().join(", "));
     for (at, port) in ports_of(app).iter().enumerate() {
-        let filled = |text: String| if text == "0" { String::new() } else { text };
+        let blank_if_zero = |text: String| if text == "0" { String::new() } else { text };
         // Without `requirePorts`, a port in the definition is only a service port for load balancers.
         let is_fixed = !is_on_host(app) || app.require_ports.get() == Some(&true);
         values.set(format!("ports.{at}.name"), port.name.text());
-        values.set(format!("ports.{at}.inside"), filled(port.container_port.text()));
+        values.set(format!("ports.{at}.inside"), blank_if_zero(port.container_port.text()));
         let host = if is_on_host(app) { &port.port } else { &port.host_port };
-        values.set(format!("ports.{at}.host"), if is_fixed { filled(host.text()) } else { String::new() });
+        values.set(
+            format!("ports.{at}.host"),
+            if is_fixed { blank_if_zero(host.text()) } else { String::new() },
+        );
     }
     values.set("hosts", app.labels.get().and_then(|labels| labels.get(HOSTS_LABEL)?.as_str()).unwrap_or(""));
     volumes::read(app.container.volumes(), &mut values);
@@ -210,8 +213,9 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         return Ok(());
     }
     let items = typed.items("ports", NAMES);
-    let is_mapped = !is_on_host(app) || items.iter().any(|item| !item.texts[1].is_empty());
-    let is_fixed = items.iter().any(|item| !item.texts[2].is_empty());
+    let has_container_port = items.iter().any(|item| !item.texts[1].is_empty());
+    let is_mapped = !is_on_host(app) || has_container_port;
+    let has_host_port = items.iter().any(|item| !item.texts[2].is_empty());
     let ports = items.iter().map(|item| {
         let [name, inside, host] = item.texts;
         let inside = port(inside)?;
@@ -225,7 +229,7 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
             let is_published =
                 host > 0 || app.networks.names().is_empty() || entry.host_port.get() == Some(&0);
             entry.host_port = is_published.then_some(host).into();
-        } else if is_fixed || !entry.port.is_set() {
+        } else if has_host_port || !entry.port.is_set() {
             entry.port = host.into();
         }
         Ok(entry)
@@ -233,7 +237,7 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
     let ports = ports.collect::<Result<_, String>>()?;
     if !is_mapped {
         app.port_definitions = ports;
-        app.require_ports = is_fixed.into();
+        app.require_ports = has_host_port.into();
         return Ok(());
     }
     app.container.edit().port_mappings = ports;

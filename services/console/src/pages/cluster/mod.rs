@@ -84,8 +84,8 @@ pub struct ClusterPage<'a> {
 /// The counts of Marathon's apps, and those with a deployment in progress.
 async fn apps(request: &PageRequest) -> Option<Result<Apps, RequestError>> {
     request.console.settings.marathon.as_ref()?;
-    let most = MAX_DEPLOYMENTS.to_string();
-    Some(app_state::read(request, &[("state", "deploying"), ("limit", most.as_str())]).await)
+    let limit = MAX_DEPLOYMENTS.to_string();
+    Some(app_state::read(request, &[("state", "deploying"), ("limit", limit.as_str())]).await)
 }
 
 /// The counts of Chronos' jobs.
@@ -132,7 +132,7 @@ impl<'a> ClusterPage<'a> {
         apps: Option<Result<Apps, RequestError>>,
         jobs: Option<Result<Jobs, RequestError>>,
     ) -> Self {
-        let found = problems.iter().filter(|problem| !problem.is_advice()).count();
+        let problem_count = problems.iter().filter(|problem| !problem.is_advice()).count();
         let mut deploying = Vec::new();
         match apps {
             Some(Ok(apps)) => {
@@ -148,10 +148,10 @@ impl<'a> ClusterPage<'a> {
             None => {}
         }
         let tasks: usize = cluster.tasks.values().sum();
-        frame.title = match found {
+        frame.title = match problem_count {
             0 => "Everything runs as it should".to_owned(),
             1 => "1 thing needs attention".to_owned(),
-            _ => format!("{} things need attention", count(found)),
+            _ => format!("{} things need attention", count(problem_count)),
         };
         frame.cluster = cluster.cluster.clone().unwrap_or_default();
         let agents = cluster.fill.agents.as_deref().unwrap_or_default();
@@ -188,11 +188,11 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
         let [reason, message] = [&task.reason, &task.message].map(|text| text.as_deref().unwrap_or_default());
         [&task.framework_id, &task.name, &task.state, reason, message]
     }
-    let mut alike: Vec<(&Task, usize)> = Vec::new();
+    let mut groups: Vec<(&Task, usize)> = Vec::new();
     for task in &cluster.failures {
-        match alike.iter_mut().find(|(newest, _)| kind(newest) == kind(task)) {
+        match groups.iter_mut().find(|(newest, _)| kind(newest) == kind(task)) {
             Some((_, times)) => *times += 1,
-            None => alike.push((task, 1)),
+            None => groups.push((task, 1)),
         }
     }
     let row = |(task, times): (&Task, usize)| {
@@ -205,7 +205,7 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
             next: "Log and files",
         }
     };
-    alike.into_iter().map(row).collect()
+    groups.into_iter().map(row).collect()
 }
 
 /// Colour of the role at this index.
@@ -214,27 +214,28 @@ fn colour(at: usize) -> &'static str {
 }
 
 fn capacities(cluster: &Cluster) -> Vec<Capacity> {
-    let all = [
+    let resources = [
         capacity(cluster, "Cpus", |amounts| amounts.cpus, number),
         capacity(cluster, "Memory", |amounts| amounts.mem, megabytes),
         capacity(cluster, "Gpus", |amounts| amounts.gpus, number),
     ];
-    all.into_iter().flatten().collect()
+    resources.into_iter().flatten().collect()
 }
 
 /// A resource, if the cluster has any of it.
 fn capacity(
     cluster: &Cluster,
     name: &'static str,
-    of: impl Fn(&Amounts) -> f64,
-    write: impl Fn(f64) -> String,
+    amount_of: impl Fn(&Amounts) -> f64,
+    display: impl Fn(f64) -> String,
 ) -> Option<Capacity> {
-    let (total, used, offered) = (of(&cluster.total), of(&cluster.used), of(&cluster.offered));
-    let roles = cluster.roles.iter().enumerate().map(|(at, role)| (colour(at), of(&role.used)));
+    let (total, used, offered) =
+        (amount_of(&cluster.total), amount_of(&cluster.used), amount_of(&cluster.offered));
+    let roles = cluster.roles.iter().enumerate().map(|(at, role)| (colour(at), amount_of(&role.used)));
     (total > 0.0).then(|| Capacity {
         name,
-        used: format!("{} of {} used", write(used), write(total)),
-        free: format!("{} offered, {} free", write(offered), write((total - used - offered).max(0.0))),
+        used: format!("{} of {} used", display(used), display(total)),
+        free: format!("{} offered, {} free", display(offered), display((total - used - offered).max(0.0))),
         shares: side_by_side(roles.chain([("", offered)]), total),
     })
 }
@@ -251,7 +252,7 @@ fn side_by_side(parts: impl Iterator<Item = (&'static str, f64)>, whole: f64) ->
 
 fn columns(cluster: &Cluster) -> Vec<Column> {
     let fill = &cluster.fill;
-    let most = fill.tenths.iter().copied().max().unwrap_or(0).max(1);
+    let tallest = fill.tenths.iter().copied().max().unwrap_or(0).max(1);
     let tenth = |(at, agents): (usize, &usize)| Column {
         href: link("/ui/agents", &[("sort", "mem")]),
         title: format!(
@@ -262,7 +263,7 @@ fn columns(cluster: &Cluster) -> Vec<Column> {
         ),
         top: count(*agents),
         label: (at * 10 + 10).to_string(),
-        parts: vec![upward("s2", 0.0, count_share(*agents, most))],
+        parts: vec![upward("s2", 0.0, count_share(*agents, tallest))],
     };
     let names: Vec<&str> = cluster.roles.iter().map(|role| role.name.as_str()).collect();
     let tenths = fill.tenths.iter().enumerate().map(tenth);
