@@ -144,15 +144,15 @@ fn ip_sources(flags: &Flags) -> Result<Vec<IpSource>, BadFlag> {
     let text = flags.ip_sources.text();
     let why = "expected one or more of netinfo, host, mesos and docker, each once, separated by commas";
     let sources: Option<Vec<IpSource>> = parts(text, ',').map(IpSource::named).collect();
-    let is_good = |sources: &Vec<IpSource>| {
+    let is_distinct_list = |sources: &Vec<IpSource>| {
         !sources.is_empty() && (1..sources.len()).all(|at| !sources[..at].contains(&sources[at]))
     };
-    sources.filter(is_good).ok_or_else(|| flags.ip_sources.invalid(why))
+    sources.filter(is_distinct_list).ok_or_else(|| flags.ip_sources.invalid(why))
 }
 
 fn authority(flags: &Flags, domain: &str) -> Result<Authority, BadFlag> {
-    let name = |flag: &Setting<Option<String>>, usual: &str| {
-        let text = flag.non_empty().unwrap_or(usual);
+    let name = |flag: &Setting<Option<String>>, default: &str| {
+        let text = flag.non_empty().unwrap_or(default);
         // Mesos-DNS: the responsible mailbox may be written as a mail address.
         let name = Name::from_ascii(format!("{}.", text.replace('@', ".").trim_end_matches('.')));
         name.map_err(|_| flag.invalid_value(text, "expected a name such as ns1.mesos"))

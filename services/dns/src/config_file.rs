@@ -58,12 +58,13 @@ fn read(path: &Path) -> Result<String, String> {
 fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
     // Some editors write a byte order mark at the beginning.
     let text = text.trim_start_matches('\u{feff}');
-    let all: Map<String, Value> = serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
+    let entries: Map<String, Value> =
+        serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
     let mut found = Vec::new();
     // Mesos-DNS: keys are case-insensitive.
-    let all = all.iter().map(|(key, value)| (key.to_lowercase(), key, value));
-    let all: Vec<_> = all.filter(|(_, _, value)| !value.is_null()).collect();
-    for (lower, key, value) in &all {
+    let entries = entries.iter().map(|(key, value)| (key.to_lowercase(), key, value));
+    let entries: Vec<_> = entries.filter(|(_, _, value)| !value.is_null()).collect();
+    for (lower, key, value) in &entries {
         if let Some(flag) = flag_of(lower) {
             let text =
                 text_of(value).ok_or_else(|| format!("'{key}' is {value}, which is not a valid value"))?;
@@ -74,7 +75,7 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
             tracing::warn!("ignoring '{key}' in the configuration: there is no such key");
         }
     }
-    let value = |name: &str| all.iter().find(|(lower, _, _)| lower == name).map(|(_, _, value)| *value);
+    let value = |name: &str| entries.iter().find(|(lower, _, _)| lower == name).map(|(_, _, value)| *value);
     match value("mesosauthentication").and_then(Value::as_str).unwrap_or_default() {
         "" if value("mesoscredentials").is_some() => {
             tracing::warn!("'mesosCredentials' are not used: 'mesosAuthentication' isn't \"basic\"");
@@ -99,10 +100,11 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
 
 /// The flag for a key in lower case.
 fn flag_of(key: &str) -> Option<&'static str> {
-    let other = OTHER_NAMES.iter().find(|(name, _)| *name == key).map(|(_, flag)| *flag);
+    // Unless `OTHER_NAMES` lists it, a key is its flag's name without underscores.
+    let renamed_flag = OTHER_NAMES.iter().find(|(name, _)| *name == key).map(|(_, flag)| *flag);
     let is_key = |name: &str| !["config", "master"].contains(&name) && !name.starts_with("ssl_");
-    let same = |flag: &&Flag| flag.name.replace('_', "") == key && is_key(flag.name);
-    other.or_else(|| Flags::table().iter().find(same).map(|flag| flag.name))
+    let matches_key = |flag: &&Flag| flag.name.replace('_', "") == key && is_key(flag.name);
+    renamed_flag.or_else(|| Flags::table().iter().find(matches_key).map(|flag| flag.name))
 }
 
 /// Converts a JSON value to the text of a flag.

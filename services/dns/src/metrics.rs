@@ -50,17 +50,17 @@ impl Counters {
     }
 
     pub(crate) fn snapshot(&self, directory: &Directory) -> Snapshot {
-        let mut all = Snapshot::default();
-        add_process(&mut all, None);
+        let mut metrics = Snapshot::default();
+        add_process(&mut metrics, None);
         if let Some(is_connected) = coordination::is_zookeeper_connected() {
-            all.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
+            metrics.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
         }
-        all.gauge("dns/uptime_secs", self.started.elapsed().as_secs_f64());
-        all.gauge_count("tepui/master/connected", usize::from(self.is_connected.load(Ordering::Relaxed)));
-        all.gauge_count("dns/names", directory.zone().iter().count());
-        self.authoritative.add_to(&mut all, "dns/queries");
-        self.forwarded.add_to(&mut all, "dns/forwarded_queries");
-        all
+        metrics.gauge("dns/uptime_secs", self.started.elapsed().as_secs_f64());
+        metrics.gauge_count("tepui/master/connected", usize::from(self.is_connected.load(Ordering::Relaxed)));
+        metrics.gauge_count("dns/names", directory.zone().iter().count());
+        self.authoritative.add_to(&mut metrics, "dns/queries");
+        self.forwarded.add_to(&mut metrics, "dns/forwarded_queries");
+        metrics
     }
 }
 
@@ -82,11 +82,11 @@ impl QueryCounters {
         }
     }
 
-    fn add_to(&self, all: &mut Snapshot, key: &str) {
+    fn add_to(&self, metrics: &mut Snapshot, key: &str) {
         for (result, counter) in
             [("success", &self.success), ("nxdomain", &self.nxdomain), ("failed", &self.failed)]
         {
-            all.counter(format!("{key}_{result}"), counter.load(Ordering::Relaxed));
+            metrics.counter(format!("{key}_{result}"), counter.load(Ordering::Relaxed));
         }
     }
 }

@@ -63,14 +63,14 @@ impl Node {
     }
 
     fn add(&mut self, data: Data) {
-        match self.records.binary_search_by(|(have, _)| have.cmp(&data)) {
+        match self.records.binary_search_by(|(stored, _)| stored.cmp(&data)) {
             Ok(at) => self.records[at].1 += 1,
             Err(at) => self.records.insert(at, (data, 1)),
         }
     }
 
     fn remove(&mut self, data: &Data) {
-        let Ok(at) = self.records.binary_search_by(|(have, _)| have.cmp(data)) else { return };
+        let Ok(at) = self.records.binary_search_by(|(stored, _)| stored.cmp(data)) else { return };
         self.records[at].1 -= 1;
         if self.records[at].1 == 0 {
             self.records.remove(at);
@@ -201,8 +201,8 @@ impl Zone {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Node)> {
         let zones = std::iter::successors(Some(self), |zone| zone.fallback.as_deref());
         let nodes = zones.flat_map(|zone| zone.nodes.iter()).filter(|(_, node)| !node.records.is_empty());
-        let named = nodes.map(|(key, node)| (&*key.name, &**node));
-        named.filter(|(name, node)| self.get(name).is_some_and(|answer| std::ptr::eq(answer, *node)))
+        let entries = nodes.map(|(key, node)| (&*key.name, &**node));
+        entries.filter(|(name, node)| self.get(name).is_some_and(|answer| std::ptr::eq(answer, *node)))
     }
 
     /// Adds a record. It stays until it has been removed as often as it was added.
@@ -214,6 +214,7 @@ impl Zone {
         }
     }
 
+    /// Inserts a node, and an empty node for each of its missing ancestors.
     fn create(&mut self, mut key: Key, mut node: Node) {
         loop {
             let parent = key.parent();
@@ -227,6 +228,7 @@ impl Zone {
         }
     }
 
+    /// Removes a record once, and prunes the nodes that become empty, up through its ancestors.
     pub fn remove(&mut self, record: &Record) {
         let mut key = Key::from(record.name.clone());
         let Some(node) = self.nodes.get_mut(&key) else { return };

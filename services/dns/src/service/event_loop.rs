@@ -30,7 +30,7 @@ impl EventLoop {
         let mut batch = Vec::new();
         let mut refresh = tokio::time::interval(self.refresh);
         loop {
-            let mut is_about_hosts = false;
+            let mut needs_lookup = false;
             tokio::select! {
                 count = self.events.recv_many(&mut batch, MAX_BATCH) => {
                     if count == 0 {
@@ -41,14 +41,14 @@ impl EventLoop {
                 () = wait(self.state.next_wakeup()) => batch.push(Event::Timer),
                 _ = refresh.tick() => {
                     hosts.forget();
-                    is_about_hosts = true;
+                    needs_lookup = true;
                 }
             }
-            is_about_hosts |= batch.iter().any(may_name_host);
+            needs_lookup |= batch.iter().any(may_name_host);
             if !batch.is_empty() && self.apply(clock::now(), std::mem::take(&mut batch)).await.is_err() {
                 return;
             }
-            if is_about_hosts {
+            if needs_lookup {
                 hosts.look_up(self.state.hosts());
             }
             self.directory.send_replace(self.state.directory().clone());

@@ -72,7 +72,7 @@ impl Forwarder {
     /// Forwards a query and returns the response, or `None` if the packet is not a query.
     pub(super) async fn forward(&self, name: &Name, query: &[u8], by_tcp: bool) -> Option<Vec<u8>> {
         let servers = self.servers_for(name).await;
-        // Bare names and reverse lookups also occur in a cluster that needs no resolver.
+        // Bare names and reverse lookups don't count, since they also occur in a cluster that needs no resolver.
         if servers.is_empty() && name.num_labels() > 1 && !name.to_ascii().ends_with(".arpa.") {
             self.has_refused.store(true, Ordering::Relaxed);
         }
@@ -93,19 +93,19 @@ impl Forwarder {
         if let Some(servers) = &self.resolvers.others {
             return servers.as_slice().into();
         }
-        let mut known = self.host_servers.lock().await;
-        if known.0.is_none_or(|read_at| read_at.elapsed() >= RESOLV_CONF_TTL) {
+        let mut cache = self.host_servers.lock().await;
+        if cache.0.is_none_or(|read_at| read_at.elapsed() >= RESOLV_CONF_TTL) {
             let servers = self.host_resolvers().await.unwrap_or_default().into();
-            *known = (Some(Instant::now()), servers);
+            *cache = (Some(Instant::now()), servers);
         }
-        known.1.clone()
+        cache.1.clone()
     }
 
     async fn host_resolvers(&self) -> Option<Vec<SocketAddr>> {
         let peers = self.peers.as_ref().map(|peers| peers.borrow().clone()).unwrap_or_default();
         let is_of_cluster = |server: &SocketAddr| {
             is_self(self.listener, *server)
-                || server.port() == self.listener.port() && peers.contains(&server.ip())
+                || (server.port() == self.listener.port() && peers.contains(&server.ip()))
         };
         // The file of systemd-resolved omits servers on other ports, and those for single domains of a link.
         HostResolvers::read().await.choose(is_of_cluster, self.peers.is_some())
@@ -114,14 +114,14 @@ impl Forwarder {
     /// Reports a host that has no resolver but the cluster; never returns.
     pub(super) async fn report_problems(self: Arc<Self>) {
         loop {
-            let has_none = self.resolvers.others.is_none()
+            let lacks_resolvers = self.resolvers.others.is_none()
                 && self
                     .host_resolvers()
                     .await
-                    .is_none_or(|all| all.is_empty() && self.has_refused.load(Ordering::Relaxed));
+                    .is_none_or(|servers| servers.is_empty() && self.has_refused.load(Ordering::Relaxed));
             let cause = "names outside the cluster are refused, because the host has no upstream name server";
             let remedy = "give the server --resolvers, or add an upstream name server to /etc/resolv.conf";
-            let problem = has_none
+            let problem = lacks_resolvers
                 .then(|| Problem::warning(ProblemKind::NoResolvers, Subject::this_host(), cause, remedy));
             serving::problems::set("resolvers", problem);
             tokio::time::sleep(RESOLV_CONF_TTL).await;
@@ -145,11 +145,11 @@ async fn first_answer(
 ) -> Option<Vec<u8>> {
     let query: Arc<[u8]> = query.into();
     let mut exchanges = JoinSet::new();
-    let mut left = servers.iter();
+    let mut untried = servers.iter();
     let mut rejection = None;
     loop {
-        let next = left.next();
-        if let Some(server) = next {
+        let next_server = untried.next();
+        if let Some(server) = next_server {
             let server = *server;
             let query = query.clone();
             exchanges.spawn(async move {
@@ -158,7 +158,7 @@ async fn first_answer(
             });
         }
         // After the last server, only the timeout remains.
-        let pause = if next.is_some() { NEXT_SERVER_DELAY.min(limit) } else { limit };
+        let pause = if next_server.is_some() { NEXT_SERVER_DELAY.min(limit) } else { limit };
         match timeout(pause, exchanges.join_next()).await {
             Ok(Some(Ok(Ok(answer)))) if is_good(&answer) => return Some(answer),
             Ok(Some(Ok(Ok(answer)))) => rejection = Some(answer),
@@ -173,7 +173,7 @@ async fn first_answer(
 async fn exchange(server: SocketAddr, query: &[u8], by_tcp: bool) -> io::Result<Vec<u8>> {
     let mut query = query.to_vec();
     // A random id and port protect against forged responses.
-    let own_id = [query[0], query[1]];
+    let client_id = [query[0], query[1]];
     getrandom::fill(&mut query[..2]).map_err(io::Error::other)?;
     let mut answer = if by_tcp {
         let mut stream = TcpStream::connect(server).await?;
@@ -195,7 +195,7 @@ async fn exchange(server: SocketAddr, query: &[u8], by_tcp: bool) -> io::Result<
             }
         }
     };
-    answer[..2].copy_from_slice(&own_id);
+    answer[..2].copy_from_slice(&client_id);
     Ok(answer)
 }
 

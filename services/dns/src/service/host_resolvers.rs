@@ -29,11 +29,13 @@ impl HostResolvers {
         skips_stub: bool,
     ) -> Option<Vec<SocketAddr>> {
         let [host, resolved, _] = &self.0;
-        let skips_stub = skips_stub && !resolved.is_empty() || resolved.iter().any(&is_of_cluster);
+        let skips_stub = (skips_stub && !resolved.is_empty()) || resolved.iter().any(&is_of_cluster);
         let is_stub = |server: &SocketAddr| STUBS.iter().any(|stub| server.ip() == *stub);
-        let loops = |server: &SocketAddr| is_of_cluster(server) || skips_stub && is_stub(server);
-        let mut usable =
-            self.0.iter().map(|all| all.iter().copied().filter(|server| !loops(server)).collect::<Vec<_>>());
+        let loops = |server: &SocketAddr| is_of_cluster(server) || (skips_stub && is_stub(server));
+        let mut usable = self
+            .0
+            .iter()
+            .map(|listed| listed.iter().copied().filter(|server| !loops(server)).collect::<Vec<_>>());
         usable.find(|servers| !servers.is_empty()).or_else(|| host.is_empty().then(Vec::new))
     }
 }

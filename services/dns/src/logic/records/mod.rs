@@ -62,28 +62,28 @@ impl Collector<'_> {
 
 /// `slave.mesos` and `_slave._tcp.mesos`.
 pub(super) fn of_agent(rules: &Rules, agent: &Agent) -> Vec<Record> {
-    let mut all = Collector::new(rules);
-    all.address("slave", agent.address.ip());
-    let target = all.name("slave");
-    all.service("_slave._tcp", &target, agent.address.port());
-    all.finish()
+    let mut collector = Collector::new(rules);
+    collector.address("slave", agent.address.ip());
+    let target = collector.name("slave");
+    collector.service("_slave._tcp", &target, agent.address.port());
+    collector.finish()
 }
 
 /// `marathon.mesos` and `_framework._tcp.marathon.mesos`.
 pub(super) fn of_framework(rules: &Rules, framework: &Framework, addresses: &[IpAddr]) -> Vec<Record> {
-    let mut all = Collector::new(rules);
+    let mut collector = Collector::new(rules);
     let name = rules.labels.labels(&framework.name);
     if is_server_name(&name) {
         return Vec::new();
     }
-    addresses.iter().for_each(|address| all.address(&name, *address));
+    addresses.iter().for_each(|address| collector.address(&name, *address));
     if !addresses.is_empty()
         && let Some(port) = framework.port
     {
-        let target = all.name(&name);
-        all.service(&format!("_framework._tcp.{name}"), &target, port);
+        let target = collector.name(&name);
+        collector.service(&format!("_framework._tcp.{name}"), &target, port);
     }
-    all.finish()
+    collector.finish()
 }
 
 /// `leader.mesos` with its services, `master.mesos`, `master0.mesos` and so on. Mesos-DNS: the numbers are those of the
@@ -93,29 +93,30 @@ pub(super) fn of_masters(
     masters: impl Iterator<Item = Vec<IpAddr>>,
     leader: SocketAddr,
 ) -> Vec<Record> {
-    let mut all = Collector::new(rules);
-    all.address("leader", leader.ip());
-    all.address("master", leader.ip());
-    let target = all.name("leader");
+    let mut collector = Collector::new(rules);
+    collector.address("leader", leader.ip());
+    collector.address("master", leader.ip());
+    let target = collector.name("leader");
     for protocol in ["tcp", "udp"] {
-        all.service(&format!("_leader._{protocol}"), &target, leader.port());
+        collector.service(&format!("_leader._{protocol}"), &target, leader.port());
     }
     let mut number = 0;
     let mut known = Vec::new();
     for mut addresses in masters.chain([vec![leader.ip()]]) {
         let is_resolved = !addresses.is_empty();
         addresses.retain(|ip| !known.contains(ip));
+        // A duplicate of an earlier master gets no number. An unresolved master keeps its number.
         if is_resolved && addresses.is_empty() {
             continue;
         }
         for ip in &addresses {
-            all.address("master", *ip);
-            all.address(&format!("master{number}"), *ip);
+            collector.address("master", *ip);
+            collector.address(&format!("master{number}"), *ip);
         }
         known.append(&mut addresses);
         number += 1;
     }
-    all.finish()
+    collector.finish()
 }
 
 /// `ns1.mesos`, which may be in any domain.
@@ -138,47 +139,47 @@ pub(super) fn of_task(
     framework: &str,
     agent: IpAddr,
 ) -> Vec<Record> {
-    let mut all = Collector::new(rules);
+    let mut collector = Collector::new(rules);
     let framework = rules.labels.labels(framework);
     let suffix = format!("-{}-{}", short_hash(id), tail(&task.agent));
     let addresses = addresses(rules, task, agent);
     if let (Some(path), Some(aliases)) = (task.labels.get(PATH_LABEL), task.labels.get(ALIASES_LABEL)) {
         for name in alias_names(path, aliases) {
-            addresses.iter().for_each(|address| all.address(&format!("{name}.{framework}"), *address));
+            addresses.iter().for_each(|address| collector.address(&format!("{name}.{framework}"), *address));
         }
     }
-    let wanted = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
-    for name in rules.labels.task_names(&task.name, wanted) {
+    let discovery_name = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
+    for name in rules.labels.task_names(&task.name, discovery_name) {
         let hosts = [format!("{name}.{framework}"), format!("{}.{framework}", unique(&name, &suffix))];
         for host in &hosts {
-            addresses.iter().for_each(|address| all.address(host, *address));
-            all.address(&format!("{host}.slave"), agent);
+            addresses.iter().for_each(|address| collector.address(host, *address));
+            collector.address(&format!("{host}.slave"), agent);
         }
-        let in_container = all.name(&hosts[1]);
-        let on_agent = all.name(&format!("{}.slave", hosts[1]));
+        let in_container = collector.name(&hosts[1]);
+        let on_agent = collector.name(&format!("{}.slave", hosts[1]));
         let service = |protocol: &str| format!("_{name}._{protocol}.{framework}");
         for port in task.host_ports.numbers().filter_map(|port| u16::try_from(port).ok()) {
             for service in ["tcp", "udp"].map(service) {
-                all.service(&format!("{service}.slave"), &on_agent, port);
+                collector.service(&format!("{service}.slave"), &on_agent, port);
                 if task.discovery.is_none() {
-                    all.service(&service, &on_agent, port);
+                    collector.service(&service, &on_agent, port);
                 }
             }
         }
         for port in task.discovery.iter().flat_map(|discovery| &discovery.ports) {
-            // Mesos-DNS names the container's address even if nothing listens there on the host's port.
+            // A host port points to the agent. Mesos-DNS names the container's address even if nothing listens there.
             let is_elsewhere = port.is_on_host && !addresses.contains(&agent);
             let target = if is_elsewhere { &on_agent } else { &in_container };
             let port_name = rules.labels.label(&port.name);
             for service in protocols(rules, &port.protocol).iter().map(|protocol| service(protocol)) {
-                all.service(&service, target, port.number);
+                collector.service(&service, target, port.number);
                 if !port_name.is_empty() {
-                    all.service(&format!("_{port_name}.{service}"), target, port.number);
+                    collector.service(&format!("_{port_name}.{service}"), target, port.number);
                 }
             }
         }
     }
-    all.finish()
+    collector.finish()
 }
 
 /// Makes a name unique with a suffix. The name is cut so that the label keeps its maximum length; dots can't be moved.
@@ -190,19 +191,19 @@ fn unique(name: &str, suffix: &str) -> String {
 /// A task's addresses. Mesos-DNS: from the first source that has any.
 fn addresses(rules: &Rules, task: &Task, agent: IpAddr) -> Vec<IpAddr> {
     let known = &task.addresses;
-    let of = |source: &IpSource| match source {
+    let addresses_from = |source: &IpSource| match source {
         IpSource::Host => vec![agent],
         IpSource::Mesos => known.mesos.clone(),
         IpSource::Docker => known.docker.clone(),
         IpSource::Netinfo => known.netinfo.clone(),
     };
-    rules.ip_sources.iter().map(of).find(|addresses| !addresses.is_empty()).unwrap_or_default()
+    rules.ip_sources.iter().map(addresses_from).find(|addresses| !addresses.is_empty()).unwrap_or_default()
 }
 
 fn protocols(rules: &Rules, text: &str) -> Vec<String> {
-    let named = text.split(',').map(|protocol| rules.labels.label(protocol));
-    let named: Vec<String> = named.filter(|protocol| !protocol.is_empty()).collect();
-    if named.is_empty() { ["tcp", "udp"].map(str::to_owned).into() } else { named }
+    let labels = text.split(',').map(|protocol| rules.labels.label(protocol));
+    let labels: Vec<String> = labels.filter(|protocol| !protocol.is_empty()).collect();
+    if labels.is_empty() { ["tcp", "udp"].map(str::to_owned).into() } else { labels }
 }
 
 /// Mesos-DNS: the first five digits of the SHA-1 in z-base-32.

@@ -76,12 +76,14 @@ impl Responder {
         reply.extend_from_slice(&[id_high, id_low]);
         reply.push(RESPONSE | AUTHORITATIVE | (flags & RECURSION_DESIRED));
         reply.push(recursion | (more_flags & CHECKING_DISABLED));
+        // The counts of questions, answers, authorities and additional records.
         reply.extend_from_slice(&[0, 1, count_high, count_low, 0, 0, 0, query.edns.is_some().into()]);
         reply.extend_from_slice(query.question);
         let start = reply.len();
         records.iter().for_each(|(data, _)| self.write_address(data, reply));
         shuffle(&mut reply[start..], record_size, random);
         if let Some(edns) = query.edns {
+            // An OPT record with this server's payload size. It echoes the DO flag (0x80).
             let [high, low] = MAX_UDP_SIZE.to_be_bytes();
             reply.extend_from_slice(&[0, 0, OPT, high, low, 0, 0, edns.flags & 0x80, 0, 0, 0]);
         }
@@ -94,7 +96,10 @@ impl Responder {
         if below.is_some_and(|below| below.is_empty() || below.ends_with('.')) {
             return directory.zone().get(name);
         }
-        (!self.dcos_zones.is_empty()).then(|| directory.virtual_zone.get(name))?
+        if self.dcos_zones.is_empty() {
+            return None;
+        }
+        directory.virtual_zone.get(name)
     }
 
     fn write_address(&self, data: &Data, reply: &mut Vec<u8>) {
@@ -116,6 +121,7 @@ impl Responder {
 impl<'a> AddressQuery<'a> {
     /// Reads a packet; none if it is another kind of query. `name` has the room for the name.
     fn read(packet: &'a [u8], name: &'a mut [u8; MAX_NAME]) -> Option<AddressQuery<'a>> {
+        // The header: id, flags, and the counts of questions (1), answers (0), authorities (0) and additional records.
         let [_, _, flags, more_flags, 0, 1, 0, 0, 0, 0, 0, additionals, questions @ ..] = packet else {
             return None;
         };
@@ -123,6 +129,7 @@ impl<'a> AddressQuery<'a> {
             return None;
         }
         let (name, rest) = read_name(questions, name)?;
+        // The question's type, and its class, which must be IN (1).
         let [0, kind @ (A | AAAA), 0, 1, rest @ ..] = rest else { return None };
         let edns = match (additionals, rest) {
             (0, []) => None,

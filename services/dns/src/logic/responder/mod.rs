@@ -222,10 +222,10 @@ impl Responder {
         if response.answers.is_empty() && kind != RecordType::SRV {
             response.authorities.push(self.soa(directory, zone));
         }
-        // Mesos-DNS: only queries of other types get NXDOMAIN, which holds for all types.
-        let is_any_name =
+        // Mesos-DNS: queries of these four types never get NXDOMAIN, which would deny the name for all types.
+        let suppresses_nxdomain =
             matches!(kind, RecordType::SRV | RecordType::AAAA | RecordType::SOA | RecordType::NS);
-        let exists = node.is_some() || is_domain || is_any_name;
+        let exists = node.is_some() || is_domain || suppresses_nxdomain;
         if exists { ResponseCode::NoError } else { ResponseCode::NXDomain }
     }
 
@@ -308,7 +308,9 @@ pub(super) fn name_of(text: &str) -> Option<Name> {
 /// Builds an error response to a possibly truncated packet. Returns `None` if it is not a query.
 pub fn failure(packet: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     let [high, low, flags, ..] = *packet else { return None };
-    if packet.len() < 12 || flags & 0x80 != 0 {
+    let has_header = packet.len() >= 12;
+    let is_response = flags & 0x80 != 0;
+    if !has_header || is_response {
         return None;
     }
     let mut response = Message::error_msg(u16::from_be_bytes([high, low]), OpCode::Query, code);

@@ -68,8 +68,8 @@ impl State {
 
     /// Sets the addresses of a master's or framework's host name.
     pub fn set_host(&mut self, now: Moment, host: String, addresses: Vec<IpAddr>) {
-        let named = self.directory.tables.frameworks().filter(|(_, framework)| framework.host == host);
-        let mut rows: BTreeSet<Row> = named.map(|(id, _)| Row::Framework(id.clone())).collect();
+        let frameworks = self.directory.tables.frameworks().filter(|(_, framework)| framework.host == host);
+        let mut rows: BTreeSet<Row> = frameworks.map(|(id, _)| Row::Framework(id.clone())).collect();
         if self.directory.rules.masters.contains(&host) {
             rows.insert(Row::Masters);
         }
