@@ -126,20 +126,20 @@ impl Api {
 
     async fn snapshot(&self) -> Snapshot {
         let (member, servers) = (self.member(), self.answers().await);
-        let mut all = Snapshot::default();
-        add_process(&mut all, Some(&self.data_dir));
-        all.gauge_count("ensemble/serving", usize::from(member.mode.is_some()));
-        all.gauge_count("ensemble/leading", usize::from(member.mode.is_some_and(Mode::leads)));
-        all.gauge_count("ensemble/servers", servers.len());
-        all.gauge_count(
+        let mut metrics = Snapshot::default();
+        add_process(&mut metrics, Some(&self.data_dir));
+        metrics.gauge_count("ensemble/serving", usize::from(member.mode.is_some()));
+        metrics.gauge_count("ensemble/leading", usize::from(member.mode.is_some_and(Mode::leads)));
+        metrics.gauge_count("ensemble/servers", servers.len());
+        metrics.gauge_count(
             "ensemble/servers_serving",
             servers.iter().filter(|server| server.mode().is_some()).count(),
         );
-        all.counter("ensemble/restarts", member.restarts);
-        let Some(local) = servers.iter().find(|reply| reply.server.id == member.id) else { return all };
+        metrics.counter("ensemble/restarts", member.restarts);
+        let Some(local) = servers.iter().find(|reply| reply.server.id == member.id) else { return metrics };
         if let Some(statistics) = local.answer.as_ref().and_then(Answer::statistics) {
             let mut count = |key: &str, count: u64| {
-                all.gauge_count(key, usize::try_from(count).unwrap_or(usize::MAX));
+                metrics.gauge_count(key, usize::try_from(count).unwrap_or(usize::MAX));
             };
             count("ensemble/connections", statistics.connections);
             count("ensemble/outstanding_requests", statistics.outstanding);
@@ -148,10 +148,10 @@ impl Api {
             if let Some(bytes) = monitored.as_deref().and_then(answers::data_size) {
                 count("ensemble/data_bytes", bytes);
             }
-            all.gauge("ensemble/latency_avg_ms", statistics.latency_ms.0);
-            all.gauge("ensemble/latency_max_ms", statistics.latency_ms.1);
+            metrics.gauge("ensemble/latency_avg_ms", statistics.latency_ms.0);
+            metrics.gauge("ensemble/latency_max_ms", statistics.latency_ms.1);
         }
-        all
+        metrics
     }
 }
 

@@ -131,11 +131,11 @@ fn listen_addresses(
     local_server: &Server,
 ) -> Result<(IpAddr, bool), BadFlag> {
     let mut listens_everywhere = flags.quorum_listen_on_all_ips.get()?;
-    let listed = addresses(&local_server.host).first().copied();
+    let resolved_ip = addresses(&local_server.host).first().copied();
     let is_local = local_server.host == "localhost"
         || local_server.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     // Debian gives a host's own name the address 127.0.1.1.
-    if let Some(ip) = listed.filter(|ip| ip.is_loopback() && !is_local && members.servers.len() > 1) {
+    if let Some(ip) = resolved_ip.filter(|ip| ip.is_loopback() && !is_local && members.servers.len() > 1) {
         if local_server.client_host.is_some() {
             let why = format!(
                 "it resolves to {ip} on this host, where the others can't reach it; correct /etc/hosts"
@@ -152,15 +152,15 @@ fn listen_addresses(
         listens_everywhere = true;
     }
     let ip = match flags.client_address.non_empty() {
-        Some(given) if local_server.client_host.is_some() => {
+        Some(address) if local_server.client_host.is_some() => {
             let why = "--servers has a client port for this server, which also sets the address; use only one of them";
-            return Err(flags.client_address.invalid_value(given, why));
+            return Err(flags.client_address.invalid_value(address, why));
         }
         Some(text) => IpAddr::parse(text).map_err(|why| flags.client_address.invalid(why))?,
         None if listens_everywhere => Ipv4Addr::UNSPECIFIED.into(),
         None => {
             let why = "this name can't be resolved; correct it, or add it to /etc/hosts";
-            listed.ok_or_else(|| flags.servers.invalid_value(&local_server.host, why))?
+            resolved_ip.ok_or_else(|| flags.servers.invalid_value(&local_server.host, why))?
         }
     };
     Ok((ip, listens_everywhere))
@@ -190,8 +190,8 @@ fn java_options(flags: &Flags) -> Result<Vec<String>, BadFlag> {
     let why = "expected a size of at least 32MB, such as 512MB";
     let heap = parse_bytes(text).filter(|bytes| *bytes >= MIN_HEAP);
     let heap = heap.ok_or_else(|| flags.heap_size.invalid(why))?;
-    let given = flags.java_options.text().unwrap_or_default().split_whitespace().map(str::to_owned);
-    Ok([format!("-Xmx{}m", heap >> 20)].into_iter().chain(given).collect())
+    let extra_options = flags.java_options.text().unwrap_or_default().split_whitespace().map(str::to_owned);
+    Ok([format!("-Xmx{}m", heap >> 20)].into_iter().chain(extra_options).collect())
 }
 
 fn log_level(flags: &Flags) -> Result<Severity, BadFlag> {

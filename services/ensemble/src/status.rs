@@ -88,6 +88,7 @@ impl ServerStatus {
 pub async fn status(flags: &StatusFlags) -> Result<EnsembleStatus, BadFlag> {
     let known = known_members(flags)?;
     let probe = Probe::default();
+    // No server has the id 0, so all of them are asked.
     let members = waiting::agreed_members(&probe, 0, &known).await.unwrap_or(known);
     let mut status = query(&probe, &members).await;
     // A server on a full disk may keep running without a majority, and can't tell why.
@@ -146,7 +147,7 @@ pub(crate) fn has_quorum(members: &Membership, answers: &[(&Server, Option<Answe
         answer.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode)
     });
     let serving: Vec<Mode> = modes.filter(|mode| mode.leads() || *mode == Mode::Follower).collect();
-    // A server that refuses the query may have any role. One that serves shows that there is a quorum.
+    // A server that refuses the query may have any role, even leader. Any server that serves proves a quorum.
     let refusing =
         answers.iter().filter(|(server, answer)| server.votes && *answer == Some(Answer::Refused)).count();
     let has_leader = serving.iter().any(|mode| mode.leads() || refusing > 0);

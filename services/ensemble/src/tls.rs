@@ -79,18 +79,18 @@ impl EnsembleTls {
     /// The entries of `zoo.cfg` that require mTLS on all ports.
     pub(crate) fn settings(&self) -> Vec<(String, String)> {
         let file = |name| self.directory.join(name).to_string_lossy().into_owned();
-        let mut all = vec![
+        let mut entries = vec![
             ("sslQuorum".to_owned(), "true".to_owned()),
             ("serverCnxnFactory".to_owned(), "org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned()),
         ];
         for prefix in ["ssl", "ssl.quorum"] {
-            all.push((format!("{prefix}.keyStore.location"), file(KEY_STORE)));
-            all.push((format!("{prefix}.trustStore.location"), file(CA_FILE)));
-            all.push((format!("{prefix}.clientAuth"), "need".to_owned()));
+            entries.push((format!("{prefix}.keyStore.location"), file(KEY_STORE)));
+            entries.push((format!("{prefix}.trustStore.location"), file(CA_FILE)));
+            entries.push((format!("{prefix}.clientAuth"), "need".to_owned()));
             // The check would need reverse DNS lookups, and each member can certify any address anyway.
-            all.push((format!("{prefix}.hostnameVerification"), "false".to_owned()));
+            entries.push((format!("{prefix}.hostnameVerification"), "false".to_owned()));
         }
-        all
+        entries
     }
 }
 

@@ -89,7 +89,7 @@ fn is_own_connection(from: SocketAddr, to: SocketAddr) -> bool {
     descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|link| link == Path::new(&socket)))
 }
 
-/// Finds a connection in the text of `/proc/net/tcp`.
+/// Finds the inode (tenth column) of an established connection (state `01`) in the text of `/proc/net/tcp`.
 fn find_inode(table: &str, from: SocketAddr, to: SocketAddr) -> Option<&str> {
     let column = |address| match address {
         SocketAddr::V4(v4) => Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(v4.ip().octets()), v4.port())),

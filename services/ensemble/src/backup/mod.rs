@@ -104,21 +104,21 @@ fn try_save(data_dir: &Path, target: &Path) -> Result<BackupSummary, BackupError
 /// transaction id. Returns `None` if there is no snapshot.
 fn select(data: &Path) -> io::Result<Option<(Vec<Part>, u64)>> {
     let snapshots = numbered(data, "snapshot.")?;
-    let Some((start, name, mut file)) = newest_complete(data, snapshots)? else { return Ok(None) };
+    let Some((snapshot_zxid, name, mut file)) = newest_complete(data, snapshots)? else { return Ok(None) };
     let length = file.seek(SeekFrom::End(0))?;
     file.rewind()?;
-    let (mut parts, mut last) = (vec![Part { name, file, length }], start);
+    let (mut parts, mut last_zxid) = (vec![Part { name, file, length }], snapshot_zxid);
     let logs = numbered(data, "log.")?;
     // The log before the snapshot may contain the transactions that follow it.
-    let first = logs.iter().rposition(|(zxid, _)| *zxid <= start).unwrap_or(0);
+    let first = logs.iter().rposition(|(zxid, _)| *zxid <= snapshot_zxid).unwrap_or(0);
     for (_, name) in logs.into_iter().skip(first) {
         let mut file = File::open(data.join(&name))?;
         let Records { length, last: zxid } = log_file::measure(&mut BufReader::new(&file))?;
         file.rewind()?;
-        last = last.max(zxid.unwrap_or(0));
+        last_zxid = last_zxid.max(zxid.unwrap_or(0));
         parts.push(Part { name, file, length });
     }
-    Ok(Some((parts, last)))
+    Ok(Some((parts, last_zxid)))
 }
 
 /// Lists the files named `prefix` plus a hexadecimal transaction id, sorted by id.
@@ -145,11 +145,11 @@ fn zxid_of(name: &str, prefix: &str) -> Option<u64> {
 
 fn newest_complete(data: &Path, snapshots: Vec<(u64, String)>) -> io::Result<Option<(u64, String, File)>> {
     let count = snapshots.len();
-    for (place, (zxid, name)) in snapshots.into_iter().enumerate().rev() {
+    for (index, (zxid, name)) in snapshots.into_iter().enumerate().rev() {
         let mut file = File::open(data.join(&name))?;
         let is_compressed = name.matches('.').count() > 1;
         // Nothing marks the end of a compressed snapshot, so the newest one may be incomplete.
-        let is_complete = if is_compressed { place + 1 < count || count == 1 } else { is_sealed(&mut file)? };
+        let is_complete = if is_compressed { index + 1 < count || count == 1 } else { is_sealed(&mut file)? };
         if is_complete {
             return Ok(Some((zxid, name, file)));
         }
@@ -203,8 +203,8 @@ async fn save_daily(data_dir: &Path, directory: &Path, count: usize) -> Result<B
     let failed = |source| BackupError::Write { file: directory.to_owned(), source };
     fs::create_dir_all(directory).map_err(failed)?;
     let saved = save(data_dir, &directory.join(current_name())).await?;
-    let all = daily_backups(directory);
-    for old in all.iter().take(all.len().saturating_sub(count)) {
+    let backups = daily_backups(directory);
+    for old in backups.iter().take(backups.len().saturating_sub(count)) {
         fs::remove_file(old).map_err(failed)?;
     }
     Ok(saved)

@@ -66,6 +66,7 @@ pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<
             return Err(RestoreError::Damaged { file: file.to_owned(), reason: error.to_string() });
         }
     };
+    // The upper 32 bits of a transaction id are its leader's epoch.
     let term = (zxid >> 32) + SKIPPED_TERMS;
     fs::write(unfinished.join(EPOCH), term.to_string()).map_err(failed)?;
     put_in_place(directory.path(), &unfinished).map_err(failed)?;

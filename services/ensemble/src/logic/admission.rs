@@ -65,14 +65,20 @@ pub enum Admission {
 
 /// Decides the next step from the names and states of all other servers.
 pub fn decide(start_state: StartState, others: &[(&str, Peer)]) -> Admission {
-    let is = |expected: Peer| others.iter().any(|(_, peer)| *peer == expected);
-    let all = |fits: fn(StartState) -> bool| {
+    let any_peer_is = |expected: Peer| others.iter().any(|(_, peer)| *peer == expected);
+    let all_wait_with = |fits: fn(StartState) -> bool| {
         others.iter().all(|(_, peer)| matches!(peer, Peer::Waiting(start_state) if fits(*start_state)))
     };
+    if any_peer_is(Peer::Serving) {
+        return Admission::Join;
+    }
     match start_state {
-        _ if is(Peer::Serving) => Admission::Join,
-        StartState::Empty if all(|other| other != StartState::Lost) => Admission::Prepare,
-        StartState::Ready if is(Peer::Alone) || all(|other| other == StartState::Ready) => Admission::Begin,
+        StartState::Empty if all_wait_with(|other| other != StartState::Lost) => Admission::Prepare,
+        StartState::Ready
+            if any_peer_is(Peer::Alone) || all_wait_with(|other| other == StartState::Ready) =>
+        {
+            Admission::Begin
+        }
         _ => Admission::Wait(reason(start_state, others)),
     }
 }
@@ -90,16 +96,16 @@ fn reason(start_state: StartState, others: &[(&str, Peer)]) -> String {
     }
     let (count, silent) = (others.len() + 1, names(|peer| peer == Peer::Silent));
     let with_data = others.iter().filter(|(_, peer)| matches!(peer, Peer::Silent | Peer::Alone)).count();
-    let is_old = start_state == StartState::Lost
+    let ensemble_has_run = start_state == StartState::Lost
         || others.iter().any(|(_, peer)| matches!(peer, Peer::Alone | Peer::Waiting(StartState::Lost)));
-    if is_old && with_data < count / 2 + 1 {
+    if ensemble_has_run && with_data < count / 2 + 1 {
         return format!(
             "{} of {count} servers have lost their data, so the others can't tell whether theirs is complete; restore a \
              backup on all servers (tepui ensemble restore)",
             count - with_data
         );
     }
-    if is_old {
+    if ensemble_has_run {
         return "this server has no data, and will sync as soon as the others have a quorum".to_owned();
     }
     if silent.is_empty() {

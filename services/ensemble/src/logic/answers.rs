@@ -32,8 +32,8 @@ impl Mode {
     }
 
     fn named(name: &str) -> Option<Mode> {
-        let all = [Mode::Leader, Mode::Follower, Mode::Observer, Mode::Standalone, Mode::ReadOnly];
-        all.into_iter().find(|mode| mode.name() == name)
+        let modes = [Mode::Leader, Mode::Follower, Mode::Observer, Mode::Standalone, Mode::ReadOnly];
+        modes.into_iter().find(|mode| mode.name() == name)
     }
 
     /// Whether the server commits writes.

@@ -81,40 +81,40 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
 impl Settings {
     /// Renders `zoo.cfg`.
     pub fn text(&self, member: MemberSettings<'_>) -> String {
-        let mut all: BTreeMap<&str, String> = BTreeMap::new();
-        all.insert("initLimit", "10".to_owned());
-        all.insert("syncLimit", "5".to_owned());
-        // Its HTTP server would take port 8080.
-        all.insert("admin.enableServer", "false".to_owned());
-        all.insert("autopurge.purgeInterval", "1".to_owned());
-        all.extend(self.others.iter().map(|(name, value)| (name.as_str(), value.clone())));
-        all.insert("tickTime", self.tick.as_millis().to_string());
-        all.insert("autopurge.snapRetainCount", self.snapshots.to_string());
-        all.insert("dataDir", member.data_dir.to_owned());
-        all.insert(WHITELIST, self.commands());
+        let mut entries: BTreeMap<&str, String> = BTreeMap::new();
+        entries.insert("initLimit", "10".to_owned());
+        entries.insert("syncLimit", "5".to_owned());
+        // ZooKeeper's admin server would take port 8080.
+        entries.insert("admin.enableServer", "false".to_owned());
+        entries.insert("autopurge.purgeInterval", "1".to_owned());
+        entries.extend(self.others.iter().map(|(name, value)| (name.as_str(), value.clone())));
+        entries.insert("tickTime", self.tick.as_millis().to_string());
+        entries.insert("autopurge.snapRetainCount", self.snapshots.to_string());
+        entries.insert("dataDir", member.data_dir.to_owned());
+        entries.insert(WHITELIST, self.commands());
         if let Some(client) = member.client {
             let [port, address] = if self.is_secure {
                 ["secureClientPort", "secureClientPortAddress"]
             } else {
                 ["clientPort", "clientPortAddress"]
             };
-            all.insert(port, client.port().to_string());
-            all.insert(address, client.ip().to_string());
+            entries.insert(port, client.port().to_string());
+            entries.insert(address, client.ip().to_string());
         }
         if let Some(members) = member.members {
-            all.insert("dynamicConfigFile", members.to_owned());
-            all.insert("reconfigEnabled", "true".to_owned());
-            all.insert("standaloneEnabled", "false".to_owned());
-            all.insert("quorumListenOnAllIPs", self.listens_everywhere.to_string());
+            entries.insert("dynamicConfigFile", members.to_owned());
+            entries.insert("reconfigEnabled", "true".to_owned());
+            entries.insert("standaloneEnabled", "false".to_owned());
+            entries.insert("quorumListenOnAllIPs", self.listens_everywhere.to_string());
         }
-        all.iter().map(|(name, value)| format!("{name}={}\n", escaped(value))).collect()
+        entries.iter().map(|(name, value)| format!("{name}={}\n", escaped(value))).collect()
     }
 
     /// The commands that clients may send: the operator's, and those that this crate needs.
     fn commands(&self) -> String {
-        let given = self.others.get(WHITELIST).map(String::as_str).unwrap_or_default();
+        let whitelist = self.others.get(WHITELIST).map(String::as_str).unwrap_or_default();
         let mut commands: Vec<&str> =
-            given.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
+            whitelist.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
         if !commands.contains(&"*") {
             let missing: Vec<&str> = COMMANDS.into_iter().filter(|word| !commands.contains(word)).collect();
             commands.extend(missing);

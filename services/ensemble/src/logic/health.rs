@@ -65,27 +65,30 @@ pub struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    pub fn observe(&mut self, now: &Observation) -> Verdict {
-        if now.answers {
-            self.last_answer = Some(now.uptime);
+    pub fn observe(&mut self, observation: &Observation) -> Verdict {
+        if observation.answers {
+            self.last_answer = Some(observation.uptime);
         }
-        let leads = now.mode.is_some_and(Mode::leads);
-        match now.accepts_writes {
-            _ if !leads || !now.has_majority => self.hanging_since = None,
+        let leads = observation.mode.is_some_and(Mode::leads);
+        match observation.accepts_writes {
+            _ if !leads || !observation.has_majority => self.hanging_since = None,
             Some(true) => self.hanging_since = None,
             Some(false) => {
-                self.hanging_since.get_or_insert(now.uptime);
+                self.hanging_since.get_or_insert(observation.uptime);
             }
             None => {}
         }
-        Verdict { restart: self.restart(now), problem: problem(now) }
+        Verdict { restart: self.restart(observation), problem: problem(observation) }
     }
 
-    fn restart(&self, now: &Observation) -> Option<String> {
-        let since = |start: Duration| now.uptime.saturating_sub(start);
+    fn restart(&self, observation: &Observation) -> Option<String> {
+        let since = |start: Duration| observation.uptime.saturating_sub(start);
         match self.last_answer {
-            None if now.uptime > LOAD_TIMEOUT => {
-                return Some(format!("it has not answered since its start {} s ago", now.uptime.as_secs()));
+            None if observation.uptime > LOAD_TIMEOUT => {
+                return Some(format!(
+                    "it has not answered since its start {} s ago",
+                    observation.uptime.as_secs()
+                ));
             }
             Some(last) if since(last) > SILENCE_TIMEOUT => {
                 return Some(format!("it has not answered for {} s", since(last).as_secs()));
@@ -109,14 +112,14 @@ pub fn disk_problem(free_bytes: Option<u64>) -> Option<String> {
     Some(format!("its disk has only {} MB left; free some space", free >> 20))
 }
 
-fn problem(now: &Observation) -> Option<String> {
-    if let Some(problem) = disk_problem(now.free_bytes) {
+fn problem(observation: &Observation) -> Option<String> {
+    if let Some(problem) = disk_problem(observation.free_bytes) {
         return Some(problem);
     }
-    match now.mode {
-        _ if now.is_refusing => Some(REFUSING.to_owned()),
-        None if now.uptime < START_TIME => Some(STARTING.to_owned()),
-        None if now.answers => Some("it can't reach a quorum".to_owned()),
+    match observation.mode {
+        _ if observation.is_refusing => Some(REFUSING.to_owned()),
+        None if observation.uptime < START_TIME => Some(STARTING.to_owned()),
+        None if observation.answers => Some("it can't reach a quorum".to_owned()),
         None => Some("it doesn't answer yet".to_owned()),
         Some(Mode::ReadOnly) => Some("it is partitioned from the quorum".to_owned()),
         Some(_) => None,

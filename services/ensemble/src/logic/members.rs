@@ -116,11 +116,11 @@ pub struct Membership {
 impl Membership {
     /// Parses `--servers`: `h1,h2,h3`, each also as `host:client-port` or `host:quorum-port:election-port`, and with its
     /// number in front, as `4=h4`. Without numbers they are counted from 1.
-    pub fn parse_list(text: &str, usual: Ports) -> Result<Membership, String> {
+    pub fn parse_list(text: &str, default_ports: Ports) -> Result<Membership, String> {
         let mut servers: Vec<Server> = Vec::new();
         let entries = text.split([',', ' ', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
         for (position, entry) in (1u8..).zip(entries) {
-            let server = parse_entry(position, entry, usual).ok_or_else(|| {
+            let server = parse_entry(position, entry, default_ports).ok_or_else(|| {
                 format!("'{entry}' is not a valid server; expected names or addresses such as m1,m2,m3")
             })?;
             if servers.iter().any(|other| other.id == server.id) {
@@ -142,13 +142,13 @@ impl Membership {
     }
 
     /// Reads the lines `server.N=…` and `version=…` of a configuration, and ignores all others.
-    pub fn parse_configuration(text: &str, usual: Ports) -> Membership {
+    pub fn parse_configuration(text: &str, default_ports: Ports) -> Membership {
         let mut found = Membership::default();
         for (key, value) in text.lines().filter_map(|line| line.trim().split_once('=')) {
             if key == "version" {
                 found.version = u64::from_str_radix(value, 16).unwrap_or(0);
             } else if let Some(id) = key.strip_prefix("server.").and_then(|id| id.parse().ok()) {
-                found.servers.extend(Server::parse_definition(id, value, usual));
+                found.servers.extend(Server::parse_definition(id, value, default_ports));
             }
         }
         found
@@ -202,7 +202,7 @@ impl Membership {
     }
 }
 
-fn parse_entry(position: u8, entry: &str, usual: Ports) -> Option<Server> {
+fn parse_entry(position: u8, entry: &str, default_ports: Ports) -> Option<Server> {
     let (id, address) = match entry.split_once('=') {
         Some((id, address)) => (id.parse().ok().filter(|id| *id > 0)?, address),
         None => (position, entry),
@@ -219,11 +219,13 @@ fn parse_entry(position: u8, entry: &str, usual: Ports) -> Option<Server> {
     }
     let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     Some(match ports.split(':').skip(1).collect::<Vec<_>>()[..] {
-        [] if ports.is_empty() => Server::new(id, host, usual),
-        // The others must know a port that differs from theirs.
-        [client] => Server::new(id, host, Ports { client: port(client)?, ..usual }).listening_on(host),
+        [] if ports.is_empty() => Server::new(id, host, default_ports),
+        // A custom client port goes into the definition, so that the other servers know it.
+        [client] => {
+            Server::new(id, host, Ports { client: port(client)?, ..default_ports }).listening_on(host)
+        }
         [quorum, election] => {
-            Server::new(id, host, Ports { quorum: port(quorum)?, election: port(election)?, ..usual })
+            Server::new(id, host, Ports { quorum: port(quorum)?, election: port(election)?, ..default_ports })
         }
         _ => return None,
     })
@@ -248,8 +250,8 @@ impl ThisHost<'_> {
             };
             self.names.iter().filter(|name| !name.is_empty()).any(is_host)
         };
-        let named: Vec<&Server> = members.servers.iter().filter(is_named).collect();
-        if let [server] = named[..] {
+        let name_matches: Vec<&Server> = members.servers.iter().filter(is_named).collect();
+        if let [server] = name_matches[..] {
             return Ok(server);
         }
         let local_servers: Vec<&Server> =

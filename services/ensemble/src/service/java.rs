@@ -163,6 +163,7 @@ impl LogReport {
         }
     }
 
+    /// Records data damage and the last error. `message` is `line` without its severity prefix, if it has one.
     fn read(&mut self, line: &str, message: &str, severity: Severity) {
         self.is_data_damaged |= log_line::reports_damage(message);
         // Lines without a severity are exceptions or JVM messages. Stack frames are indented.

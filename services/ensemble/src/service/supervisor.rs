@@ -158,12 +158,14 @@ impl Supervisor {
             match &contents.members {
                 Some(members) if members.server(id).is_some() => {
                     if !members.has_hosts_of(listed) && !self.config.is_managed {
-                        let (now, given) = (members.list(), listed.list());
-                        tracing::warn!("the ensemble's members are {now}, not {given}; correct --servers");
+                        let (committed, configured) = (members.list(), listed.list());
+                        tracing::warn!(
+                            "the ensemble's members are {committed}, not {configured}; correct --servers"
+                        );
                     }
                     return Ok((id, members.clone()));
                 }
-                // Another server has taken its place.
+                // This server was replaced, so it waits like one that has lost its data.
                 Some(_) => {}
                 None if id == self.config.id => return Ok((id, listed.clone())),
                 None => {
@@ -194,8 +196,9 @@ impl Supervisor {
         let state = |start_state: StartState, reason: &str| {
             Waiting { start_state, servers: waiting::describe(listed), reason: reason.to_owned() }.text()
         };
-        let first = state(start_state, "it is querying the other servers");
-        let listener = WaitingListener::open(self.config.client, self.config.tls.clone(), first).await?;
+        let first_answer = state(start_state, "it is querying the other servers");
+        let listener =
+            WaitingListener::open(self.config.client, self.config.tls.clone(), first_answer).await?;
         let start = loop {
             let reason = match admission::decide(
                 start_state,
@@ -203,7 +206,7 @@ impl Supervisor {
             ) {
                 Admission::Begin => break (own_id, listed.clone()),
                 Admission::Join => match self.find_membership().await {
-                    Ok(place) => break place,
+                    Ok(admitted) => break admitted,
                     Err(reason) => reason,
                 },
                 Admission::Prepare => {
@@ -244,10 +247,11 @@ impl Supervisor {
         let (host, port) = host.unwrap_or_default();
         let is_same =
             |server: &&Server| server.host.eq_ignore_ascii_case(&host) && server.ports.election == port;
-        let place = members.servers.iter().find(is_same).map(|server| server.id);
-        if let Some(id) = place {
+        let member_id = members.servers.iter().find(is_same).map(|server| server.id);
+        if let Some(id) = member_id {
             return Ok((id, members));
         }
+        // No member has the host and port from `--servers`, so search by this host's names and addresses.
         let copy = members.clone();
         let found = blocking(move || Ok(find_this_host(&copy).ok().map(|server| server.id))).await;
         match found.ok().flatten() {
@@ -288,7 +292,7 @@ impl Supervisor {
         let answer = self.probe.status(&address).await;
         let is_refusing = answer == Some(Answer::Refused);
         let mode = match &answer {
-            // It still serves the connections that it has.
+            // A server that refuses new connections still serves its open ones, so it keeps its last mode.
             Some(Answer::Refused) => self.state.borrow().mode,
             other => other.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode),
         };
@@ -304,7 +308,7 @@ impl Supervisor {
                 is_newer
             });
         }
-        let mut now = Observation {
+        let mut observation = Observation {
             answers: answer.is_some(),
             is_refusing,
             mode,
@@ -313,13 +317,13 @@ impl Supervisor {
         };
         let is_due = self.last_write_test.is_none_or(|last| last.elapsed() >= WRITE_TEST_INTERVAL);
         if mode.is_some_and(Mode::leads) && is_due {
-            now.has_majority = self.has_majority().await;
-            now.accepts_writes = self.probe.accepts_writes(&address).await;
+            observation.has_majority = self.has_majority().await;
+            observation.accepts_writes = self.probe.accepts_writes(&address).await;
             self.last_write_test = Some(Instant::now());
         } else {
-            now.has_majority = mode.is_some_and(Mode::leads);
+            observation.has_majority = mode.is_some_and(Mode::leads);
         }
-        Observation { uptime: start.elapsed(), ..now }
+        Observation { uptime: start.elapsed(), ..observation }
     }
 
     /// Returns the address of the local server. A replacement server has its address in the member list.
@@ -365,9 +369,9 @@ impl Supervisor {
             End::Exited(exit) => exit,
         };
         tracing::error!("ZooKeeper has exited ({}); starting it again", exit.description);
-        let is_of_disk =
+        let is_disk_error =
             ["No space left", "Permission denied"].iter().any(|why| exit.description.contains(*why));
-        if !exit.is_data_damaged || is_of_disk {
+        if !exit.is_data_damaged || is_disk_error {
             self.report(None, Some(format!("ZooKeeper has exited: {}", exit.description)));
             return;
         }
