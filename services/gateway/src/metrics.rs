@@ -30,24 +30,24 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn snapshot(&self) -> Snapshot {
-        let mut all = Snapshot::default();
-        add_process(&mut all, None);
+        let mut metrics = Snapshot::default();
+        add_process(&mut metrics, None);
         if let Some(is_connected) = coordination::is_zookeeper_connected() {
-            all.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
+            metrics.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
         }
-        all.gauge_count("tepui/master/connected", usize::from(self.directory.is_connected()));
-        all.gauge("gateway/uptime_secs", self.started.elapsed().as_secs_f64());
+        metrics.gauge_count("tepui/master/connected", usize::from(self.directory.is_connected()));
+        metrics.gauge("gateway/uptime_secs", self.started.elapsed().as_secs_f64());
         for (name, proxy) in &self.proxies {
-            let now = proxy.statistics();
-            all.counter(format!("gateway/{name}/requests"), now.requests);
-            all.counter(format!("gateway/{name}/failed_requests"), now.failures);
-            all.gauge_count(format!("gateway/{name}/idle_connections"), now.idle_connections);
-            all.gauge_count(format!("gateway/{name}/websockets"), now.upgrades);
+            let statistics = proxy.statistics();
+            metrics.counter(format!("gateway/{name}/requests"), statistics.requests);
+            metrics.counter(format!("gateway/{name}/failed_requests"), statistics.failures);
+            metrics.gauge_count(format!("gateway/{name}/idle_connections"), statistics.idle_connections);
+            metrics.gauge_count(format!("gateway/{name}/websockets"), statistics.upgrades);
         }
         if let Some(ingress) = &self.ingress {
-            ingress.add_to(&mut all);
+            ingress.add_to(&mut metrics);
         }
-        all
+        metrics
     }
 
     /// The metrics in Prometheus' text format.

@@ -36,14 +36,14 @@ pub(crate) fn is_ambiguous(path: &str) -> bool {
 
 /// All ways in which a server may read a path; at most 64.
 pub(crate) fn readings(path: &str) -> Vec<String> {
-    let mut all = vec![path.to_owned()];
+    let mut variants = vec![path.to_owned()];
     for step in STEPS {
-        let changed: Vec<String> = all.iter().map(|path| step(path)).collect();
-        all.extend(changed);
-        all.sort_unstable();
-        all.dedup();
+        let changed: Vec<String> = variants.iter().map(|path| step(path)).collect();
+        variants.extend(changed);
+        variants.sort_unstable();
+        variants.dedup();
     }
-    all
+    variants
 }
 
 /// Whether a path has a segment `..` for some servers, as `/a/..;/b` and `/a/..%2Fb` do.
@@ -78,7 +78,7 @@ fn without_dot_segments(path: &str) -> String {
 
 fn without_empty_segments(path: &str) -> String {
     let mut previous = None;
-    path.chars().filter(|sign| previous.replace(*sign) != Some('/') || *sign != '/').collect()
+    path.chars().filter(|character| previous.replace(*character) != Some('/') || *character != '/').collect()
 }
 
 /// Servlet containers: `;` begins the parameters of a segment.

@@ -42,12 +42,13 @@ impl Listeners {
         mut leader: watch::Receiver<Option<Leader>>,
         grants: GrantsCopy,
     ) {
-        let mut known = grants.record_changed_from(None).await;
+        let mut record = grants.record_changed_from(None).await;
         // While ZooKeeper is unreachable, keep using the last known leader.
         let mut master = None;
         loop {
             master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);
-            let isolates = known.policies.values().any(|policy| !policy.allow.contains(&Rule::ClusterAccess));
+            let isolates =
+                record.policies.values().any(|policy| !policy.allow.contains(&Rule::ClusterAccess));
             let ingress = if isolates { self.describe() } else { None };
             let request = async {
                 let (Some(master), Some(ingress)) = (&master, ingress) else {
@@ -73,12 +74,12 @@ impl Listeners {
                     _ => sleep(RETRY_PAUSE).await,
                 }
             };
-            let current = known.clone();
+            let current = record.clone();
             tokio::select! {
                 () = request => {}
                 Ok(()) = leader.changed() => {}
                 Ok(()) = self.app_ports.changed() => {}
-                changed = grants.record_changed_from(Some(&current)) => known = changed,
+                changed = grants.record_changed_from(Some(&current)) => record = changed,
             }
         }
     }

@@ -207,8 +207,8 @@ fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     // A client must not undo an edit: `Connection` removes the headers that it names, and CGI reads `_` as `-`.
     let edited: BTreeSet<String> = edits.iter().map(|edit| edit.name.replace('_', "-")).collect();
     let is_edited = |name: &str| edited.contains(&name.trim().to_ascii_lowercase().replace('_', "-"));
-    let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    if named.flat_map(|value| value.split(',')).any(is_edited) {
+    let connection_values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    if connection_values.flat_map(|value| value.split(',')).any(is_edited) {
         headers.remove(CONNECTION);
     }
     let spellings: Vec<HeaderName> =
@@ -247,17 +247,17 @@ fn host<B>(request: &Request<B>) -> Option<&str> {
     let header = headers.next().map(HeaderValue::to_str).transpose().ok()?;
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let usual_port = if request.uri().scheme_str() == Some("https") { ":443" } else { ":80" };
-    let is_clear = header.zip(authority).is_none_or(|(header, authority)| {
+    let is_consistent = header.zip(authority).is_none_or(|(header, authority)| {
         let [header, authority] =
             [header, authority].map(|host| host.strip_suffix(usual_port).unwrap_or(host));
         header.eq_ignore_ascii_case(authority)
     });
     // HTTP/1.0 needs no host. Only routes for all hosts match then.
-    let unnamed = (request.version() == Version::HTTP_10).then_some("");
+    let http10_host = (request.version() == Version::HTTP_10).then_some("");
     header
         .or(authority)
-        .or(unnamed)
-        .filter(|host| host.len() <= MAX_HOST && is_clear && headers.next().is_none())
+        .or(http10_host)
+        .filter(|host| host.len() <= MAX_HOST && is_consistent && headers.next().is_none())
 }
 
 /// The same address with HTTPS.

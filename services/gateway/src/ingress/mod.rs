@@ -129,11 +129,12 @@ pub(crate) struct IngressMetrics {
 }
 
 impl IngressMetrics {
-    pub(crate) fn add_to(&self, all: &mut Snapshot) {
-        all.gauge_count("gateway/visitors/routes", self.routes.borrow().len());
-        all.counter("gateway/visitors/unknown_hosts", self.counters.unknown.load(Ordering::Relaxed));
-        all.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
-        all.counter("gateway/visitors/server_errors", self.counters.server_errors.load(Ordering::Relaxed));
+    pub(crate) fn add_to(&self, metrics: &mut Snapshot) {
+        metrics.gauge_count("gateway/visitors/routes", self.routes.borrow().len());
+        metrics.counter("gateway/visitors/unknown_hosts", self.counters.unknown.load(Ordering::Relaxed));
+        metrics.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
+        metrics
+            .counter("gateway/visitors/server_errors", self.counters.server_errors.load(Ordering::Relaxed));
     }
 }
 
@@ -194,15 +195,16 @@ impl Ingress {
         let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
         let mut listeners = Listeners { ip: settings.ip, fixed, app_ports: tcp.open_ports() };
         servers.spawn(tcp.run(stopped.clone()));
-        let mut second = None;
+        let mut second_http = None;
         if let Some(ip) = settings.second_ip {
-            second = addresses[0].map(|first| open("ingress_http_port", ip, first.port())).transpose()?;
+            second_http =
+                addresses[0].map(|first| open("ingress_http_port", ip, first.port())).transpose()?;
             let tcp = TcpPorts::new(ip, shared.clone());
-            let fixed = second.iter().map(|(_, address)| address.port()).collect();
+            let fixed = second_http.iter().map(|(_, address)| address.port()).collect();
             listeners = Listeners { ip, fixed, app_ports: tcp.open_ports() };
             servers.spawn(tcp.run(stopped.clone()));
         }
-        let ports = [(http, None), (second, None), (https, tls.map(|tls| tls.server))];
+        let ports = [(http, None), (second_http, None), (https, tls.map(|tls| tls.server))];
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
             servers.spawn(shared.clone().serve(Arc::new(listener), tls, None, stopped.clone()));
         }
@@ -241,14 +243,16 @@ impl Ingress {
     pub(crate) async fn drain(&mut self) {
         let start = Instant::now();
         while !self.is_drained {
-            let round = Instant::now();
+            let round_start = Instant::now();
             let former = self.generation.send_replace(Generation::default());
+            // Each server and TCP connection of the former generation holds a reference to it.
             while (Arc::strong_count(&former) > 1 || self.proxy.statistics().upgrades > 0)
                 && start.elapsed() < self.drain_timeout
             {
                 tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
             }
-            self.is_drained = round.elapsed() < LAST_REQUESTS_TIMEOUT / 2;
+            // A round that ends quickly shows that only short requests are left.
+            self.is_drained = round_start.elapsed() < LAST_REQUESTS_TIMEOUT / 2;
         }
     }
 
@@ -325,8 +329,8 @@ async fn follow_directory(
                 let table = builder.build(&current, started);
                 (builder, table)
             };
-            let Ok((same, table)) = background::spawn_blocking(build).await else { return };
-            builder = same;
+            let Ok((returned_builder, table)) = background::spawn_blocking(build).await else { return };
+            builder = returned_builder;
             if let Some(table) = table {
                 serving::problems::set("ingress routes", builder.problems.clone());
                 tables.send_replace(Arc::new(table));

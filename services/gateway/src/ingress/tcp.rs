@@ -103,7 +103,7 @@ impl TcpPorts {
             self.update(&table, &sender);
             problems::set(&format!("ingress ports on {}", self.ip), self.refused.values().cloned());
             if table.is_known {
-                // Their apps were removed during the restart.
+                // Inherited sockets that are still unused belong to apps that were removed during the restart.
                 sockets::close_inherited(|_| true);
             }
             if !self.numbers.borrow().iter().eq(self.open.keys()) {
@@ -116,6 +116,7 @@ impl TcpPorts {
         while connections.join_next().await.is_some() {}
     }
 
+    /// Closes the ports that have lost their route or changed their mode, then opens the missing ones.
     fn update(&mut self, table: &RoutingTable, accepted: &mpsc::Sender<Accepted>) {
         for (port, open) in std::mem::take(&mut self.open) {
             if table.tcp.get(&port).is_some_and(|route| route.options.is_tcp == open.is_tcp) {

@@ -45,15 +45,15 @@ pub(super) async fn invitation_page(
     if request.method() != Method::POST {
         return Ok(form(StatusCode::OK, ""));
     }
-    let given = Query::parse(&String::from_utf8_lossy(&read(request).await?));
-    Ok(match parse(given.get("invitation").unwrap_or_default()) {
-        Some(token) => accept(logins, token, given.get("attempt"), client).await,
+    let inputs = Query::parse(&String::from_utf8_lossy(&read(request).await?));
+    Ok(match parse(inputs.get("invitation").unwrap_or_default()) {
+        Some(token) => accept(logins, token, inputs.get("attempt"), client).await,
         None => form(StatusCode::BAD_REQUEST, "This invitation link is incomplete. Paste all of it."),
     })
 }
 
-/// The attempt's id lets a double click or a reload repeat the login. The query gives the result another address than
-/// links have: otherwise a link that is opened in the same tab would not load.
+/// The form that accepts an invitation. The attempt's id lets a double click or a reload repeat the login. `?accept` gives
+/// the result page a URL that differs from invitation links: otherwise a link opened in the same tab would not load.
 fn form(status: StatusCode, error: &str) -> Response<Body> {
     let attempt = random_secret().unwrap_or_default();
     let error = alert(error);
@@ -95,8 +95,8 @@ pub(super) async fn accept(
     );
     let mut response = html_page(StatusCode::OK, "Signed in", &content);
     // The invitation is used up, so the page must show the token even without a session.
-    let valid = login.until.saturating_sub(authority::now());
-    let session = logins.cookie_token(&login.name, &login.jwt, valid, client).ok();
+    let valid_seconds = login.until.saturating_sub(authority::now());
+    let session = logins.cookie_token(&login.name, &login.jwt, valid_seconds, client).ok();
     let cookie = session.and_then(|session| logins.cookie(Some(&session)));
     response.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));
     response

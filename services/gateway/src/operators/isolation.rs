@@ -102,13 +102,15 @@ pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Body>> {
     if request.method() != Method::OPTIONS {
         return None;
     }
-    let asked = request.headers();
-    let method = asked.get(ACCESS_CONTROL_REQUEST_METHOD)?;
+    let request_headers = request.headers();
+    let method = request_headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, method.clone());
     headers.extend(
-        asked.get(ACCESS_CONTROL_REQUEST_HEADERS).map(|all| (ACCESS_CONTROL_ALLOW_HEADERS, all.clone())),
+        request_headers
+            .get(ACCESS_CONTROL_REQUEST_HEADERS)
+            .map(|names| (ACCESS_CONTROL_ALLOW_HEADERS, names.clone())),
     );
     Some(response)
 }

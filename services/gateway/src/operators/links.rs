@@ -55,23 +55,24 @@ struct PageBody {
 }
 
 impl PageBody {
+    /// Rewrites the links in a chunk. A tail that may be the start of a link is held back for the next chunk.
     fn replace(&mut self, part: &[u8]) -> Bytes {
-        let all = [&self.held, part].concat();
-        let mut rest = all.as_slice();
-        let mut done = Vec::with_capacity(all.len());
+        let input = [&self.held, part].concat();
+        let mut rest = input.as_slice();
+        let mut output = Vec::with_capacity(input.len());
         while let Some((first, after)) = rest.split_first() {
             if let Some(link) = self.links.iter().find(|link| rest.starts_with(link.old.as_bytes())) {
-                done.extend_from_slice(link.new.as_bytes());
+                output.extend_from_slice(link.new.as_bytes());
                 rest = &rest[link.old.len()..];
             } else if self.links.iter().any(|link| link.old.as_bytes().starts_with(rest)) {
                 break;
             } else {
-                done.push(*first);
+                output.push(*first);
                 rest = after;
             }
         }
         self.held = rest.to_vec();
-        done.into()
+        output.into()
     }
 }
 

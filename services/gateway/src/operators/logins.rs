@@ -101,8 +101,8 @@ impl Logins {
         client: IpAddr,
         may_use_own_login: bool,
     ) -> Option<User> {
-        let given = headers.get(AUTHORIZATION);
-        let header = given.map(|header| header.to_str().unwrap_or_default().trim());
+        let authorization = headers.get(AUTHORIZATION);
+        let header = authorization.map(|header| header.to_str().unwrap_or_default().trim());
         let token = match header {
             Some(header) => token_in(header),
             None => self.session(headers, client),
@@ -158,10 +158,10 @@ impl Logins {
         if is_foreign && headers.get("sec-fetch-dest").is_some_and(|kind| kind != "document") {
             return None;
         }
-        // Their scripts can also add cookies of this name, but none that is bound to the client.
-        let all = cookies::values(headers, cookies::GATEWAY);
-        let valid = all.filter_map(|token| Some((token, self.open(token, client)?)));
-        valid.min_by_key(|(_, login)| login.client.is_none()).map(|(token, _)| token)
+        // Those apps' scripts can add cookies of this name too, but none that is bound to the client. So prefer a bound one.
+        let tokens = cookies::values(headers, cookies::GATEWAY);
+        let sessions = tokens.filter_map(|token| Some((token, self.open(token, client)?)));
+        sessions.min_by_key(|(_, login)| login.client.is_none()).map(|(token, _)| token)
     }
 
     /// Invalidates the tokens that a request presents.

@@ -289,14 +289,15 @@ impl Operators {
         exchange: Exchange<'_>,
     ) -> Result<Response<Body>, ErrorResponse> {
         let ServerRoute { server, prefix, root, path } = route;
-        let named = match server {
+        // The server from the flags, and the framework to fall back to; an empty name means no fallback.
+        let configured = match server {
             ServerName::Master | ServerName::Cluster => None,
             ServerName::Marathon => Some((&self.marathon, "marathon")),
             ServerName::Chronos => Some((&self.chronos, "chronos")),
             ServerName::Dns => Some((&self.dns, "")),
             ServerName::Ensemble => Some((&self.ensemble, "")),
         };
-        let upstreams: Arc<[Upstream]> = match (self.cluster_upstream(server).await?, named) {
+        let upstreams: Arc<[Upstream]> = match (self.cluster_upstream(server).await?, configured) {
             (Some(upstream), _) => [upstream].into(),
             (None, None) if server == ServerName::Cluster => {
                 return Err(unavailable(
@@ -322,8 +323,8 @@ impl Operators {
             }
         };
         let Exchange { uri, user, mut request, connection, is_browser, .. } = exchange;
-        let is_signed = !matches!(server, ServerName::Dns | ServerName::Ensemble);
-        if is_signed {
+        let sends_credentials = !matches!(server, ServerName::Dns | ServerName::Ensemble);
+        if sends_credentials {
             user.sign(request.headers_mut());
         } else {
             user.hide_from_apps(request.headers_mut());
@@ -339,7 +340,7 @@ impl Operators {
         let client = self.server_proxy.client(connection, request.headers());
         let response = self.server_proxy.forward(request, &upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
-        if response.status() == StatusCode::UNAUTHORIZED && is_signed {
+        if response.status() == StatusCode::UNAUTHORIZED && sends_credentials {
             if self.logins.has_file() {
                 let why = if user.has_own_login {
                     "The upstream server doesn't know your user. With RBAC, it needs the same credentials as the gateway"
@@ -381,7 +382,7 @@ impl Operators {
         let session = self.logins.session(exchange.request.headers(), exchange.client).map(str::to_owned);
         let is_sandboxed = (service.paths.is_empty() || !service.paths.iter().all(is_trusted))
             && (session.is_some() || !self.is_unprotected().await);
-        // The paths are part of it, since the name may pass to another team.
+        // The ticket's scope includes the apps' paths, since the service's name may pass to another team.
         let scope = service.paths.iter().fold(outside.clone(), |scope, path| format!("{scope}\n{path}"));
         let headers = exchange.request.headers();
         match &exchange.ticket {
@@ -404,8 +405,8 @@ impl Operators {
         let mut response = match ticket.as_ref().and_then(|_| isolation::preflight(&exchange.request)) {
             Some(response) => response,
             None => {
-                let given = ticket.as_ref().and_then(|ticket| ticket.authorization.clone());
-                self.hide_credentials(&mut exchange, given).await;
+                let page_header = ticket.as_ref().and_then(|ticket| ticket.authorization.clone());
+                self.hide_credentials(&mut exchange, page_header).await;
                 let upstreams = service.upstreams(leader).await?;
                 if !service.keeps_prefix {
                     *exchange.request.uri_mut() =
@@ -445,10 +446,10 @@ impl Operators {
     async fn hide_credentials(&self, exchange: &mut Exchange<'_>, page_header: Option<HeaderValue>) {
         let headers = exchange.request.headers_mut();
         exchange.user.hide_from_apps(headers);
-        if let Some(given) = headers.remove(AUTHORIZATION).or(page_header)
-            && !self.logins.is_of_cluster(&given, exchange.client).await
+        if let Some(authorization) = headers.remove(AUTHORIZATION).or(page_header)
+            && !self.logins.is_of_cluster(&authorization, exchange.client).await
         {
-            headers.insert(AUTHORIZATION, given);
+            headers.insert(AUTHORIZATION, authorization);
         }
     }
 
@@ -461,7 +462,7 @@ impl Operators {
         exchange: Exchange<'_>,
     ) -> Result<Response<Body>, ErrorResponse> {
         let Exchange { uri, request, connection, .. } = exchange;
-        // HTTP/2 has it in the address.
+        // HTTP/2 has the host in the URI instead of a header.
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = host.or(uri.authority().map(Authority::as_str)).map(str::to_owned);
         let client = self.service_proxy.client(connection, request.headers());

@@ -32,9 +32,9 @@ impl Route<'_> {
             Route::Server(route) => match route.server {
                 // `tepui login --join` has no credentials yet. The cluster service checks its token.
                 ServerName::Cluster if matches!(route.path, "/ca.pem" | "/login") => Check::Open,
-                // Nor has a machine without tepui.
+                // A machine that installs tepui has no credentials yet.
                 ServerName::Cluster if matches!(route.path, "/install.sh" | "/binary") => Check::Open,
-                // Nor has `tepui login` with SSO.
+                // `tepui login` with SSO has no credentials yet.
                 ServerName::Master if matches!(route.path, "/ui/oidc/device" | "/ui/oidc/token") => {
                     Check::Open
                 }

@@ -100,7 +100,7 @@ impl Logins {
 }
 
 impl Operators {
-    /// Repeats the checks of a request.
+    /// Builds the check that repeats a request's authentication and authorization while its response is open.
     pub(super) fn revocation(&self, route: Route<'_>, exchange: &Exchange<'_>) -> Revocation {
         let check = route.check(exchange.request.method());
         if check == Check::Open {
@@ -118,25 +118,28 @@ impl Operators {
                 let user = user.clone();
                 background::spawn(async move { logins.ask_master(&user).await });
             }
-            let is_same =
-                logins.identify(&headers, client, false).is_some_and(|now| now.subject == user.subject);
-            // While the grants are unknown nothing has changed.
+            let is_same_user = logins
+                .identify(&headers, client, false)
+                .is_some_and(|current| current.subject == user.subject);
+            // While the grants are unknown, the user keeps their rights.
             let has_rights = grants.current_access_policy().ok().is_none_or(|policy| {
-                let is_as_gateway = logins.has_file() && !user.has_own_login;
-                (policy.is_open() || !is_as_gateway)
+                let uses_gateway_login = logins.has_file() && !user.has_own_login;
+                (policy.is_open() || !uses_gateway_login)
                     && policy.admit(&user.subject, check, None).is_ok()
                     && paths
                         .iter()
                         .all(|path| policy.may(&user.subject, UseService, &Object::at(path.clone())))
             });
-            is_same && has_rights && !logins.is_removed(&user)
+            is_same_user && has_rights && !logins.is_removed(&user)
         })
     }
 
     /// The paths of the apps behind a route; none if it leads to no service.
     fn service_paths(&self, route: Route<'_>) -> Vec<Path> {
+        if !self.leads_to_service(route) {
+            return Vec::new();
+        }
         let name = match route {
-            _ if !self.leads_to_service(route) => return Vec::new(),
             Route::Service(path) => path.to_owned(),
             Route::Server(server) if server.server == super::routes::ServerName::Marathon => {
                 format!("marathon{}", server.path)

@@ -146,7 +146,7 @@ pub(super) fn find(path: &str) -> Route<'_> {
         };
     }
     if let Some(id) = path.strip_prefix("/agent/").or_else(|| path.strip_prefix("/slave/")) {
-        // The master has the same path, but for the older name.
+        // The master serves both under `/agent/`; `/slave/` is the older name.
         if !id.contains('/') {
             return Route::AddSlash;
         }

@@ -72,6 +72,7 @@ impl Services {
         services
     }
 
+    /// Adds a task to a service, which keeps only its tasks with the best status.
     fn add_task(&mut self, name: &str, task: &Task, directory: &Directory, former: &Services) {
         let status = directory.endpoint(task).status;
         let known = self.by_name.get(name).and_then(|service| service.status);
@@ -166,8 +167,8 @@ fn is_public(address: IpAddr, is_local_cluster: bool) -> bool {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
-    let is_other = address.is_unspecified() || address.is_multicast() || is_link_local;
-    !is_other && (is_local_cluster || !address.is_loopback())
+    let is_special = address.is_unspecified() || address.is_multicast() || is_link_local;
+    !is_special && (is_local_cluster || !address.is_loopback())
 }
 
 /// Splits the URL of a web page into its server and path.
@@ -189,9 +190,9 @@ pub(super) async fn publish(
     services: watch::Sender<Arc<Services>>,
 ) {
     loop {
-        let now = directory.borrow_and_update().clone();
+        let current = directory.borrow_and_update().clone();
         let former = services.borrow().clone();
-        services.send_replace(Arc::new(Services::new(&now, &former)));
+        services.send_replace(Arc::new(Services::new(&current, &former)));
         tokio::time::sleep(MIN_INTERVAL).await;
         if services.is_closed() || directory.changed().await.is_err() {
             return;

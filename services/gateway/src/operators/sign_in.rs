@@ -73,26 +73,26 @@ pub(super) fn escape(text: &str) -> String {
 async fn page_with_provider(
     logins: &Logins,
     status: StatusCode,
-    given: &Query,
+    parameters: &Query,
     error: &str,
 ) -> Response<Body> {
     let provider = match logins.sign_in_client() {
         Some(client) => client.provider().await,
         None => None,
     };
-    page(status, given, error, provider.as_deref())
+    page(status, parameters, error, provider.as_deref())
 }
 
-fn page(status: StatusCode, given: &Query, error: &str, provider: Option<&str>) -> Response<Body> {
+fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&str>) -> Response<Body> {
     let mut above_form = alert(error);
     // The console calls it `next`.
-    let redirect = own_path(given.get("redirect").or_else(|| given.get("next")));
+    let redirect = own_path(parameters.get("redirect").or_else(|| parameters.get("next")));
     above_form.extend(provider.map(|provider| {
         let link = format!("{SIGN_IN_PATH}?next={}", encode(redirect));
         let provider = escape(provider);
         format!(r#"<p class="acts"><a class="btn pri" id="single-sign-on" href="{link}">Sign in with {provider}</a></p>"#)
     }));
-    let name = escape(given.get("uid").unwrap_or_default());
+    let name = escape(parameters.get("uid").unwrap_or_default());
     let redirect = escape(redirect);
     let content = format!(
         r#"<div class="head"><div><h1>Sign in</h1><p>To this cluster's gateway.</p></div></div>
@@ -158,15 +158,15 @@ pub(super) async fn sign_in_page(
         return Ok(page_with_provider(logins, StatusCode::OK, &query, "").await);
     }
     let client = logins.client_address(connection, request.headers());
-    let given = Query::parse(&String::from_utf8_lossy(&read(request).await?));
-    let name = given.get("uid").unwrap_or_default();
-    let password = given.get("password").unwrap_or_default();
+    let inputs = Query::parse(&String::from_utf8_lossy(&read(request).await?));
+    let name = inputs.get("uid").unwrap_or_default();
+    let password = inputs.get("password").unwrap_or_default();
     if let Some(token) = invitation::parse(password) {
         return Ok(invitation::accept(logins, token, None, client).await);
     }
     match logins.log_in(name.trim(), password, client).await {
         Ok([_, cookie]) => {
-            let mut response = go_to(own_path(given.get("redirect")));
+            let mut response = go_to(own_path(inputs.get("redirect")));
             response.headers_mut().extend(logins.cookie(Some(&cookie)).map(|cookie| (SET_COOKIE, cookie)));
             Ok(response)
         }
@@ -176,7 +176,7 @@ pub(super) async fn sign_in_page(
                 Body::Bytes(message) => String::from_utf8_lossy(message).into_owned(),
                 _ => String::new(),
             };
-            Ok(page_with_provider(logins, response.status(), &given, &message).await)
+            Ok(page_with_provider(logins, response.status(), &inputs, &message).await)
         }
     }
 }
@@ -235,8 +235,8 @@ pub(super) async fn log_in(
     let client = logins.client_address(connection, request.headers());
     let call: LoginCall = serde_json::from_slice(&read(request).await?)
         .map_err(|_| bad_request(r#"Expecting {"uid": "…", "password": "…"}"#))?;
-    let given = call.uid.zip(call.password);
-    let (name, password) = given.ok_or_else(|| {
+    let credentials = call.uid.zip(call.password);
+    let (name, password) = credentials.ok_or_else(|| {
         bad_request("Expecting uid and password; other authentication methods are not supported")
     })?;
     let [token, cookie] = logins.log_in(&name, &password, client).await?;

@@ -104,8 +104,8 @@ impl ReverseProxy {
         let (head, body) = request.into_parts();
         let repeatable = (head.method.is_idempotent() && body.is_empty()).then(|| Repeatable(head.clone()));
         let request = Request::from_parts(head, body);
-        let all = || upstreams.iter().enumerate();
-        let first = all().find(|(_, upstream)| !has_failed(upstream)).or_else(|| all().next());
+        let indexed = || upstreams.iter().enumerate();
+        let first = indexed().find(|(_, upstream)| !has_failed(upstream)).or_else(|| indexed().next());
         let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
         let spare = if upstreams.len() > 1 { repeatable.as_ref() } else { None };
         let sending = self.send(first, upstream, request, repeatable.as_ref(), private);
@@ -114,7 +114,7 @@ impl ReverseProxy {
             Ok(answer) => return Ok(answer),
             Err(failure) => failure,
         };
-        let mut others: Vec<_> = all().filter(|(index, _)| *index != first).collect();
+        let mut others: Vec<_> = indexed().filter(|(index, _)| *index != first).collect();
         others.sort_by_key(|(_, upstream)| has_failed(upstream));
         for (index, upstream) in others {
             let Some(request) = failure.request else { break };
@@ -161,7 +161,7 @@ impl ReverseProxy {
         let open = upstream.load.as_ref().map(|load| load.begin());
         let shard = private.map_or_else(|| self.pool.own_shard(), |private| &private.http1);
         let timeout = self.response_timeout(upstream);
-        // A new connection would lack the client's authentication.
+        // A long-idle connection will do if the request can be retried, or if a new one would lack the client's authentication.
         let takes_any = repeatable.is_some() || private.is_some();
         let answer = |(response, connection)| Answer { response, connection, upstream: index, open };
         let failed = |error| ProxyError::Upstream(upstream.address, error);

@@ -155,7 +155,7 @@ impl Connection {
                 return Poll::Ready(Some(answer));
             }
             if has_ended {
-                // Dropping it returns a request that it has not taken.
+                // Dropping the driver hands back the request if it was not sent yet.
                 self.driver = None;
                 return response.as_mut().poll(cx).map(Some);
             }
@@ -171,7 +171,7 @@ impl Connection {
     fn poll_driver(&mut self, cx: &Context<'_>) -> Poll<()> {
         let Some(driver) = &mut self.driver else { return Poll::Ready(()) };
         self.task.0.register(cx.waker());
-        // Its errors come with the response or its body.
+        // The driver's errors surface in the response or its body.
         driver.poll_without_shutdown(&mut Context::from_waker(&self.waker)).map(drop)
     }
 

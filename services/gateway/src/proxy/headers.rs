@@ -49,7 +49,7 @@ pub(super) fn take_expect(head: &mut Parts, body: &impl Body) -> bool {
 
 /// Adapts the head of a client's request: path without host, HTTP/1.1, and the client's address in headers.
 pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &ClientInfo) {
-    // HTTP/2 has the host name there, and may have several cookie headers (RFC 9113, 8.2.3).
+    // HTTP/2 has the host name in the URI, and may have several cookie headers (RFC 9113, 8.2.3).
     if let Some(authority) = head.uri.authority().cloned() {
         if let Ok(host) = HeaderValue::from_str(without_login(&authority)) {
             head.headers.insert(HOST, host);
@@ -86,7 +86,7 @@ fn join_cookies(headers: &mut HeaderMap) {
 }
 
 fn remove_per_connection(headers: &mut HeaderMap) {
-    // Most requests have none of them. Comparing the names that are there is cheaper than looking up each.
+    // Most requests have no such header. Comparing the names that are there is cheaper than looking up each.
     while let Some(name) = headers.keys().find(|name| PER_CONNECTION.contains(name)).cloned() {
         if name == CONNECTION {
             remove_named(headers);
@@ -98,11 +98,11 @@ fn remove_per_connection(headers: &mut HeaderMap) {
 /// Removes the headers that `Connection` names.
 fn remove_named(headers: &mut HeaderMap) {
     let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    // The usual value names a header that is removed anyway.
+    // The usual value, `keep-alive`, names a header that is removed anyway.
     let names = values.filter(|value| *value != "keep-alive").flat_map(|value| value.split(','));
-    let named: Vec<HeaderName> = names.filter_map(|name| name.trim().parse().ok()).collect();
+    let listed_headers: Vec<HeaderName> = names.filter_map(|name| name.trim().parse().ok()).collect();
     // `Host` belongs to the request, whatever this header says.
-    for name in named.iter().filter(|name| **name != HOST) {
+    for name in listed_headers.iter().filter(|name| **name != HOST) {
         headers.remove(name);
     }
 }
@@ -111,7 +111,7 @@ fn remove_named(headers: &mut HeaderMap) {
 fn describes_client(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
     let starts_with = |known: &str| {
-        let is_same = |(given, known): (&u8, u8)| *given == known || (*given, known) == (b'_', b'-');
+        let is_same = |(actual, known): (&u8, u8)| *actual == known || (*actual, known) == (b'_', b'-');
         name.len() >= known.len() && name.iter().zip(known.bytes()).all(is_same)
     };
     starts_with("x-forwarded")
@@ -121,7 +121,7 @@ fn describes_client(name: &HeaderName) -> bool {
 /// Adds the `X-Forwarded-*` headers. The request's own values are kept only if it comes from a trusted proxy.
 fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
     if client.proxy.is_some() {
-        // Many load balancers pass on the client's own value.
+        // Overwrite `X-Real-IP`, since many load balancers pass on the value that the client sent.
         headers.insert(REAL_IP, address_value(client.address));
     } else {
         while let Some(name) = headers.keys().find(|name| describes_client(name)).cloned() {
@@ -143,9 +143,9 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
         }
         Entry::Occupied(mut entry) => {
             let known = entry.iter().map(HeaderValue::as_bytes);
-            let all: Vec<&[u8]> = known.chain([address.as_bytes()]).collect();
+            let addresses: Vec<&[u8]> = known.chain([address.as_bytes()]).collect();
             // Valid values, joined with a comma, are a valid value.
-            let joined = HeaderValue::from_bytes(&all.join(&b", "[..])).unwrap_or(address);
+            let joined = HeaderValue::from_bytes(&addresses.join(&b", "[..])).unwrap_or(address);
             entry.insert(joined);
         }
     }
@@ -160,7 +160,7 @@ fn address_value(address: IpAddr) -> HeaderValue {
 fn port_of(host: &HeaderValue) -> Option<HeaderValue> {
     let (_, port) = host.to_str().ok()?.rsplit_once(':')?;
     let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    is_port.then(|| HeaderValue::from_str(port).ok())?
+    if is_port { HeaderValue::from_str(port).ok() } else { None }
 }
 
 /// Sets the upstream server's own address as the host.

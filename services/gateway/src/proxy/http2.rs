@@ -112,7 +112,7 @@ impl ReverseProxy {
         let handshake = builder.handshake(TokioIo::new(stream)).await;
         let (sender, driver) =
             handshake.map_err(|error| UpstreamError::Unreachable(io::Error::other(error)))?;
-        // Its errors come with the responses.
+        // The driver's errors surface in the responses.
         background::spawn(driver);
         Ok(sender)
     }

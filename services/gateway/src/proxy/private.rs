@@ -52,7 +52,10 @@ impl PrivatePools {
     ) -> Option<Arc<PrivatePool>> {
         let owner = Owner { connection: connection.id(), address: client.address };
         if !authenticates_connection(headers) {
-            return self.has_pools.load(Ordering::Relaxed).then(|| lock(&self.pools).get(&owner).cloned())?;
+            if !self.has_pools.load(Ordering::Relaxed) {
+                return None;
+            }
+            return lock(&self.pools).get(&owner).cloned();
         }
         let mut pools = lock(&self.pools);
         self.has_pools.store(true, Ordering::Relaxed);

@@ -24,9 +24,9 @@ pub(super) struct Upgrade {
 pub(super) fn take<B>(request: &mut Request<B>) -> Option<Upgrade> {
     let client = request.extensions_mut().remove::<OnUpgrade>()?;
     let connection = request.headers().get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    let is_meant =
+    let requests_upgrade =
         connection.flat_map(|value| value.split(',')).any(|name| name.trim().eq_ignore_ascii_case("upgrade"));
-    if !is_meant {
+    if !requests_upgrade {
         return None;
     }
     let protocol = request.headers().get(UPGRADE)?.clone();

@@ -90,7 +90,8 @@ impl Gateway {
         let grants = GrantsCopy::default();
         let copy = grants.clone();
         let stored = config.cluster_server.as_ref().and_then(|server| server.stored_grants.clone());
-        let record = move || copy.current_access_policy().ok().map(|it| it.grants).or_else(|| stored.clone());
+        let record =
+            move || copy.current_access_policy().ok().map(|policy| policy.grants).or_else(|| stored.clone());
         guard.authenticator().follow_record(record);
         let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {

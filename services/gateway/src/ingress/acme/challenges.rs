@@ -45,8 +45,8 @@ impl Challenges {
 
     fn find(&self, is_wanted: impl Fn(&Challenge) -> bool) -> Option<String> {
         let answers = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let mut all = answers.local.iter().chain(answers.relayed.iter().rev());
-        all.find(|challenge| is_wanted(challenge)).map(|challenge| challenge.response.clone())
+        let mut challenges = answers.local.iter().chain(answers.relayed.iter().rev());
+        challenges.find(|challenge| is_wanted(challenge)).map(|challenge| challenge.response.clone())
     }
 
     /// The response to a request of the ACME server (http-01); none for other paths.
@@ -74,8 +74,8 @@ impl Challenges {
         PublishedAnswer { challenges: self.clone(), challenge }
     }
 
-    pub(super) fn set_relayed(&self, all: Vec<Challenge>) {
-        self.write().relayed = all;
+    pub(super) fn set_relayed(&self, challenges: Vec<Challenge>) {
+        self.write().relayed = challenges;
     }
 }
 

@@ -90,7 +90,7 @@ impl ExternalAccount {
 struct Failure {
     cause: String,
     remedy: String,
-    /// Of the certificate that it had then.
+    /// The validity of the name's certificate at the time of the failure.
     validity: Option<Validity>,
     /// The first instances that served the name afterwards. None if replacing them doesn't end the backoff.
     instances: Option<BTreeSet<String>>,
@@ -178,7 +178,7 @@ impl AcmeClient {
         }
     }
 
-    /// Also reports the failures that still matter.
+    /// Asks the schedule for the next step, after dropping obsolete failures and reporting the others as problems.
     fn next_step(
         &mut self,
         store: &CertificateStore,
@@ -211,11 +211,12 @@ impl AcmeClient {
     /// Ends the backoff of refused names whose app has been restarted.
     fn retry_restarted(&mut self, table: &RoutingTable) {
         for (name, failure) in &mut self.failures {
-            let Some(before) = &mut failure.instances else { continue };
+            let Some(known_instances) = &mut failure.instances else { continue };
             let current = table.instances_of(name);
-            let is_replaced = !before.is_subset(&current) && !current.is_subset(before);
-            if before.is_empty() || is_replaced && self.schedule.skip_backoff(now(), name) {
-                *before = current;
+            let is_replaced = !known_instances.is_subset(&current) && !current.is_subset(known_instances);
+            // The first instances after the failure are only recorded, as the baseline.
+            if known_instances.is_empty() || (is_replaced && self.schedule.skip_backoff(now(), name)) {
+                *known_instances = current;
             }
         }
     }
@@ -255,7 +256,7 @@ impl AcmeClient {
             self.schedule.defer(now(), name);
             return None;
         }
-        // Boxed, because it is large and rare.
+        // The future is boxed, because it is large and rarely needed.
         let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted, loaded_until)));
         let result =
             ordering.await.unwrap_or_else(|_| Err(OrderError::Server("the order timed out".to_owned())));
@@ -277,10 +278,10 @@ impl AcmeClient {
             OrderError::Limited(_) => self.schedule.name_failed(now(), name, true),
             OrderError::UnknownAccount | OrderError::Server(_) => self.schedule.server_failed(now()),
         };
-        let limited = is_refused.then_some(name);
-        let pause = if retry_at > 0 { self.schedule.retry_at(now(), limited, retry_at) } else { pause };
+        let refused_name = is_refused.then_some(name);
+        let pause = if retry_at > 0 { self.schedule.retry_at(now(), refused_name, retry_at) } else { pause };
         if matches!(error, OrderError::UnknownAccount) {
-            // The next order creates a new one.
+            // The next order creates a new account.
             self.account = None;
             self.rejected_credentials = std::mem::take(&mut self.credentials);
         }
@@ -293,12 +294,14 @@ impl AcmeClient {
                 "check --acme_directory and the connection to it, which uses HTTPS_PROXY if set; a private CA needs --acme_ca_file"
             }
         };
-        let next = Timestamp::ZERO + Duration::from_secs(now()) + pause;
+        let next_attempt = Timestamp::ZERO + Duration::from_secs(now()) + pause;
         let may_skip = matches!(error, OrderError::Refused(_)) && retry_at == 0;
         let or_app = if may_skip { " or, twice an hour, of the name's app" } else { "" };
         Some(Failure {
             cause: format!("no certificate from {}: {error}", self.settings.directory),
-            remedy: format!("{advice}. The next try is at {next}, or after a restart of that server{or_app}"),
+            remedy: format!(
+                "{advice}. The next try is at {next_attempt}, or after a restart of that server{or_app}"
+            ),
             validity,
             instances: may_skip.then(BTreeSet::new),
         })
@@ -311,7 +314,7 @@ impl AcmeClient {
                 None => tokio::time::sleep(LOCK_INTERVAL).await,
             }
         };
-        // Another gateway was faster.
+        // Another gateway that shares the directory has just obtained the certificate.
         if self.storage.is_newer(wanted.name, loaded_until) {
             return Ok(());
         }

@@ -77,9 +77,9 @@ impl ChallengeRelay {
                 Ok(()) = leader.changed() => continue,
             };
             match answer.and_then(|answer| serde_json::from_slice::<Vec<Challenge>>(&answer.body).ok()) {
-                Some(all) => {
-                    newest = all.last().map(Challenge::token).unwrap_or_default().to_owned();
-                    challenges.set_relayed(all);
+                Some(pending) => {
+                    newest = pending.last().map(Challenge::token).unwrap_or_default().to_owned();
+                    challenges.set_relayed(pending);
                 }
                 // `share` logs the cause when it matters.
                 None => sleep(RETRY_PAUSE).await,

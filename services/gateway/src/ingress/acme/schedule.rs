@@ -107,11 +107,11 @@ impl Schedule {
         while self.orders.front().is_some_and(|time| time + ORDERS_TIME <= now) {
             self.orders.pop_front();
         }
-        let mut allowed = self.server_pause.until;
+        let mut earliest_order = self.server_pause.until;
         if self.orders.len() >= MAX_ORDERS
             && let Some(oldest) = self.orders.front()
         {
-            allowed = allowed.max(oldest + ORDERS_TIME);
+            earliest_order = earliest_order.max(oldest + ORDERS_TIME);
         }
         let names: Vec<HostName<'a>> = names.collect();
         let advice = |name: &HostName<'_>| {
@@ -124,20 +124,20 @@ impl Schedule {
         let outdated = names
             .iter()
             .filter(|name| name.is_own && advice(name).is_none_or(|advice| advice.fetch_at <= now));
-        let fetch =
+        let fetch_step =
             outdated.filter_map(|name| Some(Step::FetchWindow(name.name.to_owned(), name.validity?))).next();
         let times = due.map(|name| {
             let pause = self.pauses.get(name.name).copied().unwrap_or_default();
-            (pause.until.max(allowed), pause.failures, name.name)
+            (pause.until.max(earliest_order), pause.failures, name.name)
         });
         match times.min() {
             Some((time, failures, name)) if time <= now => {
                 self.orders.push_back(now);
                 Step::Order(name.to_owned(), failures)
             }
-            next => {
-                let pause = next.map_or(MAX_WAIT, |(time, ..)| (time - now).min(MAX_WAIT));
-                match fetch {
+            next_due => {
+                let pause = next_due.map_or(MAX_WAIT, |(time, ..)| (time - now).min(MAX_WAIT));
+                match fetch_step {
                     Some(step) if self.server_pause.until <= now => step,
                     _ => Step::Wait(Duration::from_secs(pause)),
                 }
@@ -154,7 +154,7 @@ impl Schedule {
         window: Option<RenewalWindow>,
     ) {
         self.advice.retain(|_, advice| advice.validity.until > now || advice.fetch_at > now);
-        // The second of the expiry spreads renewals over the window, and stays the same across restarts.
+        // The expiry time serves as jitter: it spreads renewals over the window, and stays the same across restarts.
         let renew_at = window.map(|window| window.start + validity.until % (window.end - window.start));
         let known = self.advice.get(name).filter(|old| old.validity == validity).and_then(|old| old.renew_at);
         let fetch_at = window.and_then(|window| window.retry_at).unwrap_or(now + WINDOW_INTERVAL);

@@ -121,7 +121,7 @@ impl SharedFiles {
         }
     }
 
-    /// Stores new files, and releases the lock. After a failure this gateway keeps it, and the next poll stores them.
+    /// Stores new files, and releases the lock. If storing fails, the lock is kept, and the next poll retries.
     pub(super) async fn unlock(&self, host: &str) {
         if self.synchronize(true).await.is_ok() {
             let _ = self.send(AcmeAction::Unlock(host.to_owned())).await;
@@ -141,6 +141,7 @@ impl SharedFiles {
         self.cluster.send(self.storage.issuer(), action).await
     }
 
+    /// Copies newer files in both directions, unless neither side has changed. `may_have_changed` refers to the local files.
     async fn synchronize(&self, may_have_changed: bool) -> io::Result<()> {
         let mut compared = self.compared.lock().await;
         let before = compared.take();
@@ -170,8 +171,8 @@ impl SharedFiles {
     }
 
     async fn upload(&self, key: &SealingKey, name: String) -> io::Result<()> {
-        let same = name.clone();
-        let found = self.storage.on_thread(move |storage| Ok(storage.read(&same))).await?;
+        let file_name = name.clone();
+        let found = self.storage.on_thread(move |storage| Ok(storage.read(&file_name))).await?;
         let Some((version, content)) = found else { return Ok(()) };
         let sealed =
             key.seal(&name, content).ok_or_else(|| io::Error::other(format!("failed to encrypt {name}")))?;
@@ -180,9 +181,10 @@ impl SharedFiles {
 }
 
 /// The files that a key can open, by their local names.
-fn of_key(all: Versions, key: &SealingKey) -> Versions {
+fn of_key(versions: Versions, key: &SealingKey) -> Versions {
     let prefix = format!("{}/", key.id);
-    all.into_iter()
+    versions
+        .into_iter()
         .filter_map(|(name, version)| Some((name.strip_prefix(&prefix)?.to_owned(), version)))
         .collect()
 }

@@ -31,9 +31,9 @@ impl ResolvesServerCert for ConsoleCertificates {
 /// The CLI trusts only the cluster's CA, under any name, and released versions don't identify themselves. But unlike
 /// browsers it sends no ALPN, and unlike other TLS libraries it offers only the cipher suites of rustls.
 fn is_tepui(client: &ClientHello<'_>) -> bool {
-    let is_own = |suite: &CipherSuite| {
+    let is_rustls_suite = |suite: &CipherSuite| {
         *suite == CipherSuite::TLS_EMPTY_RENEGOTIATION_INFO_SCSV
             || ALL_CIPHER_SUITES.iter().any(|supported| supported.suite() == *suite)
     };
-    client.alpn().is_none() && client.cipher_suites().iter().all(is_own)
+    client.alpn().is_none() && client.cipher_suites().iter().all(is_rustls_suite)
 }

@@ -82,6 +82,7 @@ pub(super) fn read(files: &[PathBuf]) -> (Vec<Certificate>, Vec<String>) {
     (found, problems)
 }
 
+/// Loads all keys and chains in the files of one directory, then pairs each chain with its key.
 fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec<String>) {
     let provider = rustls::crypto::ring::default_provider();
     let mut chains = Vec::new();
@@ -161,10 +162,10 @@ impl PemFile {
         }
         let chain = chain.map_err(damage)?;
         let keys = keys.map_err(damage)?;
-        let is_named = path
+        let has_pem_extension = path
             .extension()
             .is_some_and(|end| ["pem", "crt", "cer", "key"].iter().any(|known| end == *known));
-        if is_named && !has(b"-----BEGIN ") {
+        if has_pem_extension && !has(b"-----BEGIN ") {
             return Err("this file is not in PEM".to_owned());
         }
         if !keys.is_empty()

@@ -50,7 +50,7 @@ impl Issuer {
 
     /// The certificate for a lower-case host name; none if the name has no route.
     pub(in crate::ingress) fn certificate(&self, name: &str, now: u64) -> Option<Arc<CertifiedKey>> {
-        // With the servers' name, an app could hand its own program to new hosts.
+        // A certificate for the servers' name would let an app serve its own binary to new hosts.
         if name.trim_end_matches('.') == SERVER_NAME || !self.routes.borrow().has_host(name) {
             return None;
         }

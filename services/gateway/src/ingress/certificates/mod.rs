@@ -84,15 +84,16 @@ pub(super) struct CertificateStore(Arc<HotReload<Arc<CertificateTable>>>);
 impl CertificateStore {
     /// Reads all directories, each named by a flag.
     pub(super) fn load(dirs: Vec<(&'static str, PathBuf)>) -> Result<CertificateStore, DirError> {
-        let same = dirs.clone();
-        let files =
-            move || -> Vec<PathBuf> { same.iter().flat_map(|(_, dir)| dir::files(dir)).flatten().collect() };
+        let watched_dirs = dirs.clone();
+        let files = move || -> Vec<PathBuf> {
+            watched_dirs.iter().flat_map(|(_, dir)| dir::files(dir)).flatten().collect()
+        };
         let read = move || -> Result<_, DirError> {
-            let mut all = Vec::new();
+            let mut certificates = Vec::new();
             for &(flag, ref dir) in &dirs {
-                all.extend(read_dir(flag, dir)?);
+                certificates.extend(read_dir(flag, dir)?);
             }
-            Ok(Arc::new(CertificateTable::new(all)))
+            Ok(Arc::new(CertificateTable::new(certificates)))
         };
         Ok(CertificateStore(Arc::new(HotReload::load("ingress certificates", files, read)?)))
     }

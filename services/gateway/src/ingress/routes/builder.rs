@@ -112,6 +112,7 @@ impl TableBuilder {
         let mut claims = Claims::default();
         let mut instances = InstanceTable { former, present: BTreeMap::new() };
         let mut apps: Vec<(&AppId, &App)> = self.apps.iter().collect();
+        // Apps with tasks come first, then older apps.
         apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
         let mut problems = Vec::new();
         let mut upstreams = Vec::new();
@@ -129,8 +130,8 @@ impl TableBuilder {
                 }
                 *used += routes;
             }
-            let wanted = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
-            claims.add(&app.workload, app.number, wanted);
+            let app_claims = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
+            claims.add(&app.workload, app.number, app_claims);
             let app_instances = std::mem::take(&mut instances.present);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
@@ -260,6 +261,7 @@ impl InstanceTable {
 }
 
 impl App {
+    /// The host paths and ports that the versions of this app claim, each with the instances that serve it.
     fn claims(
         &self,
         tasks: &[(&TaskKey, &Task)],
@@ -270,7 +272,7 @@ impl App {
     ) -> AppClaims {
         let mut claims = AppClaims::default();
         let serving = serving(tasks, directory);
-        for (number, version) in self.versions.iter().enumerate() {
+        for (version_index, version) in self.versions.iter().enumerate() {
             let version_tasks: Tasks<'_> =
                 tasks.iter().filter(|(_, task)| task.labels == version.labels).copied().collect();
             if !version_tasks.is_empty() {
@@ -307,11 +309,11 @@ impl App {
                 let is_closed = exposure.options.closed_by.is_some();
                 let instances = if is_closed { Vec::new() } else { instances_of(&exposure.port) };
                 let claim = claim(&exposure.options, exposure.weight, instances);
-                add_paths(&mut claims, number, exposure, &version.owned, claim);
+                add_paths(&mut claims, version_index, exposure, &version.owned, claim);
             }
             for exposure in &version.exposures.tcp {
                 let claim = claim(&exposure.options, exposure.is_named.into(), instances_of(&exposure.port));
-                claims.add(Place::Port(exposure.listen), number, &claim);
+                claims.add(Place::Port(exposure.listen), version_index, &claim);
             }
         }
         claims
@@ -321,7 +323,7 @@ impl App {
 /// Claims all combinations of hosts and paths that the app owns, on the ports that the exposure is for.
 fn add_paths(
     claims: &mut AppClaims,
-    labels: usize,
+    version: usize,
     exposure: &Exposure,
     owned: &BTreeSet<Name>,
     claim: Claim,
@@ -336,9 +338,9 @@ fn add_paths(
     let on_https = (exposure.entry_points != EntryPoints::Http).then_some(claim);
     for host in exposure.hosts.iter().filter(|host| owned.contains(&Name::host(host))) {
         for path in exposure.paths.iter().filter(|path| owned.contains(&Name::path(host, path))) {
-            claims.add(Place::Path(false, host.clone(), path.clone()), labels, &on_http);
+            claims.add(Place::Path(false, host.clone(), path.clone()), version, &on_http);
             if let Some(claim) = &on_https {
-                claims.add(Place::Path(true, host.clone(), path.clone()), labels, claim);
+                claims.add(Place::Path(true, host.clone(), path.clone()), version, claim);
             }
         }
     }

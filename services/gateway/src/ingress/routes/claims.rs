@@ -49,21 +49,21 @@ impl AppClaims {
     /// Adds a claim from one version of the app's labels; higher numbers are newer. During a rolling update,
     /// old and new instances share the requests, with the new options. Of duplicate claims within one
     /// version, the first wins.
-    pub(super) fn add(&mut self, place: Place, labels: usize, claim: &Claim) {
-        let Some((known_labels, known)) = self.0.get_mut(&place) else {
-            self.0.insert(place, (labels, claim.clone()));
+    pub(super) fn add(&mut self, place: Place, version: usize, claim: &Claim) {
+        let Some((known_version, known)) = self.0.get_mut(&place) else {
+            self.0.insert(place, (version, claim.clone()));
             return;
         };
         if known.is_fallback != claim.is_fallback {
             if known.is_fallback {
-                (*known_labels, *known) = (labels, claim.clone());
+                (*known_version, *known) = (version, claim.clone());
             }
-        } else if *known_labels != labels {
-            let (newer, older) = if *known_labels < labels { (claim, &*known) } else { (&*known, claim) };
+        } else if *known_version != version {
+            let (newer, older) = if *known_version < version { (claim, &*known) } else { (&*known, claim) };
             let instances = newer.instances.iter().chain(&older.instances).cloned().collect();
             let has_tasks = newer.has_tasks || older.has_tasks;
-            (*known_labels, *known) =
-                ((*known_labels).max(labels), Claim { instances, has_tasks, ..newer.clone() });
+            (*known_version, *known) =
+                ((*known_version).max(version), Claim { instances, has_tasks, ..newer.clone() });
         }
     }
 }
