@@ -76,7 +76,7 @@ async fn missing(
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<String>>> {
     registry.require(&caller, Action::ViewCluster, "/", "list images").await?;
-    // One of two servers is removed without a majority.
+    // A failed refresh is ignored: one of two servers can be removed without a majority.
     let _ = tokio::time::timeout(LIST_TIMEOUT, registry.refresh()).await;
     let mut visible = Vec::new();
     for name in registry.missing().await {

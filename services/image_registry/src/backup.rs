@@ -126,7 +126,7 @@ fn describe(error: &io::Error) -> Problem {
 impl Backups {
     fn is_due(&self) -> bool {
         self.paused_until <= Instant::now()
-            || !self.has_failed && self.registry.catalog().repositories != self.saved.repositories
+            || (!self.has_failed && self.registry.catalog().repositories != self.saved.repositories)
     }
 
     async fn run_on(&self, repository: &'static str, arguments: &[&str]) -> io::Result<String> {
@@ -147,6 +147,7 @@ impl Backups {
         self.run_on(REPOSITORY, arguments).await
     }
 
+    /// Runs one round: opens the repository, restores lost blobs, saves changes, and expires old snapshots when due.
     async fn advance(&mut self) -> io::Result<()> {
         let is_restored = self.registry.catalog().is_paused(now());
         if !is_restored && !self.registry.has_images() {
@@ -158,7 +159,7 @@ impl Backups {
         }
         let restored = self.restore().await;
         let saved = self.save().await;
-        // The repository may have been deleted.
+        // After a failed save, open the repository again, since it may have been deleted.
         self.is_open = saved.is_ok();
         restored.and(saved)?;
         if !is_restored && Instant::now() >= self.next_expiry {
@@ -232,6 +233,7 @@ impl Backups {
         lost
     }
 
+    /// Restores lost blobs in batches: first from the latest snapshot, then from the older ones that have the rest.
     async fn restore(&mut self) -> io::Result<()> {
         self.searched.retain(|_, time| time.elapsed() < SEARCH_INTERVAL);
         let lost = self.lost_blobs().await;
@@ -240,41 +242,41 @@ impl Backups {
         for batch in paths.chunks(BATCH) {
             let bytes = batch.iter().map(|path| lost[*path].size).sum();
             self.registry.blobs.require_room(bytes).map_err(io::Error::other)?;
-            let mut left: BTreeSet<&str> = batch.iter().copied().collect();
+            let mut remaining: BTreeSet<&str> = batch.iter().copied().collect();
             let mut snapshots = vec!["latest".to_owned()];
-            while !left.is_empty()
+            while !remaining.is_empty()
                 && let Some(snapshot) = snapshots.pop()
             {
                 let mut arguments = vec!["restore", &snapshot, &self.host, "--no-lock", "--target=restoring"];
-                arguments.extend(left.iter().flat_map(|path| ["--include", *path]));
+                arguments.extend(remaining.iter().flat_map(|path| ["--include", *path]));
                 let restored = self.run(&arguments).await;
-                for path in left.clone() {
+                for path in remaining.clone() {
                     if self.adopt(staging.join(&path[1..]), &lost[path]).await.is_ok() {
-                        left.remove(path);
+                        remaining.remove(path);
                     }
                 }
                 // Only empty directories are left, if any.
                 let _ = fs::remove_dir_all(&staging);
-                if snapshot == "latest" && !left.is_empty() {
-                    snapshots = self.find(&left).await?;
+                if snapshot == "latest" && !remaining.is_empty() {
+                    snapshots = self.find(&remaining).await?;
                 } else {
                     restored?;
                 }
             }
-            self.searched.extend(left.into_iter().map(|path| (path.to_owned(), Instant::now())));
+            self.searched.extend(remaining.into_iter().map(|path| (path.to_owned(), Instant::now())));
         }
         Ok(())
     }
 
-    /// Some snapshots that together have all of these blobs that any has.
+    /// Picks snapshots that together cover all of these blobs that exist in any snapshot.
     async fn find(&self, paths: &BTreeSet<&str>) -> io::Result<Vec<String>> {
         let mut arguments = vec!["find", "--json", "--no-lock", &self.host];
         arguments.extend(paths.iter().copied());
         let found: Vec<Found> = serde_json::from_str(&self.run(&arguments).await?)?;
-        let mut left = paths.clone();
-        let useful = found
-            .into_iter()
-            .filter(|found| found.matches.iter().filter(|file| left.remove(file.path.as_str())).count() > 0);
+        let mut uncovered = paths.clone();
+        let useful = found.into_iter().filter(|found| {
+            found.matches.iter().filter(|file| uncovered.remove(file.path.as_str())).count() > 0
+        });
         Ok(useful.map(|found| found.snapshot).collect())
     }
 

@@ -190,7 +190,7 @@ impl Blobs {
         Ok(File::open(self.directory(&repository))?.sync_all()?)
     }
 
-    /// Makes a blob young, and returns its size; none if it is missing.
+    /// Sets a blob's modification time to now, and returns its size; none if it is missing.
     pub fn renew(&self, repository: &Repository, digest: &Digest) -> Option<u64> {
         let _ages = lock(&self.ages);
         let file = File::open(self.path(repository, digest)).ok()?;

@@ -28,7 +28,7 @@ impl<T: Clone> Entry<T> {
         Entry { stamp: before.map_or(now, |before| now.max(before.stamp + 1)), removed: None, value }
     }
 
-    /// It keeps the stamp, so a concurrent push wins.
+    /// The tombstone of this entry. It keeps the stamp, so a concurrent push wins.
     pub fn removal(&self, now: i64) -> Entry<T> {
         Entry { removed: Some(now), ..self.clone() }
     }
@@ -156,7 +156,7 @@ impl Catalog {
         directories.into_values().flat_map(BTreeMap::into_values).sum()
     }
 
-    /// Restored schedulers don't know the versions that came after their backup.
+    /// Whether garbage collection is paused after a restore: the schedulers don't know the versions after their backup.
     pub(crate) fn is_paused(&self, now: i64) -> bool {
         match self.pause {
             Some(pause) if pause.restored == self.restored => pause.elapsed < WEEK,
@@ -193,7 +193,7 @@ impl Catalog {
             });
             let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect();
             for (digest, entry) in records.live().filter(|&(digest, _)| !kept.contains(digest)) {
-                // Its blobs expire by their own age, since a push may just have found them.
+                // The tombstone lists no blobs. They expire by their own age, since a push may just have found them.
                 removed
                     .images
                     .insert(digest.clone(), Entry { value: Image::default(), ..entry.removal(now) });

@@ -57,7 +57,7 @@ async fn of_user(
     audit::set_target([format!("/{}", call.repository)]);
     call.registry.require(&caller, action, &call.repository.directory(), attempt).await?;
     if call.kind == Kind::Upload {
-        // The manifest stands for the whole push.
+        // The audit log records only the manifest, which stands for the whole push.
         audit::set_is_change(false);
     }
     Box::pin(call.answer(body)).await
@@ -126,7 +126,7 @@ impl Call {
             ("/tags", Kind::Tags),
         ];
         let found = kinds.into_iter().find_map(|(suffix, kind)| Some((rest.strip_suffix(suffix)?, kind)));
-        // That includes referrers: after a 404, clients keep their list under a tag.
+        // The referrers API is unsupported too: after a 404, clients keep their list under a tag.
         let (name, kind) = found.ok_or(Error::Unsupported)?;
         let repository = name.parse::<Repository>().map_err(invalid)?;
         let query = Query::parse(head.uri.query().unwrap_or_default());

@@ -155,7 +155,7 @@ impl Registry {
         let catalog = self.catalog();
         let mut change = Records::default();
         let uptime = self.uptime();
-        // The entries of an index become young with it, so that a concurrent collection can't take them.
+        // The manifests of an index are renewed with it, so that a concurrent garbage collection can't remove them.
         for (part, entry) in self.visible(&catalog, repository).live() {
             if image.blobs.contains_key(part) {
                 let renewed = Image { uptime, ..entry.value.clone() };

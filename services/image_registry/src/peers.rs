@@ -183,7 +183,7 @@ impl Registry {
         self.call_majority(message).await
     }
 
-    /// After a failure the change may still take effect.
+    /// Writes a change to a majority of the servers. After a failure it may still take effect.
     pub(crate) async fn commit(self: &Arc<Self>, change: Catalog) -> Result<()> {
         let message = request(MERGE_PATH, &json!(change));
         self.call_majority(message).await?;
@@ -204,7 +204,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Fetches a blob unless this server has it. That goes on if the client gives up.
+    /// Fetches a blob unless this server has it. The fetch continues if the client gives up.
     pub(crate) async fn ensure(
         self: &Arc<Self>,
         repository: &Repository,
@@ -219,10 +219,10 @@ impl Registry {
     }
 
     fn fetch_lock(&self, file: PathBuf) -> Arc<tokio::sync::Mutex<()>> {
-        let mut all = lock(&self.fetches);
-        all.retain(|_, turn| turn.strong_count() > 0);
-        let turn = all.get(&file).and_then(Weak::upgrade).unwrap_or_default();
-        all.insert(file, Arc::downgrade(&turn));
+        let mut fetches = lock(&self.fetches);
+        fetches.retain(|_, turn| turn.strong_count() > 0);
+        let turn = fetches.get(&file).and_then(Weak::upgrade).unwrap_or_default();
+        fetches.insert(file, Arc::downgrade(&turn));
         turn
     }
 
@@ -233,7 +233,7 @@ impl Registry {
             return Ok(());
         }
         self.blobs.require_room(size)?;
-        // All are asked at once, so that a dead server causes no delay.
+        // All peers are asked in parallel, so that a dead server causes no delay.
         let message = request(BLOB_PATH, &json!([repository, digest]));
         let mut offers = JoinSet::new();
         for peer in self.cluster.peers() {

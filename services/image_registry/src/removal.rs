@@ -26,7 +26,7 @@ fn unused(repository: &Repository, records: &Records, uses: &Uses, uptime: i64, 
     let newest = records.live().map(|(_, entry)| entry.push_order()).max();
     let roots = records.live().filter(|&(digest, entry)| {
         let tags = records.tags_of(digest);
-        // Its `tepui apply` may be about to deploy it.
+        // The `tepui apply` that pushed the newest image may be about to deploy it.
         let is_pending = Some(entry.push_order()) == newest && uptime - entry.value.uptime < HOUR;
         is_used(digest) || if all { tags.iter().any(signs_used) } else { is_pending || !tags.is_empty() }
     });

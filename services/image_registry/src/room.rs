@@ -38,7 +38,7 @@ impl Registry {
         tokio::time::timeout(USES_TIMEOUT, self.cluster.uses(Scope::Stored)).await.ok()?
     }
 
-    /// Blocks.
+    /// What must be freed before `wanted` fits the path's quota, the disk and the limit of images. Blocks.
     fn shortage(&self, path: &str, wanted: Room, images: usize) -> Result<Room> {
         let quota = self.quota(path)?;
         let used = quota.used.saturating_add(wanted.bytes).max(self.listed_bytes(path));
@@ -50,7 +50,7 @@ impl Registry {
 
     /// Deletes the blobs of a top-level path that no image has and no push awaits. Blocks.
     fn delete_leftovers(&self, path: &str) -> Result<()> {
-        // An image that is listed meanwhile would be missed, while its blobs are no longer awaited.
+        // Block catalog writes: the blobs of an image listed during the sweep would be neither in `listed` nor awaited.
         let _writing = lock(&self.writing);
         let catalog = self.catalog();
         if !catalog.is_paused(now()) {
@@ -79,6 +79,7 @@ impl Registry {
         let evict = |uses: &Uses| {
             inventory.evict(uses, shortage, |repository, blob| self.blobs.is_awaited(repository, blob), now())
         };
+        // Skip reading the schedulers' stores if evicting can't free enough even with no image in use.
         if evict(&Uses::default()).is_none() {
             return Ok(false);
         }
@@ -98,7 +99,7 @@ impl Registry {
         Ok(true)
     }
 
-    /// Succeeds if the request that has failed with `error` may be repeated. Attempts count from 0.
+    /// Makes room after a quota or disk error. Succeeds if the failed request may be retried. Attempts count from 0.
     pub(crate) async fn recover(
         self: &Arc<Self>,
         error: Error,

@@ -35,12 +35,12 @@ pub(crate) struct Gap {
 }
 
 impl Registry {
-    /// Never returns.
+    /// Runs the background rounds: syncs the catalog, fetches missing blobs, collects garbage, checks quotas. Never returns.
     pub async fn keep(self: Arc<Self>) {
         let mut next_collection = Instant::now();
         let mut pause = None;
         let mut quotas = QuotaWatch::default();
-        let mut left = Vec::new();
+        let mut remaining_gaps = Vec::new();
         let mut is_current = false;
         let mut rounds = tokio::time::interval(INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -55,9 +55,9 @@ impl Registry {
                 continue;
             }
             is_current = self.refresh().await.is_ok();
-            if round.is_multiple_of(RETRY_ROUNDS) || self.gaps().await != left {
+            if round.is_multiple_of(RETRY_ROUNDS) || self.gaps().await != remaining_gaps {
                 let failure = self.repair().await;
-                left = self.gaps().await;
+                remaining_gaps = self.gaps().await;
                 // Gaps without a failure are pushes that have arrived meanwhile.
                 let missing = if failure.is_some() { self.missing().await } else { Vec::new() };
                 problems::set(
@@ -157,7 +157,7 @@ impl Registry {
     /// evicted. Below the path `pruned` their age doesn't matter; a push that needs one fails, and the client repeats it.
     pub(crate) async fn sweep(self: &Arc<Self>, now: i64, pruned: Option<String>) -> Result<()> {
         self.blocking(move |registry| {
-            // An image that is listed meanwhile would be missed, while its blobs are no longer awaited.
+            // Block catalog writes: the blobs of an image listed during the sweep would look unlisted and not awaited.
             let _writing = lock(&registry.writing);
             let catalog = registry.catalog();
             let mut removals: BTreeMap<PathBuf, Option<i64>> = BTreeMap::new();
@@ -177,7 +177,7 @@ impl Registry {
                     // After the wall clock has stepped back, the two times can't be compared.
                     if removed.max(modified) > crate::now() { !is_awaited } else { modified <= removed }
                 });
-                is_removed || !is_awaited && !catalog.is_paused(now) && modified <= now - DAY
+                is_removed || (!is_awaited && !catalog.is_paused(now) && modified <= now - DAY)
             };
             Ok(registry.blobs.sweep(&registry.listed_files(&catalog), is_expired)?)
         })
@@ -202,9 +202,9 @@ pub(crate) fn describe(missing: &[String], why: &Error) -> Vec<Problem> {
         by_directory.entry(directory).or_default().push(name);
     }
     let problem = |(directory, names): (&str, Vec<&str>)| {
-        let named = names[..names.len().min(MAX_NAMED)].join(", ");
+        let examples = names[..names.len().min(MAX_NAMED)].join(", ");
         let cause =
-            format!("it has no copy of {} of the images of /{directory}, such as {named}", names.len());
+            format!("it has no copy of {} of the images of /{directory}, such as {examples}", names.len());
         Problem::warning(ProblemKind::ImagesMissing, Subject::this_host(), cause, &remedy).owned_by(directory)
     };
     by_directory.into_iter().map(problem).collect()

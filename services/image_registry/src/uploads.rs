@@ -41,7 +41,7 @@ impl Registry {
         Ok(QuotaUse { used: self.blobs.used(path, |time| time >= since)?, limit: self.limit(path) })
     }
 
-    /// Blocks.
+    /// Checks that `bytes` fit the quota and the disk. A full quota first drops the path's idle uploads. Blocks.
     fn admit(&self, repository: &Repository, bytes: u64) -> Result<()> {
         let path = repository.top_level();
         let QuotaUse { mut used, limit } = self.quota(&path)?;
@@ -56,7 +56,7 @@ impl Registry {
         self.blobs.require_room(bytes)
     }
 
-    /// The size of a blob that a push may use. From now on it counts as young. Blocks.
+    /// The size of a blob that a push may use. This resets its age. Blocks.
     pub(crate) fn claim(&self, repository: &Repository, digest: &Digest) -> Option<u64> {
         let stored = modified(&self.blobs.path(repository, digest).metadata().ok()?);
         if self.is_orphan(&repository.directory(), stored) {
@@ -129,23 +129,23 @@ impl Registry {
     /// Keeps an upload until its next request.
     pub(crate) fn suspend(&self, partial: Partial) {
         let path = partial.repository.top_level();
-        let mut all = lock(&self.uploads);
-        let waiting = all.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
+        let mut uploads = lock(&self.uploads);
+        let waiting = uploads.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
         let waiting: Vec<(Instant, String)> = waiting.map(|(id, (time, _))| (*time, id.clone())).collect();
         if waiting.len() >= MAX_WAITING
             && let Some((_, oldest)) = waiting.iter().min()
         {
-            all.remove(oldest);
+            uploads.remove(oldest);
         }
-        all.insert(partial.id(), (Instant::now(), partial));
+        uploads.insert(partial.id(), (Instant::now(), partial));
     }
 
     pub(crate) fn resume(&self, repository: &Repository, id: &str) -> Result<Partial> {
-        let mut all = lock(&self.uploads);
-        if all.get(id).is_some_and(|(_, partial)| partial.repository != *repository) {
+        let mut uploads = lock(&self.uploads);
+        if uploads.get(id).is_some_and(|(_, partial)| partial.repository != *repository) {
             return Err(Error::NoUpload);
         }
-        all.remove(id).map(|(_, partial)| partial).ok_or(Error::NoUpload)
+        uploads.remove(id).map(|(_, partial)| partial).ok_or(Error::NoUpload)
     }
 
     pub(crate) fn expire_uploads(&self, now: Instant) {
