@@ -41,7 +41,7 @@ impl Envelope {
     /// this before the handler's future is first polled.
     pub fn receive<B>(request: &Request<B>, connection: &ConnectionHandle) -> Option<Envelope> {
         let envelope = Envelope::of(request)?;
-        // A connection with HTTP/2 may have endless responses at the same time, which must end with it.
+        // Not for HTTP/2: the connection may also carry streaming responses, which must stop when it closes.
         if request.version() <= Version::HTTP_11 {
             connection.set_one_way();
         }
@@ -85,12 +85,12 @@ impl Peer {
     /// The address for replies. Mesos connects to whatever the PID names. Here a sender only chooses a port of its own
     /// host: the named IP address counts if both it and the sender are this host's, such as 127.0.1.1 and 127.0.0.1.
     pub fn reply_address(&self) -> SocketAddr {
-        let named = self.pid.address();
-        let is_local = || is_own(self.source) && is_own(named.ip());
-        if named.ip() == self.source || is_local() {
-            named
+        let claimed_address = self.pid.address();
+        let is_local = || is_own(self.source) && is_own(claimed_address.ip());
+        if claimed_address.ip() == self.source || is_local() {
+            claimed_address
         } else {
-            SocketAddr::new(self.source, named.port())
+            SocketAddr::new(self.source, claimed_address.port())
         }
     }
 }

@@ -28,7 +28,7 @@ impl FromExecutor {
     /// # Errors
     /// The type is unknown, or the body is invalid.
     pub fn decode(name: &str, body: Bytes) -> Result<FromExecutor, InvalidInput> {
-        let of = |kind: call::Type, framework_id, executor_id| Call {
+        let base_call = |kind: call::Type, framework_id, executor_id| Call {
             r#type: Some(kind.into()),
             framework_id,
             executor_id,
@@ -39,12 +39,19 @@ impl FromExecutor {
             "RegisterExecutorMessage" => {
                 let messages::RegisterExecutor { framework_id, executor_id } = decode(body)?;
                 let subscribe = Some(call::Subscribe::default());
-                Call { subscribe, ..of(call::Type::Subscribe, framework_id, executor_id) }
+                Call { subscribe, ..base_call(call::Type::Subscribe, framework_id, executor_id) }
             }
             "ReregisterExecutorMessage" => {
-                let again: messages::ReregisterExecutor = decode(body)?;
-                let subscribe = Some(unacknowledged(&again)?);
-                Call { subscribe, ..of(call::Type::Subscribe, again.framework_id, again.executor_id) }
+                let reregistration: messages::ReregisterExecutor = decode(body)?;
+                let subscribe = Some(unacknowledged(&reregistration)?);
+                Call {
+                    subscribe,
+                    ..base_call(
+                        call::Type::Subscribe,
+                        reregistration.framework_id,
+                        reregistration.executor_id,
+                    )
+                }
             }
             "StatusUpdateMessage" => {
                 let old = decode::<messages::Update>(body)?.update;
@@ -53,14 +60,14 @@ impl FromExecutor {
                 let update = Some(call::Update { status });
                 Call {
                     update,
-                    ..of(call::Type::Update, old.framework_id, old.executor_id.unwrap_or_default())
+                    ..base_call(call::Type::Update, old.framework_id, old.executor_id.unwrap_or_default())
                 }
             }
             "ExecutorToFrameworkMessage" => {
                 let messages::Data { framework_id, executor_id, data, .. } = decode(body)?;
                 Call {
                     message: Some(call::Message { data }),
-                    ..of(call::Type::Message, framework_id, executor_id)
+                    ..base_call(call::Type::Message, framework_id, executor_id)
                 }
             }
             _ => return Err("the agent doesn't know this type of message".into()),
@@ -69,17 +76,17 @@ impl FromExecutor {
     }
 }
 
-fn unacknowledged(again: &messages::ReregisterExecutor) -> Result<call::Subscribe, String> {
-    if again.tasks.len() + again.updates.len() > MAX_UNACKNOWLEDGED {
+fn unacknowledged(reregistration: &messages::ReregisterExecutor) -> Result<call::Subscribe, String> {
+    if reregistration.tasks.len() + reregistration.updates.len() > MAX_UNACKNOWLEDGED {
         return Err(format!("more than {MAX_UNACKNOWLEDGED} tasks and updates are unacknowledged"));
     }
-    let updates = again.updates.iter().map(|update| decode(update.clone()));
+    let updates = reregistration.updates.iter().map(|update| decode(update.clone()));
     let updates: Vec<messages::StatusUpdate> = updates.collect::<Result<_, _>>()?;
     // All parts are decoded as one message, whose size in memory has a limit.
     let statuses =
         updates.iter().map(|update| messages::V1Update { status: update.status.clone() }).collect();
-    let whole = messages::V1Subscribe { tasks: again.tasks.clone(), updates: statuses };
-    let mut subscribe: call::Subscribe = decode_v1(&prost::Message::encode_to_vec(&whole))?;
+    let combined = messages::V1Subscribe { tasks: reregistration.tasks.clone(), updates: statuses };
+    let mut subscribe: call::Subscribe = decode_v1(&prost::Message::encode_to_vec(&combined))?;
     for (update, old) in subscribe.unacknowledged_updates.iter_mut().zip(&updates) {
         complete(&mut update.status, old);
     }
@@ -111,7 +118,7 @@ pub struct ToExecutor {
 }
 
 impl ToExecutor {
-    /// `is_again` is that of the driver's subscription.
+    /// `is_again` is true if the driver reregisters after a restart of the agent.
     pub fn new(is_again: bool) -> ToExecutor {
         ToExecutor { is_again, subscribed: None }
     }
@@ -132,8 +139,8 @@ impl ToExecutor {
             event::Type::Subscribed => {
                 let agent_info = [&encode_v1(agent_info)[..], &AGENT_CHECKPOINTS].concat().into();
                 if self.is_again {
-                    let again = messages::ExecutorReregistered { agent_id, agent_info };
-                    return Some(message("ExecutorReregisteredMessage", &again));
+                    let reregistered = messages::ExecutorReregistered { agent_id, agent_info };
+                    return Some(message("ExecutorReregisteredMessage", &reregistered));
                 }
                 let (executor_info, framework_info) = (encode_v1(executor_info), encode_v1(framework_info));
                 let registered = messages::ExecutorRegistered {

@@ -27,13 +27,13 @@ pub struct AuthenticatedPrincipal {
 
 impl CramMd5Credentials {
     pub fn new(credentials: &[Credential]) -> CramMd5Credentials {
-        let mut all: BTreeMap<String, Vec<Key>> = BTreeMap::new();
+        let mut keys_by_principal: BTreeMap<String, Vec<Key>> = BTreeMap::new();
         let with_secret = |credential: &Credential| split_login(credential.basic().strip_prefix("Basic ")?);
         for (principal, secret) in credentials.iter().filter_map(with_secret) {
             // HMAC takes keys of any length.
-            all.entry(principal).or_default().extend(Key::new_from_slice(secret.as_bytes()));
+            keys_by_principal.entry(principal).or_default().extend(Key::new_from_slice(secret.as_bytes()));
         }
-        CramMd5Credentials(all.into())
+        CramMd5Credentials(keys_by_principal.into())
     }
 
     /// Reads the file of `--credentials`.
@@ -55,10 +55,11 @@ impl CramMd5Credentials {
     /// Whether an authentication is valid with these credentials. An unknown principal takes as long as a wrong secret.
     pub fn accepts(&self, login: &AuthenticatedPrincipal) -> bool {
         let (challenge, digest) = &login.proof;
-        let known = self.0.get(&login.principal);
-        let keys = known.or_else(|| self.0.values().next()).into_iter().flatten();
+        let principal_keys = self.0.get(&login.principal);
+        // For constant timing, an unknown principal is checked against the keys of another principal.
+        let keys = principal_keys.or_else(|| self.0.values().next()).into_iter().flatten();
         let is_right = |key: &Key| key.clone().chain_update(challenge).verify_slice(digest).is_ok();
-        keys.fold(false, |found, key| found | is_right(key)) && known.is_some()
+        keys.fold(false, |found, key| found | is_right(key)) && principal_keys.is_some()
     }
 }
 

@@ -156,7 +156,8 @@ pub fn from_event(event: Event, context: Context<'_>) -> Option<Message> {
     })
 }
 
-/// Mesos: the driver acknowledges an update that has a UUID or a PID, and aborts if that has no agent id.
+/// Builds a `StatusUpdateMessage`. Mesos: the driver acknowledges any update with a UUID or a PID, and aborts if such an
+/// update has no agent id. The UUID is therefore left out when the agent id is missing.
 fn update(status: &v1::TaskStatus, context: Context<'_>) -> Message {
     let uuid = if status.agent_id.is_some() { status.uuid.clone() } else { None };
     let pid = match &uuid {
