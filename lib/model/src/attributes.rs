@@ -18,11 +18,11 @@ pub fn parse(text: &str) -> Result<Vec<v1::Attribute>, InvalidInput> {
 }
 
 fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
-    let bad = || format!("'{part}' is not a valid attribute; expected name:value such as rack:r1");
-    let (name, value) = part.split_once(':').ok_or_else(bad)?;
+    let syntax_error = || format!("'{part}' is not a valid attribute; expected name:value such as rack:r1");
+    let (name, value) = part.split_once(':').ok_or_else(syntax_error)?;
     let (name, value) = (name.trim(), value.replace([' ', '\t', '\r'], ""));
     if name.is_empty() || value.is_empty() {
-        return Err(bad());
+        return Err(syntax_error());
     }
     let mut attribute = v1::Attribute { name: name.to_owned(), ..Default::default() };
     if value.starts_with(['[', '{']) {
@@ -45,8 +45,8 @@ fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
 
 /// Parses a number; `nan` and `inf` are texts.
 fn number(text: &str) -> Option<f64> {
-    let digits = text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '.'));
-    text.parse::<f64>().ok().filter(|number| digits && number.is_finite())
+    let starts_like_number = text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '.'));
+    text.parse::<f64>().ok().filter(|number| starts_like_number && number.is_finite())
 }
 
 /// Value of an attribute as text, in the format of `--attributes`; none if it has no value.

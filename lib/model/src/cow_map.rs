@@ -75,6 +75,7 @@ impl<K, V> CowMap<K, V> {
                 Some(starts) => drop(starts.pop()),
                 None => self.starts = Arc::default(),
             }
+            // Dropping a shared chunk frees no rows, so the loop continues until it has dropped an unshared one.
             if Arc::strong_count(&chunk) == 1 {
                 break;
             }

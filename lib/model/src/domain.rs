@@ -12,9 +12,9 @@ const EXPECTED: &str = "expected {\"fault_domain\":{\"region\":{\"name\":\"r\"},
 pub fn parse(text: &str) -> Result<DomainInfo, InvalidInput> {
     let domain: DomainInfo =
         wire::json::from_slice(text.as_bytes()).map_err(|why| format!("{why}; {EXPECTED}"))?;
-    let named =
+    let has_region_and_zone =
         domain.fault_domain.as_ref().is_some_and(|f| !f.region.name.is_empty() && !f.zone.name.is_empty());
-    if named { Ok(domain) } else { Err(EXPECTED.to_owned().into()) }
+    if has_region_and_zone { Ok(domain) } else { Err(EXPECTED.to_owned().into()) }
 }
 
 /// The region, if there is one.

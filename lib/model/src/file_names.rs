@@ -11,10 +11,10 @@ pub fn fits(id: &str) -> bool {
 
 /// Encodes an id as a file name. Only `%` and characters that a file name can't contain change.
 pub fn encode(id: &str) -> String {
-    let all = matches!(id, "." | "..");
+    let is_dot_name = matches!(id, "." | "..");
     let mut name = String::with_capacity(id.len());
     for c in id.chars() {
-        if all || c.is_control() || matches!(c, '/' | '\\' | '%') {
+        if is_dot_name || c.is_control() || matches!(c, '/' | '\\' | '%') {
             let mut bytes = [0; 4];
             for byte in c.encode_utf8(&mut bytes).bytes() {
                 name.push_str(&format!("%{byte:02X}"));

@@ -171,8 +171,8 @@ impl NamedVolume {
         Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true, is_file: false })
     }
 
-    /// Whether the agent keeps it to itself until a container has changed its file. Until then it ties no workload to an
-    /// agent.
+    /// Whether the agent doesn't report the volume until a container has changed its file. Until then the volume pins no
+    /// workload to an agent.
     pub fn is_provisional(&self) -> bool {
         self.is_file && self.creates
     }
@@ -202,7 +202,7 @@ impl NamedVolume {
             (CREATE_OPTION, Ok(value)) => self.creates = value,
             (COPY_OPTION, Ok(value)) => self.copies = value,
             (FILE_OPTION, Ok(value)) => self.is_file = value,
-            // Other values may be credentials of a file server.
+            // The error quotes only the key, since the value may hold credentials of a file server.
             _ => return Err(VolumeError::Option(quoted(key))),
         }
         Ok(())
@@ -222,8 +222,8 @@ impl NamedVolume {
             (COPY_OPTION, self.copies, true),
             (FILE_OPTION, self.is_file, false),
         ];
-        let given = options.into_iter().filter(|(_, value, default)| value != default);
-        let parameter: Vec<_> = given
+        let non_default = options.into_iter().filter(|(_, value, default)| value != default);
+        let parameter: Vec<_> = non_default
             .map(|(key, value, _)| v1::Parameter { key: key.to_owned(), value: value.to_string() })
             .collect();
         let docker = DockerVolume {

@@ -78,14 +78,14 @@ pub struct Listing {
 }
 
 impl CopiedFiles {
-    /// Decides about the copied files that a project no longer has. They are data if a container has written to the
-    /// directory, or if the project has only what keeps an ignored directory in git, as in a fresh clone.
-    pub fn compare(&self, project: &BTreeSet<&str>, about: &CopiedDirectory) -> Dropped {
+    /// Sorts the copied files that a project no longer has into kept and removed ones. All are kept as data if a container
+    /// has written to the directory, or if the project has only placeholders such as `.gitkeep`, as in a fresh clone.
+    pub fn compare(&self, project_files: &BTreeSet<&str>, directory: &CopiedDirectory) -> Dropped {
         let is_placeholder = |path: &&str| PLACEHOLDERS.iter().any(|name| Path::new(path).ends_with(name));
-        let is_data = self.is_written || project.iter().all(is_placeholder);
+        let is_data = self.is_written || project_files.iter().all(is_placeholder);
         let mut dropped = Dropped::default();
         for (path, is_kept) in &self.files {
-            if !project.contains(path.as_str()) && !about.is_covered(path) {
+            if !project_files.contains(path.as_str()) && !directory.is_covered(path) {
                 let list = if is_data || *is_kept { &mut dropped.kept } else { &mut dropped.removed };
                 list.insert(path.clone());
             }
@@ -153,7 +153,9 @@ pub fn judge(last: Option<&str>, current: Option<&str>, new: &str) -> Verdict {
 /// everyone may write to it, or it belongs to neither root nor the owner of the project. Others get the same in every
 /// checkout.
 pub fn keeps_access(mode: u32, uid: u32, project_uid: u32) -> bool {
-    mode & 0o006 != 0o004 || ![0, project_uid].contains(&uid)
+    let is_read_only_for_others = mode & 0o006 == 0o004;
+    let has_default_owner = [0, project_uid].contains(&uid);
+    !is_read_only_for_others || !has_default_owner
 }
 
 /// The owners of the files and writable directories of a task that [keep theirs](keeps_access), by their paths in the

@@ -77,7 +77,7 @@ impl StackRecord {
         let name_letters = letters(name);
         let is_service = |service: &String| !service.contains('/') && letters(service) == name_letters;
         self.origin.services.contains(id)
-            || !name.contains('/') && self.origin.services.iter().any(is_service)
+            || (!name.contains('/') && self.origin.services.iter().any(is_service))
     }
 }
 

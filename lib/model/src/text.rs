@@ -5,8 +5,9 @@ pub fn nearest<'a>(name: &str, among: impl Iterator<Item = &'a str>) -> Option<&
     let length = name.chars().count();
     // The distance is at least the difference of the lengths. A text of megabytes would be slow to compare.
     let among = among.filter(|candidate| length.saturating_sub(candidate.chars().count()) * 3 <= length + 1);
-    let near = among.map(|candidate| (strsim::osa_distance(name, candidate), candidate)).min()?;
-    (near.0 * 3 <= length + 1).then_some(near.1)
+    let (distance, closest) =
+        among.map(|candidate| (strsim::osa_distance(name, candidate), candidate)).min()?;
+    (distance * 3 <= length + 1).then_some(closest)
 }
 
 /// Quotes a word for a shell, if necessary.

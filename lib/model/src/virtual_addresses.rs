@@ -95,7 +95,7 @@ pub fn of_task(
             }
         }
     }
-    let older = labels_of(labels).filter_map(|(key, text)| {
+    let from_task_labels = labels_of(labels).filter_map(|(key, text)| {
         let index =
             strip_start(key, TASK_LABEL)?.parse::<usize>().ok().filter(|index| *index < ports.len())?;
         let (protocol, text) = text.trim().split_once("://")?;
@@ -107,7 +107,7 @@ pub fn of_task(
         let (name, port) = parse(text, framework)?;
         Some((VirtualPort { name, port, is_udp }, index))
     });
-    found.extend(older);
+    found.extend(from_task_labels);
     // Two labels may name the same port.
     found.sort_unstable();
     found.dedup();
@@ -135,11 +135,11 @@ fn strip_start<'a>(text: &'a str, start: &str) -> Option<&'a str> {
 /// Whether a port is one of TCP (false), UDP (true) or both. Endpoints of pods may also name protocols that use TCP,
 /// such as `http`.
 fn protocols(text: Option<&str>) -> Vec<bool> {
-    let mut all: Vec<bool> =
+    let mut udp_flags: Vec<bool> =
         text.unwrap_or_default().split(',').map(|name| name.trim().eq_ignore_ascii_case("udp")).collect();
-    all.sort_unstable();
-    all.dedup();
-    all
+    udp_flags.sort_unstable();
+    udp_flags.dedup();
+    udp_flags
 }
 
 /// Parses `/web:80` or `11.1.2.3:80`. DC/OS: the port follows the last colon.

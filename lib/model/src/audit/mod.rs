@@ -172,8 +172,8 @@ impl AuditFilter {
             ("q", &self.words),
             ("state", state),
         ];
-        let given = parameters.into_iter().filter(|(_, value)| !value.is_empty());
-        given.fold(format!("search=true&limit={}", self.limit), |query, (name, value)| {
+        let non_empty = parameters.into_iter().filter(|(_, value)| !value.is_empty());
+        non_empty.fold(format!("search=true&limit={}", self.limit), |query, (name, value)| {
             format!("{query}&{name}={}", encode(value))
         })
     }
@@ -190,7 +190,8 @@ impl AuditFilter {
             Selection::Refused => !entry.allowed,
             Selection::All => true,
         };
-        if !is_selected || entry.time < self.since || !self.until.is_empty() && entry.time > self.until {
+        let is_too_new = !self.until.is_empty() && entry.time > self.until;
+        if !is_selected || entry.time < self.since || is_too_new {
             return None;
         }
         let found = visible(AuditMatch { paths: paths::of(&entry), entry, host: String::new() })?;
@@ -225,7 +226,7 @@ fn is_routine(entry: &AuditEntry) -> bool {
             "KILL" | "SHUTDOWN" | "UPDATE_FRAMEWORK" => true,
             // The operator's call of this name has the status 200.
             "TEARDOWN" => entry.status == Some(202),
-            // The launch stands for a whole `tepui run`.
+            // A `tepui run` is shown by its ACCEPT entry, so its subscription is routine.
             "SUBSCRIBE" => {
                 let name = target.split_once(", ").map_or("", |(_, name)| name);
                 is_server || entry.who.is_none() || name.starts_with(RUN_FRAMEWORK_PREFIX)
@@ -248,32 +249,32 @@ impl AuditResults {
         response: Result<AuditResults, SearchFailure>,
         filter: &AuditFilter,
     ) {
-        let mut more = match response {
-            Ok(more) => more,
+        let mut results = match response {
+            Ok(results) => results,
             Err(failure) => return self.add_missing(source, &failure.to_string()),
         };
-        if !more.is_filtered {
-            let problem = if more.has_more {
+        if !results.is_filtered {
+            let problem = if results.has_more {
                 format!("runs an older version, so only its newest {} entries were searched", filter.limit)
             } else {
                 "runs an older version, whose entries may lack paths".to_owned()
             };
             self.add_missing(source, &problem);
-            more.has_more = false;
-            more.entries =
-                more.entries.into_iter().filter_map(|found| filter.select(found.entry, &Some)).collect();
+            results.has_more = false;
+            results.entries =
+                results.entries.into_iter().filter_map(|found| filter.select(found.entry, &Some)).collect();
         }
-        if let Some(problem) = &more.problem {
+        if let Some(problem) = &results.problem {
             self.add_missing(source, problem);
         }
-        for found in more.entries.iter_mut().filter(|found| found.host.is_empty()) {
+        for found in results.entries.iter_mut().filter(|found| found.host.is_empty()) {
             found.host.clone_from(&source.host);
         }
-        self.entries.append(&mut more.entries);
+        self.entries.append(&mut results.entries);
         self.entries.sort_by(|a, b| b.entry.time.cmp(&a.entry.time));
-        self.has_more |= more.has_more || self.entries.len() > filter.limit;
+        self.has_more |= results.has_more || self.entries.len() > filter.limit;
         self.entries.truncate(filter.limit);
-        self.missing.append(&mut more.missing);
+        self.missing.append(&mut results.missing);
     }
 
     /// Names a log that was not searched completely. The components of a host with the same problem share a row.

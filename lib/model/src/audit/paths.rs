@@ -30,11 +30,13 @@ pub(super) fn covers(outer: &str, path: &str) -> bool {
     path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Splits a list such as "a, b and 3 more" into the items that it names.
 fn items(text: &str) -> impl Iterator<Item = &str> {
     let counted = text.strip_suffix(" more").and_then(|text| text.rsplit_once(" and "));
     counted.map_or(text, |(names, _)| names).split(", ")
 }
 
+/// Extracts the path at the end of each list item, or the app's path if the item ends with a volume id.
 fn listed(text: &str) -> Vec<String> {
     let path = |item: &str| {
         let start = if item.starts_with('/') { Some(0) } else { item.find(" /").map(|blank| blank + 1) };
@@ -57,6 +59,7 @@ fn app_of_volume(id: &str) -> Option<String> {
     rest.contains('#').then(|| app.replace('_', "/"))
 }
 
+/// The paths in an entry's target, whose format depends on the action: roles, task ids, a team name or a list of paths.
 fn of_target(entry: &AuditEntry) -> Vec<String> {
     let target = entry.target.as_deref().unwrap_or_default();
     let url = entry.action.split_once(' ').map(|(_, url)| url.strip_prefix("/master").unwrap_or(url));

@@ -163,8 +163,9 @@ impl RunOptions {
         }
         if !self.ulimits.is_empty() {
             let rlimits = &mut container.rlimit_info.get_or_insert_default().rlimits;
-            let set: Vec<Option<i32>> = rlimits.iter().map(|limit| limit.r#type).collect();
-            rlimits.extend(self.ulimits.iter().filter(|limit| !set.contains(&limit.r#type)).cloned());
+            let existing_types: Vec<Option<i32>> = rlimits.iter().map(|limit| limit.r#type).collect();
+            rlimits
+                .extend(self.ulimits.iter().filter(|limit| !existing_types.contains(&limit.r#type)).cloned());
         }
         if self.shm_megabytes.is_some() {
             let linux = container.linux_info.get_or_insert_default();
@@ -191,8 +192,8 @@ impl RunOptions {
 /// Parses `nofile=1024:2048`, `nofile=1024` or `core=-1`. Mesos: a limit without numbers is unlimited.
 fn ulimit(text: &str) -> Option<RLimit> {
     let (name, value) = text.split_once('=')?;
-    let of = LimitType::from_str_name(&format!("RLMT_{}", name.to_ascii_uppercase()))?;
-    let limit = |soft, hard| RLimit { r#type: Some(of.into()), soft, hard };
+    let limit_type = LimitType::from_str_name(&format!("RLMT_{}", name.to_ascii_uppercase()))?;
+    let limit = |soft, hard| RLimit { r#type: Some(limit_type.into()), soft, hard };
     if value == "-1" || value == "-1:-1" {
         return Some(limit(None, None));
     }

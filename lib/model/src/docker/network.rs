@@ -41,19 +41,19 @@ pub fn resolve_network(
     let Some(docker) = &mut container.docker else { return Ok(()) };
     let is_for_master =
         |parameter: &v1::Parameter| matches!(option_name(&parameter.key).as_str(), "network" | "net" | "ip");
-    let mut given = Parameters::default();
+    let mut network_options = Parameters::default();
     for parameter in docker.parameters.iter().filter(|parameter| is_for_master(parameter)) {
-        given.add(&parameter.key, &parameter.value)?;
+        network_options.add(&parameter.key, &parameter.value)?;
     }
     docker.parameters.retain(|parameter| !is_for_master(parameter));
 
     let infos = &mut container.network_infos;
-    if let Some(name) = given.network {
+    if let Some(name) = network_options.network {
         docker.set_network(Network::User);
         let first = infos.drain(..).next().unwrap_or_default();
         infos.push(v1::NetworkInfo { name: Some(name), ..first });
     }
-    // Mesos: a name counts only with USER. Without any mode it counts here as well.
+    // Mesos uses a network's name only in mode USER. Here the name also applies if no mode is set.
     let uses_names = docker.network.is_none() || docker.network() == Network::User;
     if uses_names
         && let [only] = infos.as_slice()
@@ -71,9 +71,9 @@ pub fn resolve_network(
         Some(Network::Host | Network::None) => return Err(NetworkError::PortMappings),
     }
 
-    if let Some(address) = given.ip {
-        let named = infos.iter_mut().find(|info| !matches!(info.name(), "" | BUILT_IN_NETWORK));
-        named.ok_or(NetworkError::AddressWithoutNetwork)?.ip_addresses =
+    if let Some(address) = network_options.ip {
+        let named_network = infos.iter_mut().find(|info| !matches!(info.name(), "" | BUILT_IN_NETWORK));
+        named_network.ok_or(NetworkError::AddressWithoutNetwork)?.ip_addresses =
             vec![IpAddress { protocol: None, ip_address: Some(address.to_string()) }];
     }
     Ok(())

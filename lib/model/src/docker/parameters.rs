@@ -235,91 +235,94 @@ impl Parameters {
     /// The reason why the parameter is refused.
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), ParameterError> {
         let name = option_name(key);
-        let given = Given { key, value: value.trim() };
-        let is_anonymous = name == "volume" && given.value.starts_with('/') && !value.contains(':');
-        if RUN_OPTIONS.contains(&name.as_str()) && !is_anonymous || Parameters::is_without_effect(key) {
+        let parameter = Given { key, value: value.trim() };
+        let is_anonymous = name == "volume" && parameter.value.starts_with('/') && !value.contains(':');
+        let is_run_option = RUN_OPTIONS.contains(&name.as_str()) && !is_anonymous;
+        if is_run_option || Parameters::is_without_effect(key) {
             return self.run.add(key, value).map_err(ParameterError::RunOption);
         }
         if value.len() > MAX_VALUE {
-            return Err(ParameterError::TooLarge { key: given.key() });
+            return Err(ParameterError::TooLarge { key: parameter.key() });
         }
-        let is_added = self.add_process(&name, &given)?
-            || self.add_isolation(&name, &given)?
-            || self.add_network(&name, &given)?
-            || self.limits.add(&name, &given)?;
-        if is_added || unsupported::is_default(&name, given.value) {
+        let is_added = self.add_process(&name, &parameter)?
+            || self.add_isolation(&name, &parameter)?
+            || self.add_network(&name, &parameter)?
+            || self.limits.add(&name, &parameter)?;
+        if is_added || unsupported::is_default(&name, parameter.value) {
             return Ok(());
         }
         Err(match unsupported::reason(&name) {
-            Some(reason) => ParameterError::Unsupported { key: given.key(), reason },
-            None => ParameterError::Unknown { key: given.key() },
+            Some(reason) => ParameterError::Unsupported { key: parameter.key(), reason },
+            None => ParameterError::Unknown { key: parameter.key() },
         })
     }
 
     /// Returns whether the option belongs to this group, as do the other `add` functions.
-    fn add_process(&mut self, name: &str, given: &Given<'_>) -> Result<bool, ParameterError> {
-        let value = given.value;
+    fn add_process(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
+        let value = parameter.value;
         match name {
             "entrypoint" => self.entrypoint = Some(value.to_owned()),
-            "group-add" => given.push(&mut self.groups, given.word("a group such as video or 998")?)?,
+            "group-add" => {
+                parameter.push(&mut self.groups, parameter.word("a group such as video or 998")?)?;
+            }
             // Stored definitions may have any value.
             "init" => self.init = values::flag(value),
-            "volume" => given.push(&mut self.anonymous_volumes, value.to_owned())?,
-            "tty" => self.fields.tty = given.flag()?,
+            "volume" => parameter.push(&mut self.anonymous_volumes, value.to_owned())?,
+            "tty" => self.fields.tty = parameter.flag()?,
             "stop-signal" => {
-                self.stop_signal = Some(given.expect(values::signal(value), "a signal such as SIGQUIT")?);
+                self.stop_signal = Some(parameter.expect(values::signal(value), "a signal such as SIGQUIT")?);
             }
             "stop-timeout" => {
-                let seconds: u32 = given.expect(value.parse().ok(), "seconds such as 30")?;
+                let seconds: u32 = parameter.expect(value.parse().ok(), "seconds such as 30")?;
                 self.stop_timeout = Some(Duration::from_secs(seconds.into()));
             }
             "oom-score-adj" => {
                 let score = value.parse().ok().filter(|score| *score <= 1000);
                 self.oom_score_adj =
-                    given.expect(score, "0 to 1000; a lower score would endanger the agent")?;
+                    parameter.expect(score, "0 to 1000; a lower score would endanger the agent")?;
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn add_isolation(&mut self, name: &str, given: &Given<'_>) -> Result<bool, ParameterError> {
-        let value = given.value;
+    fn add_isolation(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
+        let value = parameter.value;
         let is_host = || {
-            let is_own = matches!(value, "" | "private" | "shareable");
-            given.expect((is_own || value == "host").then_some(!is_own), "host or private")
+            let is_private = matches!(value, "" | "private" | "shareable");
+            parameter.expect((is_private || value == "host").then_some(!is_private), "host or private")
         };
         match name {
             "cap-drop" if value.eq_ignore_ascii_case("all") => self.drops_all_capabilities = true,
             "cap-drop" => {
                 let capability =
-                    given.expect(values::capability(value), "ALL or a capability such as CHOWN")?;
-                given.push(&mut self.dropped_capabilities, capability)?;
+                    parameter.expect(values::capability(value), "ALL or a capability such as CHOWN")?;
+                parameter.push(&mut self.dropped_capabilities, capability)?;
             }
-            "security-opt" => self.add_security_option(given)?,
-            "privileged" => self.fields.privileged = given.flag()?,
+            "security-opt" => self.add_security_option(parameter)?,
+            "privileged" => self.fields.privileged = parameter.flag()?,
             "pid" => self.fields.host_pid = is_host()?,
             "ipc" => self.fields.host_ipc = is_host()?,
-            "read-only" => self.read_only = given.flag()?,
+            "read-only" => self.read_only = parameter.flag()?,
             "mount" => {
                 let expected = "a mount such as type=bind,source=/srv,target=/data,readonly";
-                let (key, value) = given.expect(mounts::short_form(value), expected)?;
-                given.expect(self.run.add(key, &value).ok(), expected)?;
+                let (key, value) = parameter.expect(mounts::short_form(value), expected)?;
+                parameter.expect(self.run.add(key, &value).ok(), expected)?;
             }
             "sysctl" => {
                 let expected = "a setting of the network or IPC namespace, such as net.core.somaxconn=1024";
-                let (name, value) = given.expect(values::sysctl(value), expected)?;
-                given.check_count(self.sysctls.len())?;
+                let (name, value) = parameter.expect(values::sysctl(value), expected)?;
+                parameter.check_count(self.sysctls.len())?;
                 self.sysctls.insert(name, value);
             }
             "domainname" => {
                 self.sysctls
-                    .insert("kernel.domainname".to_owned(), given.word("a domain such as example.com")?);
+                    .insert("kernel.domainname".to_owned(), parameter.word("a domain such as example.com")?);
             }
             "device" => {
-                given.push(
+                parameter.push(
                     &mut self.devices,
-                    given.expect(DeviceOption::parse(value), DeviceOption::EXPECTED)?,
+                    parameter.expect(DeviceOption::parse(value), DeviceOption::EXPECTED)?,
                 )?;
             }
             "gpus" => self.gpus = Some(value.to_owned()),
@@ -328,10 +331,10 @@ impl Parameters {
         Ok(true)
     }
 
-    fn add_security_option(&mut self, given: &Given<'_>) -> Result<(), ParameterError> {
-        match given.value.split_once(['=', ':']).unwrap_or((given.value, "")) {
+    fn add_security_option(&mut self, parameter: &Given<'_>) -> Result<(), ParameterError> {
+        match parameter.value.split_once(['=', ':']).unwrap_or((parameter.value, "")) {
             ("no-new-privileges", value) => {
-                self.no_new_privileges = given.expect(values::flag(value), "no-new-privileges=true")?;
+                self.no_new_privileges = parameter.expect(values::flag(value), "no-new-privileges=true")?;
                 self.allows_new_privileges = !self.no_new_privileges;
             }
             ("seccomp", "unconfined") => self.unconfined = true,
@@ -344,33 +347,37 @@ impl Parameters {
             ("apparmor", "unconfined") | ("label", "disable") => {}
             _ => {
                 let expected = "no-new-privileges, seccomp=unconfined, seccomp=socketcall, apparmor=unconfined or label=disable";
-                return given.expect(None, expected);
+                return parameter.expect(None, expected);
             }
         }
         Ok(())
     }
 
-    fn add_network(&mut self, name: &str, given: &Given<'_>) -> Result<bool, ParameterError> {
+    fn add_network(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
         let names = &mut self.names;
-        let address = || given.expect(given.value.parse::<IpAddr>().ok(), "an address such as 10.0.0.5");
+        let address =
+            || parameter.expect(parameter.value.parse::<IpAddr>().ok(), "an address such as 10.0.0.5");
         match name {
             "network" | "net" => {
-                let network = values::word(given.value).filter(|name| !name.contains(':'));
-                self.network = Some(given.expect(network, "host, bridge, none or the name of a network")?);
+                let network = values::word(parameter.value).filter(|name| !name.contains(':'));
+                self.network =
+                    Some(parameter.expect(network, "host, bridge, none or the name of a network")?);
             }
             "ip" => self.ip = Some(address()?),
-            "dns" => given.push(&mut names.servers, address()?)?,
-            "dns-search" => given.push(&mut names.search, given.word("a domain such as example.com")?)?,
+            "dns" => parameter.push(&mut names.servers, address()?)?,
+            "dns-search" => {
+                parameter.push(&mut names.search, parameter.word("a domain such as example.com")?)?;
+            }
             "dns-option" | "dns-opt" => {
-                given.push(&mut names.options, given.word("an option such as ndots:2")?)?;
+                parameter.push(&mut names.options, parameter.word("an option such as ndots:2")?)?;
             }
             "add-host" => {
-                let host = given
-                    .expect(ExtraHost::parse(given.value), "a name and an address such as db:10.0.0.5")?;
-                given.push(&mut names.hosts, host)?;
+                let host = parameter
+                    .expect(ExtraHost::parse(parameter.value), "a name and an address such as db:10.0.0.5")?;
+                parameter.push(&mut names.hosts, host)?;
             }
             "network-alias" | "net-alias" => {
-                given.push(&mut names.aliases, given.word("a name such as db")?)?;
+                parameter.push(&mut names.aliases, parameter.word("a name such as db")?)?;
             }
             _ => return Ok(false),
         }
@@ -397,20 +404,20 @@ impl Parameters {
 }
 
 impl LimitOptions {
-    fn add(&mut self, name: &str, given: &Given<'_>) -> Result<bool, ParameterError> {
-        let value = given.value;
+    fn add(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
+        let value = parameter.value;
         let number = value.parse().ok();
         match name {
-            "memory" => self.memory_bytes = given.limit(bytes(value), "a size such as 256m")?,
-            "cpus" => self.cpus_milli = given.limit(values::milli(value), "a number such as 0.5")?,
-            "cpu-quota" => self.cpu_quota = given.limit(number, "microseconds such as 50000")?,
-            "cpu-period" => self.cpu_period = given.limit(number, "microseconds such as 100000")?,
-            "pids-limit" => self.pids = given.limit(number, "a number such as 100")?,
+            "memory" => self.memory_bytes = parameter.limit(bytes(value), "a size such as 256m")?,
+            "cpus" => self.cpus_milli = parameter.limit(values::milli(value), "a number such as 0.5")?,
+            "cpu-quota" => self.cpu_quota = parameter.limit(number, "microseconds such as 50000")?,
+            "cpu-period" => self.cpu_period = parameter.limit(number, "microseconds such as 100000")?,
+            "pids-limit" => self.pids = parameter.limit(number, "a number such as 100")?,
             "cpuset-cpus" => {
-                self.cpuset_cpus = Some(given.expect(values::cpuset(value), "a list such as 0-3,5")?);
+                self.cpuset_cpus = Some(parameter.expect(values::cpuset(value), "a list such as 0-3,5")?);
             }
             "cpuset-mems" => {
-                self.cpuset_mems = Some(given.expect(values::cpuset(value), "a list such as 0,1")?);
+                self.cpuset_mems = Some(parameter.expect(values::cpuset(value), "a list such as 0,1")?);
             }
             _ => return Ok(false),
         }

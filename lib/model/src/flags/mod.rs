@@ -148,10 +148,10 @@ impl FlagValues {
 ///
 /// # Errors
 /// There is an invalid flag. The error is that of the first, with the others appended.
-pub fn refuse_all(wrong: impl IntoIterator<Item = BadFlag>) -> Result<(), BadFlag> {
-    let mut wrong = wrong.into_iter();
-    let Some(mut first) = wrong.next() else { return Ok(()) };
-    for other in wrong {
+pub fn refuse_all(errors: impl IntoIterator<Item = BadFlag>) -> Result<(), BadFlag> {
+    let mut errors = errors.into_iter();
+    let Some(mut first) = errors.next() else { return Ok(()) };
+    for other in errors {
         first.why.push_str(&format!("\n{other}"));
     }
     Err(first)
@@ -165,19 +165,19 @@ pub fn unsupported(
     table: &[Flag],
     refuse: impl Fn(&str, &str) -> BadFlag,
 ) -> Result<Vec<BadFlag>, BadFlag> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for flag in table {
         let Some(text) = values.given(flag.name) else { continue };
         if flag.form != FlagType::Bool {
             if !text.is_empty() {
-                wrong.push(refuse(flag.name, text));
+                errors.push(refuse(flag.name, text));
             }
         } else if bool::parse(text).map_err(|why| invalid_flag(flag.name, text, &why))? {
             let why = "this protection is not supported yet; leave the flag out";
-            wrong.push(invalid_flag(flag.name, "true", why));
+            errors.push(invalid_flag(flag.name, "true", why));
         }
     }
-    Ok(wrong)
+    Ok(errors)
 }
 
 /// Creates the error for an invalid value.

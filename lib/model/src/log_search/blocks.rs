@@ -77,6 +77,7 @@ pub(super) fn walk_back(
         if block.data.is_empty() {
             break;
         }
+        // The budget applies only after some progress, so that repeated searches always advance.
         if scanned > 0 && scanned >= budget.bytes {
             return Ok(Some(Stop { offset: end, limit: Limit::Bytes }));
         }
@@ -99,6 +100,7 @@ pub(super) fn walk_back(
             }
             has_end = has_start;
             if !has_start {
+                // The line is longer than a block. Its next piece overlaps this one, so no match is split.
                 rest = &rest[..OVERLAP];
                 break;
             }

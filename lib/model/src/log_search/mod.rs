@@ -119,8 +119,8 @@ impl LogSearch {
             let parsed = query.get(name).map(str::parse).transpose();
             parsed.map_err(|_| format!("'{name}' must be a whole number from 0").into())
         };
-        let limit = |name: &str, most: usize| -> Result<usize, InvalidInput> {
-            Ok(number(name)?.and_then(|given| usize::try_from(given).ok()).unwrap_or(most).min(most))
+        let limit = |name: &str, max: usize| -> Result<usize, InvalidInput> {
+            Ok(number(name)?.and_then(|value| usize::try_from(value).ok()).unwrap_or(max).min(max))
         };
         Ok(LogSearch {
             pattern: Pattern::new(query.get("text").unwrap_or_default())?,

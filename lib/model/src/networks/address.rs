@@ -66,14 +66,16 @@ impl FromStr for Subnet {
         // The parser of ipnet accepts leading zeros, which other tools read as octal.
         let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
         let address = address.parse().map_err(|_| invalid())?;
-        let given =
+        let network =
             prefix.parse().ok().and_then(|prefix| Ipv4Net::new(address, prefix).ok()).ok_or_else(invalid)?;
-        if given != given.trunc() {
-            return Err(
-                format!("{given} is an address in the subnet {}; give the subnet", given.trunc()).into()
-            );
+        if network != network.trunc() {
+            return Err(format!(
+                "{network} is an address in the subnet {}; give the subnet",
+                network.trunc()
+            )
+            .into());
         }
-        Ok(Subnet(given))
+        Ok(Subnet(network))
     }
 }
 

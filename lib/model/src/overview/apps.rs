@@ -273,7 +273,7 @@ impl AppDetails {
     /// The terminated instance whose output belongs to the app's logs: the last one if none runs, or else the last
     /// recent failure.
     pub fn ended_to_show(&self, has_running: bool) -> Option<&EndedInstance> {
-        self.ended.iter().find(|instance| !has_running || instance.is_failure && instance.is_recent)
+        self.ended.iter().find(|instance| !has_running || (instance.is_failure && instance.is_recent))
     }
 }
 

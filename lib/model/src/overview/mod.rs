@@ -96,7 +96,7 @@ impl ListQuery {
 
     /// Whether a row of this stack is wanted. Rows outside of stacks have an empty name.
     pub fn has_stack(&self, stack: &str) -> bool {
-        self.stack.is_empty() || self.stack == stack || self.stack == ALL_STACKS && !stack.is_empty()
+        self.stack.is_empty() || self.stack == stack || (self.stack == ALL_STACKS && !stack.is_empty())
     }
 
     /// The requested part of a list, and its offset.

@@ -90,8 +90,8 @@ pub fn amount_text(name: &str, value: f64) -> String {
             }
         }
     }
-    let digits = if unit.is_empty() { 1000.0 } else { 100.0 };
-    format!("{}{unit} {}", (value * digits).round() / digits, name.escape_debug())
+    let rounding_factor = if unit.is_empty() { 1000.0 } else { 100.0 };
+    format!("{}{unit} {}", (value * rounding_factor).round() / rounding_factor, name.escape_debug())
 }
 
 /// Formats amounts for people: `2 cpus, 1.5 GiB mem, 10 GiB disk`. Cpus and memory come first.

@@ -59,7 +59,8 @@ impl Conversion {
             .map(|message| Ok(Resource::from_wire(message)?.allocated_to(role)))
             .collect::<Result<Vec<Resource>, super::BadResource>>();
         let steps = steps(operation, messages.map_err(|bad| bad.to_string())?);
-        let configured = |all: &Resources| all.iter().cloned().map(Resource::as_configured).collect();
+        let configured =
+            |resources: &Resources| resources.iter().cloned().map(Resource::as_configured).collect();
         let keeps_total = |step: &Conversion| {
             let (taken, given): (Resources, Resources) = (configured(&step.taken), configured(&step.given));
             taken == given
@@ -75,9 +76,10 @@ impl Conversion {
     }
 }
 
-/// `resources` are in the order of [`resources_of_operation`].
+/// Splits an operation into conversions. `resources` are in the order of [`resources_of_operation`].
 fn steps(operation: &Operation, mut resources: Vec<Resource>) -> Vec<Conversion> {
-    let sized = |volume: &Resource, size: Milli| Resource { amount: Amount::Scalar(size), ..volume.clone() };
+    let with_size =
+        |volume: &Resource, size: Milli| Resource { amount: Amount::Scalar(size), ..volume.clone() };
     let reserve = operation.reserve.as_ref().filter(|reserve| !reserve.source.is_empty());
     match (operation.r#type(), reserve, resources.as_slice()) {
         (Type::Reserve, Some(reserve), _) => {
@@ -85,13 +87,15 @@ fn steps(operation: &Operation, mut resources: Vec<Resource>) -> Vec<Conversion>
             vec![Conversion::new(source, resources)]
         }
         (Type::GrowVolume, _, [volume, addition]) => {
-            let grown = sized(volume, volume.size() + addition.size());
+            let grown = with_size(volume, volume.size() + addition.size());
             vec![Conversion::new(resources, [grown])]
         }
         (Type::ShrinkVolume, _, [volume]) => {
-            let subtract = operation.shrink_volume.as_ref().and_then(|it| Milli::from_f64(it.subtract.value));
+            let subtract =
+                operation.shrink_volume.as_ref().and_then(|shrink| Milli::from_f64(shrink.subtract.value));
             let subtract = subtract.unwrap_or_default();
-            let given = [sized(volume, volume.size() - subtract), sized(volume, subtract).without_volume()];
+            let given =
+                [with_size(volume, volume.size() - subtract), with_size(volume, subtract).without_volume()];
             vec![Conversion::new(resources, given)]
         }
         (kind, ..) => {

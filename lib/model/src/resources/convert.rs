@@ -75,11 +75,11 @@ impl Resources {
     /// # Errors
     /// Names the first invalid resource, with the reason.
     pub fn from_wire(messages: &[v1::Resource]) -> Result<Resources, BadResource> {
-        let mut all = Resources(Vec::with_capacity(messages.len()));
+        let mut resources = Resources(Vec::with_capacity(messages.len()));
         for message in messages {
-            all.add_one(&Resource::from_wire(message)?);
+            resources.add_one(&Resource::from_wire(message)?);
         }
-        Ok(all)
+        Ok(resources)
     }
 
     /// Converts to messages, in the format of RESERVATION_REFINEMENT (`reservations`, no `role`).
@@ -211,8 +211,8 @@ fn amount(message: &v1::Resource) -> Result<Amount, BadResource> {
         }
         (Ok(Type::Set), (None, None, Some(set))) => {
             let items: BTreeSet<String> = set.item.iter().cloned().collect();
-            let fine = items.len() == set.item.len() && !items.contains("");
-            fine.then_some(Amount::Set(items)).ok_or_else(|| BadResource::Set(name()))
+            let is_valid = items.len() == set.item.len() && !items.contains("");
+            is_valid.then_some(Amount::Set(items)).ok_or_else(|| BadResource::Set(name()))
         }
         _ => Err(BadResource::Value(name())),
     }
@@ -225,10 +225,11 @@ fn parse_ranges(message: &WireRanges) -> Option<Amount> {
     let mut pairs: Vec<_> = message.range.iter().map(|r| (r.begin, r.end)).collect();
     pairs.sort_unstable();
     let ordered = pairs.iter().all(|(begin, end)| begin <= end);
-    let apart = pairs.windows(2).all(|w| w[0].1 < w[1].0);
-    (ordered && apart).then(|| Amount::Ranges(Ranges::from_pairs(pairs)))
+    let are_disjoint = pairs.windows(2).all(|w| w[0].1 < w[1].0);
+    (ordered && are_disjoint).then(|| Amount::Ranges(Ranges::from_pairs(pairs)))
 }
 
+/// Reads the `reservations` field, or else the older `role` and `reservation` fields.
 fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, String> {
     let text = |bad: BadRole| bad.to_string();
     if !message.reservations.is_empty() {
@@ -254,11 +255,11 @@ fn parse_reservations(messages: &[ReservationInfo]) -> Result<Vec<Reservation>, 
     if messages.len() > 64 {
         return Err("more than 64 reservations".to_owned());
     }
-    let mut all: Vec<Reservation> = Vec::with_capacity(messages.len());
+    let mut stack: Vec<Reservation> = Vec::with_capacity(messages.len());
     for message in messages {
         let dynamic = match message.r#type.and_then(|t| reservation_info::Type::try_from(t).ok()) {
             Some(reservation_info::Type::Dynamic) => true,
-            Some(reservation_info::Type::Static) if all.is_empty() => false,
+            Some(reservation_info::Type::Static) if stack.is_empty() => false,
             Some(reservation_info::Type::Static) => {
                 return Err("a static reservation can't refine another".to_owned());
             }
@@ -268,17 +269,17 @@ fn parse_reservations(messages: &[ReservationInfo]) -> Result<Vec<Reservation>, 
         if role == Role::star() {
             return Err("role '*' can't be reserved".to_owned());
         }
-        if all.last().is_some_and(|outer| !role.is_below(&outer.role)) {
+        if stack.last().is_some_and(|outer| !role.is_below(&outer.role)) {
             return Err(format!("'{role}' does not refine the reservation before it"));
         }
-        all.push(Reservation {
+        stack.push(Reservation {
             dynamic,
             role,
             principal: message.principal.clone(),
             labels: message.labels.clone(),
         });
     }
-    Ok(all)
+    Ok(stack)
 }
 
 #[cfg(test)]

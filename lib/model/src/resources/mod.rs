@@ -189,17 +189,19 @@ impl Resources {
     }
 
     /// Adds one resource.
-    pub fn add_one(&mut self, add: &Resource) {
-        if add.is_empty() {
+    pub fn add_one(&mut self, resource: &Resource) {
+        if resource.is_empty() {
             return;
         }
-        let Some(have) = self.0.iter_mut().find(|have| have.is_like(add) && !add.is_indivisible()) else {
-            let is_copy = add.kind.shared && self.0.contains(add);
+        let Some(entry) =
+            self.0.iter_mut().find(|entry| entry.is_like(resource) && !resource.is_indivisible())
+        else {
+            let is_copy = resource.kind.shared && self.0.contains(resource);
             let at = if is_copy { self.0.len() } else { self.distinct().len() };
-            self.0.insert(at, add.clone());
+            self.0.insert(at, resource.clone());
             return;
         };
-        match (&mut have.amount, &add.amount) {
+        match (&mut entry.amount, &resource.amount) {
             (Amount::Scalar(a), Amount::Scalar(b)) => *a = *a + *b,
             (Amount::Ranges(a), Amount::Ranges(b)) => a.add(b),
             (Amount::Set(a), Amount::Set(b)) => a.extend(b.iter().cloned()),
@@ -231,9 +233,9 @@ impl Resources {
         }
     }
 
-    fn subtract_one(&mut self, take: &Resource) {
-        let Some(at) = self.0.iter().rposition(|have| have.is_source_of(take)) else { return };
-        match (&mut self.0[at].amount, &take.amount) {
+    fn subtract_one(&mut self, resource: &Resource) {
+        let Some(at) = self.0.iter().rposition(|entry| entry.is_source_of(resource)) else { return };
+        match (&mut self.0[at].amount, &resource.amount) {
             (Amount::Scalar(a), Amount::Scalar(b)) => *a = (*a - *b).max(Milli::ZERO),
             (Amount::Ranges(a), Amount::Ranges(b)) => a.subtract(b),
             (Amount::Set(a), Amount::Set(b)) => a.retain(|item| !b.contains(item)),
@@ -246,12 +248,12 @@ impl Resources {
 
     /// Whether all of `other` is contained, kind by kind.
     pub fn contains(&self, other: &Resources) -> bool {
-        other.0.iter().all(|want| {
-            if want.is_indivisible() {
-                return self.copies_of(want) >= other.copies_of(want);
+        other.0.iter().all(|needed| {
+            if needed.is_indivisible() {
+                return self.copies_of(needed) >= other.copies_of(needed);
             }
-            self.0.iter().find(|have| have.is_like(want)).is_some_and(|have| {
-                match (&have.amount, &want.amount) {
+            self.0.iter().find(|entry| entry.is_like(needed)).is_some_and(|entry| {
+                match (&entry.amount, &needed.amount) {
                     (Amount::Scalar(a), Amount::Scalar(b)) => a >= b,
                     (Amount::Ranges(a), Amount::Ranges(b)) => a.contains(b),
                     (Amount::Set(a), Amount::Set(b)) => b.is_subset(a),
@@ -264,25 +266,26 @@ impl Resources {
     /// The same resources, allocated to `role` or unallocated.
     #[must_use]
     pub fn allocated_to(&self, role: Option<&Role>) -> Resources {
-        let mut all = Resources(Vec::with_capacity(self.0.len()));
-        // Resources of one kind share the `Arc` of their kind.
+        let mut allocated = Resources(Vec::with_capacity(self.0.len()));
+        // Caches the previous resource's kind before and after the change, so that resources of one kind share an `Arc`.
         let mut last: Option<(&Arc<ResourceKind>, Arc<ResourceKind>)> = None;
         for resource in &self.0 {
-            let known =
+            let cached =
                 last.as_ref().filter(|(before, _)| before.disk.is_none() && **before == resource.kind);
-            let moved = match known {
+            let moved = match cached {
                 Some((_, kind)) => Resource { kind: kind.clone(), ..resource.clone() },
                 None => resource.clone().allocated_to(role),
             };
             last = Some((&resource.kind, moved.kind.clone()));
-            all.add_one(&moved);
+            allocated.add_one(&moved);
         }
-        all
+        allocated
     }
 
     /// Allocates unallocated resources to `role`. Faster than [`Resources::allocated_to`], since nothing is copied.
     #[must_use]
     pub fn allocate(mut self, role: &Role) -> Resources {
+        // The last converted kind, before and after allocation. Resources that shared a kind keep sharing one.
         let mut last: Option<(Arc<ResourceKind>, Arc<ResourceKind>)> = None;
         for resource in &mut self.0 {
             debug_assert!(resource.kind.allocated_to.is_none(), "entries of two roles would become one");

@@ -33,23 +33,23 @@ pub fn names(text: &str) -> BTreeSet<String> {
 /// # Errors
 /// Names the invalid part, with the reason. The same name with two types of value is refused.
 pub fn parse(text: &str, default_role: &Role) -> Result<Resources, ParseResourcesError> {
-    let mut all = Resources::none();
+    let mut resources = Resources::none();
     for part in text.split(';').map(str::trim).filter(|p| !p.is_empty()) {
         let bad = |why: &str| ParseResourcesError { part: part.to_owned(), why: why.to_owned() };
         let (head, value) = part.split_once(':').ok_or_else(|| bad("has no ':'"))?;
         let (name, role) = name_and_role(head.trim(), default_role).map_err(|why| bad(&why))?;
         let resource =
             Resource { name: name.into(), amount: amount(value.trim()).map_err(bad)?, kind: kind(role) };
-        let clash = all.iter().any(|have| {
-            have.name == resource.name
-                && std::mem::discriminant(&have.amount) != std::mem::discriminant(&resource.amount)
+        let has_type_conflict = resources.iter().any(|earlier| {
+            earlier.name == resource.name
+                && std::mem::discriminant(&earlier.amount) != std::mem::discriminant(&resource.amount)
         });
-        if clash {
+        if has_type_conflict {
             return Err(bad("has a different value type than an earlier entry"));
         }
-        all.add_one(&resource);
+        resources.add_one(&resource);
     }
-    Ok(all)
+    Ok(resources)
 }
 
 fn name_and_role<'a>(head: &'a str, default_role: &Role) -> Result<(&'a str, Role), String> {

@@ -50,33 +50,33 @@ impl Ranges {
 
     /// Removes the numbers of `other`.
     pub fn subtract(&mut self, other: &Ranges) {
-        let mut left = Vec::with_capacity(self.0.len() + other.0.len());
-        let mut takes = other.0.iter().peekable();
+        let mut remaining = Vec::with_capacity(self.0.len() + other.0.len());
+        let mut cuts = other.0.iter().peekable();
         for &(mut begin, end) in &self.0 {
-            let mut whole = true;
-            while let Some(&&(cut, to)) = takes.peek() {
-                if to < begin {
-                    takes.next();
+            let mut has_tail = true;
+            while let Some(&&(cut_begin, cut_end)) = cuts.peek() {
+                if cut_end < begin {
+                    cuts.next();
                     continue;
                 }
-                if cut > end {
+                if cut_begin > end {
                     break;
                 }
-                if cut > begin {
-                    left.push((begin, cut - 1));
+                if cut_begin > begin {
+                    remaining.push((begin, cut_begin - 1));
                 }
-                if to >= end {
-                    whole = false;
+                if cut_end >= end {
+                    has_tail = false;
                     break;
                 }
-                begin = to + 1;
-                takes.next();
+                begin = cut_end + 1;
+                cuts.next();
             }
-            if whole {
-                left.push((begin, end));
+            if has_tail {
+                remaining.push((begin, end));
             }
         }
-        self.0 = left;
+        self.0 = remaining;
     }
 
     /// Whether all numbers of `other` are contained.

@@ -48,7 +48,7 @@ fn value(message: &v1::Resource) -> Result<(), &'static str> {
             pairs.sort_unstable();
             if pairs.iter().any(|(begin, end)| begin > end) {
                 Err("Invalid ranges resource: begin > end")
-            } else if pairs.windows(2).any(|two| two[0].1 >= two[1].0) {
+            } else if pairs.windows(2).any(|pair| pair[0].1 >= pair[1].0) {
                 Err("Invalid ranges resource: overlapping ranges")
             } else {
                 Ok(())
@@ -106,11 +106,11 @@ fn reservations(message: &v1::Resource) -> Result<(), String> {
             return Err("Invalid reservation: role \"*\" cannot be reserved".to_owned());
         }
     }
-    for (info, two) in message.reservations.iter().skip(1).zip(roles.windows(2)) {
+    for (info, pair) in message.reservations.iter().skip(1).zip(roles.windows(2)) {
         if info.r#type() == ReservationType::Static {
             return Err("Invalid refined reservation: A refined reservation cannot be STATIC".to_owned());
         }
-        let (outer, inner) = (&two[0], &two[1]);
+        let (outer, inner) = (&pair[0], &pair[1]);
         if !inner.is_below(outer) {
             return Err(format!(
                 "Invalid refined reservation: role '{inner}' is not a refinement of '{outer}'"

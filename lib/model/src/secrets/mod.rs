@@ -91,18 +91,18 @@ fn secrets_of_container(container: &mut v1::ContainerInfo) -> Vec<&mut v1::Secre
     fn of_image(image: &mut Option<v1::Image>) -> Option<&mut v1::Secret> {
         image.as_mut()?.docker.as_mut()?.config.as_mut()
     }
-    let mut all = Vec::from_iter(container.mesos.as_mut().and_then(|mesos| of_image(&mut mesos.image)));
+    let mut secrets = Vec::from_iter(container.mesos.as_mut().and_then(|mesos| of_image(&mut mesos.image)));
     for volume in &mut container.volumes {
-        all.extend(of_image(&mut volume.image));
+        secrets.extend(of_image(&mut volume.image));
         let Some(source) = &mut volume.source else { continue };
-        all.extend(source.secret.as_mut());
+        secrets.extend(source.secret.as_mut());
         if let Some(provisioned) = source.csi_volume.as_mut().and_then(|csi| csi.static_provisioning.as_mut())
         {
-            all.extend(provisioned.node_stage_secrets.values_mut());
-            all.extend(provisioned.node_publish_secrets.values_mut());
+            secrets.extend(provisioned.node_stage_secrets.values_mut());
+            secrets.extend(provisioned.node_publish_secrets.values_mut());
         }
     }
-    all
+    secrets
 }
 
 /// Former name of [`redact_task`].

@@ -53,23 +53,23 @@ impl SecretPath {
 
     /// The fallback for a name without a directory, if no such secret exists: the same name in the directory of the
     /// workload's team.
-    pub fn in_top_level_of(&self, user: &str) -> Option<SecretPath> {
+    pub fn in_top_level_of(&self, workload: &str) -> Option<SecretPath> {
         if self.folder() != "/" {
             return None;
         }
-        let team = user.split('/').nth(1)?;
+        let team = workload.split('/').nth(1)?;
         format!("/{team}{self}").parse().ok()
     }
 
     /// Checks that an app, job or task with this path may use the secret. DC/OS: it must be the secret's directory, or
     /// below it.
-    pub fn check_use(&self, user: &str) -> Result<(), InvalidInput> {
-        let rest = user.strip_prefix(self.folder().trim_end_matches('/'));
+    pub fn check_use(&self, workload: &str) -> Result<(), InvalidInput> {
+        let rest = workload.strip_prefix(self.folder().trim_end_matches('/'));
         if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             return Ok(());
         }
-        let (directory, user) = (self.folder(), user.escape_debug());
-        Err(format!("the secret {self} is for {directory} and all below it, not for {user}").into())
+        let (directory, workload) = (self.folder(), workload.escape_debug());
+        Err(format!("the secret {self} is for {directory} and all below it, not for {workload}").into())
     }
 }
 

@@ -56,7 +56,7 @@ impl Target {
         self.login().map_or_else(|| self.url.clone(), |login| self.url.replace(login, ""))
     }
 
-    /// Other backends and variables can make restic run programs.
+    /// Validates the target. Backends and variables are allow-listed, because others can make restic run programs.
     pub fn check(&self) -> Result<(), InvalidInput> {
         if !["s3:", "rest:", "/"].iter().any(|start| self.url.starts_with(start)) {
             return Err("a target is s3:URL, rest:URL or the absolute path of a directory".into());
@@ -198,11 +198,11 @@ impl DuePurge {
 }
 
 /// The flags with which `restic forget` keeps `last` backups and one of each of `daily` days, besides all that are dated
-/// after `now`. Those would take the places of the newest ones. Times are seconds since the epoch.
+/// after `now`, which would otherwise displace the newest real backups. Times are seconds since the epoch.
 pub fn retention_flags(last: usize, daily: usize, times: impl Iterator<Item = u64>, now: u64) -> [String; 2] {
     let future: Vec<u64> = times.filter(|time| *time > now).collect();
     let days: BTreeSet<u64> = future.iter().map(|time| time / 86_400).collect();
-    // restic counts the days of the host's time zone, in which each of ours overlaps two.
+    // restic counts days in the host's time zone, and each UTC day can overlap two of them.
     [format!("--keep-last={}", last + future.len()), format!("--keep-daily={}", daily + 2 * days.len())]
 }
 
@@ -295,11 +295,12 @@ pub struct BackupOverview {
 impl BackupOverview {
     /// The time of each volume's last backup, by its name and [copy](BackupStatus::copy).
     pub fn last_backups(&self) -> BTreeMap<(&str, &str), u64> {
-        let all = self.statuses.iter();
-        all.filter_map(|status| {
-            Some(((status.volume.name.as_str(), status.copy.as_str()), status.history.succeeded?))
-        })
-        .collect()
+        let statuses = self.statuses.iter();
+        statuses
+            .filter_map(|status| {
+                Some(((status.volume.name.as_str(), status.copy.as_str()), status.history.succeeded?))
+            })
+            .collect()
     }
 }
 

@@ -227,7 +227,7 @@ impl VolumeMap {
     /// The records in a directory or below it.
     pub fn below<'a>(&'a self, directory: &str) -> impl Iterator<Item = &'a VolumeRecord> + use<'a> {
         let directory = directory.trim_end_matches('/');
-        // `0` follows the slash.
+        // In ASCII, `0` directly follows `/`, so this range has exactly the paths that start with `directory/`.
         self.paths
             .range(format!("{directory}/")..format!("{directory}0"))
             .flat_map(|(_, copies)| copies.iter())
@@ -248,18 +248,19 @@ impl VolumeMap {
         update.paths.into_iter().for_each(|(path, copies)| self.set(path, copies));
     }
 
-    /// Resolves the names of a workload's volumes. Those that it may not use are left to the agent, which refuses them.
+    /// Resolves a workload's volume names to paths. Volumes that it may not use are skipped here; the agent refuses them.
     ///
-    /// A provisional volume counts once it has a record, unless it could lead a workload that has never used it away from
-    /// its own data.
+    /// A provisional volume affects placement only once it has a record. If the workload also has regular volumes, it must
+    /// have used the provisional one before, so that this volume can't pull the workload away from its data.
     pub fn demand(&self, workload: &str, role: &str, volumes: &[NamedVolume], terms: Terms) -> Demand {
         let home = self.home_of(workload, role);
-        let has_data = !volumes.iter().all(NamedVolume::is_provisional);
+        let has_regular_volumes = !volumes.iter().all(NamedVolume::is_provisional);
         let mut mounts = BTreeMap::new();
         for volume in volumes {
             let Ok(path) = volume.path(workload, home).map(|path| path.to_string()) else { continue };
-            let counts = |copy: &VolumeRecord| !has_data || copy.workloads.contains(workload);
-            if !volume.is_provisional() || self.copies(&path).iter().any(counts) {
+            let affects_placement =
+                |copy: &VolumeRecord| !has_regular_volumes || copy.workloads.contains(workload);
+            if !volume.is_provisional() || self.copies(&path).iter().any(affects_placement) {
                 *mounts.entry(path).or_insert(true) &= volume.creates;
             }
         }
@@ -291,11 +292,11 @@ pub fn named_in_parameters<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str
 pub fn named_in(container: Option<&v1::ContainerInfo>) -> Vec<NamedVolume> {
     let Some(container) = container else { return Vec::new() };
     let parameters = container.docker.iter().flat_map(|docker| &docker.parameters);
-    let mut all = named_among(&container.volumes);
-    all.extend(named_in_parameters(
+    let mut volumes = named_among(&container.volumes);
+    volumes.extend(named_in_parameters(
         parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())),
     ));
-    all
+    volumes
 }
 
 /// The JSON in the last label with this key, or the default.
@@ -342,7 +343,10 @@ impl VolumeUpdate {
 
     /// `None` for the message of an executor.
     pub fn from_message(message: &Message) -> Option<VolumeUpdate> {
-        (message.executor_id.value == UPDATE_SENDER).then(|| serde_json::from_slice(&message.data).ok())?
+        if message.executor_id.value != UPDATE_SENDER {
+            return None;
+        }
+        serde_json::from_slice(&message.data).ok()
     }
 }
 

@@ -64,12 +64,12 @@ impl Demand {
     /// The index of the copy that the workload gets on an agent. A directory that has taken the place of a lost copy
     /// doesn't count, unless the workload is known to use it.
     pub fn copy_on(&self, copies: &[VolumeRecord], agent: &str) -> Option<usize> {
-        let here = copies.iter().enumerate().filter(|(_, copy)| copy.agent_id == agent);
-        let best = here.max_by_key(|(_, copy)| (self.has_used(copy) && !copy.is_lost(), copy.is_lost()));
+        let on_agent = copies.iter().enumerate().filter(|(_, copy)| copy.agent_id == agent);
+        let best = on_agent.max_by_key(|(_, copy)| (self.has_used(copy) && !copy.is_lost(), copy.is_lost()));
         best.map(|(index, _)| index)
     }
 
-    /// Binds the workload to one of a volume's copies. If it then has too many, it leaves those that it doesn't need.
+    /// Binds the workload to the copy at `index`, and unbinds it from any copies beyond the number that it needs.
     pub fn bind(&self, copies: &mut [VolumeRecord], index: usize) {
         let copy = &mut copies[index];
         if self.terms.copies.is_some() && copy.origin == Origin::PerHost {
@@ -81,6 +81,7 @@ impl Demand {
         let Some(needed) = self.terms.copies else { return };
         let mut others: Vec<usize> =
             (0..copies.len()).filter(|i| *i != index && self.has_used(&copies[*i])).collect();
+        // The copies to keep sort first: those on allowed agents, and among them the mounted ones.
         others.sort_by_key(|i| {
             (self.terms.excluded.contains(&copies[*i].agent_id), copies[*i].containers == 0)
         });
@@ -178,7 +179,7 @@ impl VolumeMap {
 
     /// The host to which an operation has just brought a workload's volumes, and to which its pins follow.
     pub fn destination(&self, demand: &Demand) -> Option<&str> {
-        let is_own = |arrival: &Arrival, path: &String| {
+        let has_arrived = |arrival: &Arrival, path: &String| {
             let copies = self.copies(path);
             let mut arrived = copies.iter().filter(|copy| copy.agent_id == arrival.agent_id);
             // A job that has never run is in no record.
@@ -186,11 +187,11 @@ impl VolumeMap {
         };
         let mut arrivals = self.context.arrivals.iter().filter(|arrival| arrival.is_final);
         arrivals
-            .find(|arrival| arrival.paths.iter().any(|path| is_own(arrival, path)))
-            .map(|it| it.host.as_str())
+            .find(|arrival| arrival.paths.iter().any(|path| has_arrived(arrival, path)))
+            .map(|arrival| arrival.host.as_str())
     }
 
-    /// Where a workload may run.
+    /// The agents on which a workload may run: the intersection of the placements of all its volumes.
     pub fn place(&self, demand: &Demand) -> Result<Placement, Obstacle> {
         let mut common = Placement::default();
         let mut places = Vec::new();
@@ -215,9 +216,10 @@ impl VolumeMap {
         if only.is_empty() {
             return Err(Obstacle::Scattered(places.join(", ")));
         }
-        let is_open = |path: &&String| self.copies(path).iter().all(|copy| copy.workloads.is_empty());
+        let is_unused = |path: &&String| self.copies(path).iter().all(|copy| copy.workloads.is_empty());
+        // The choice is a guess if there are more candidate agents than needed, and no workload has used any of the copies.
         let is_guess = demand.terms.copies.is_some_and(|needed| only.len() > needed)
-            && demand.mounts.iter().all(|(path, creates)| *creates && is_open(&path));
+            && demand.mounts.iter().all(|(path, creates)| *creates && is_unused(&path));
         match demand.mounts.keys().find(|path| self.copies(path).len() > 1) {
             Some(path) if is_guess && demand.terms.never_guesses => {
                 Err(Obstacle::Ambiguous { path: path.clone(), hosts: common.to_string() })
@@ -254,49 +256,53 @@ impl VolumeMap {
         }
     }
 
+    /// The placement that a single volume allows. `creates` tells whether the workload may create the volume.
     fn place_one(&self, demand: &Demand, path: &str, creates: bool) -> Result<Placement, Obstacle> {
-        let all = self.copies(path);
+        let copies = self.copies(path);
         let lost = |copy: &VolumeRecord| Obstacle::Lost(Box::new(copy.clone()));
-        let is_in_the_way = |copy: &&VolumeRecord| {
-            copy.is_lost() && demand.copy_on(all, &copy.agent_id).is_some_and(|index| all[index].is_lost())
+        let blocks_its_agent = |copy: &&VolumeRecord| {
+            copy.is_lost()
+                && demand.copy_on(copies, &copy.agent_id).is_some_and(|index| copies[index].is_lost())
         };
         let mut except: BTreeMap<String, Obstacle> =
-            all.iter().filter(is_in_the_way).map(|copy| (copy.agent_id.clone(), lost(copy))).collect();
-        except
-            .extend(all.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))));
+            copies.iter().filter(blocks_its_agent).map(|copy| (copy.agent_id.clone(), lost(copy))).collect();
+        except.extend(
+            copies.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))),
+        );
         let needed = match demand.terms.copies {
-            Some(needed) if creates || !all.is_empty() => needed,
+            Some(needed) if creates || !copies.is_empty() => needed,
             _ => return Ok(Placement { only: None, except }),
         };
-        let allowed = || all.iter().filter(|copy| !demand.terms.excluded.contains(&copy.agent_id));
+        let allowed = || copies.iter().filter(|copy| !demand.terms.excluded.contains(&copy.agent_id));
         let is_shared = |copy: &VolumeRecord| !copy.workloads.is_empty() && copy.origin != Origin::PerHost;
-        let mut pool: Vec<&VolumeRecord> = allowed().filter(|copy| demand.has_used(copy)).collect();
-        if pool.len() < needed {
-            pool = allowed().filter(|copy| demand.has_used(copy) || is_shared(copy)).collect();
+        // Widen the candidates until there are enough: this workload's copies, then shared ones, then all allowed ones.
+        let mut candidates: Vec<&VolumeRecord> = allowed().filter(|copy| demand.has_used(copy)).collect();
+        if candidates.len() < needed {
+            candidates = allowed().filter(|copy| demand.has_used(copy) || is_shared(copy)).collect();
         }
-        if pool.len() < needed {
-            pool = allowed().collect();
+        if candidates.len() < needed {
+            candidates = allowed().collect();
         }
-        if let Some(obstacle) = pool.iter().find_map(|copy| self.find_hold(copy)) {
+        if let Some(obstacle) = candidates.iter().find_map(|copy| self.find_hold(copy)) {
             return Err(obstacle);
         }
-        // A constraint alone never separates a workload from its data.
+        // Copies on excluded agents count here too, so that a constraint never makes a workload start with an empty volume.
         let may_create = creates
-            && all.iter().filter(|copy| demand.has_used(copy)).count() < needed
-            && !all.iter().any(VolumeRecord::is_only_backed_up);
-        if pool.len() < needed && may_create && self.context.unlisted.is_none() {
+            && copies.iter().filter(|copy| demand.has_used(copy)).count() < needed
+            && !copies.iter().any(VolumeRecord::is_only_backed_up);
+        if candidates.len() < needed && may_create && self.context.unlisted.is_none() {
             return Ok(Placement { only: None, except });
         }
-        let usable = pool.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));
+        let usable = candidates.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));
         let only: BTreeMap<_, _> = usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect();
         if !only.is_empty() {
             return Ok(Placement { only: Some(only), except });
         }
         let path = path.to_owned();
-        Err(match (pool.first(), &self.context.unlisted) {
+        Err(match (candidates.first(), &self.context.unlisted) {
             (Some(copy), _) => except.get(&copy.agent_id).cloned().unwrap_or_else(|| lost(copy)),
             (None, Some(host)) if may_create => Obstacle::Unlisted { path, host: host.clone() },
-            (None, _) => Obstacle::Excluded { path, hosts: list(all.iter().map(|copy| &copy.host)) },
+            (None, _) => Obstacle::Excluded { path, hosts: list(copies.iter().map(|copy| &copy.host)) },
         })
     }
 }
