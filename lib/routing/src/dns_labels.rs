@@ -67,13 +67,13 @@ impl LabelRule {
 
 /// Parses the value of [`ALIASES_LABEL`]. Unlike other names, aliases keep their underscores, as in Docker.
 pub fn parse_aliases(value: &str) -> Result<Vec<String>, AliasError> {
-    let given = value.split(',').map(str::trim).filter(|alias| !alias.is_empty());
-    if given.clone().nth(MAX_ALIASES).is_some() {
+    let aliases = value.split(',').map(str::trim).filter(|alias| !alias.is_empty());
+    if aliases.clone().nth(MAX_ALIASES).is_some() {
         return Err(AliasError::TooMany);
     }
     let fits = |alias: &String| alias.split('.').all(|label| (1..=MAX_LABEL).contains(&label.len()));
     let invalid = |alias: &str| AliasError::Name(alias.escape_debug().take(2 * MAX_LABEL).collect());
-    given.map(|alias| verbatim(alias).filter(fits).ok_or_else(|| invalid(alias))).collect()
+    aliases.map(|alias| verbatim(alias).filter(fits).ok_or_else(|| invalid(alias))).collect()
 }
 
 /// The parts of a task's aliases before its framework's name: `my_db.shop` for `my_db` and the path `/shop/db`. An

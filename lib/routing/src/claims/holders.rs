@@ -84,7 +84,7 @@ impl NameHolders {
         if self.holders.get(name).is_some_and(is_in_reach) {
             return Ok(());
         }
-        // A new name takes requests from the most specific one that covers it, and would get those of the ones below it.
+        // A new name takes requests from the most specific name that covers it, and can get requests for the names it covers.
         let upper = name.covering().into_iter().chain(name.root_path()).chain([name.clone()]);
         let upper = upper.filter_map(|other| self.holders.get_key_value(&other));
         let nearest = upper.max_by_key(|(other, _)| (*other == name, other.name.len()));

@@ -143,6 +143,7 @@ impl Claim {
             Kind::Framework => domains.map(str::to_owned).collect(),
             Kind::Service => name.match_indices('/').map(|(at, _)| name[..at].to_owned()).collect(),
             Kind::Path => {
+                // Every proper prefix of the name that is longer than `host/`.
                 let ends = name.char_indices().skip_while(|(_, character)| *character != '/').skip(2);
                 ends.map(|(at, _)| name[..at].to_owned()).collect()
             }

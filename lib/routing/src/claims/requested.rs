@@ -56,8 +56,8 @@ impl TaskClaims {
         discovery: Option<&v1::DiscoveryInfo>,
     ) -> TaskClaims {
         // As for the gateway, the last of several labels with the same key counts.
-        let all = labels.into_iter().flat_map(|labels| &labels.labels);
-        let by_key = all.map(|label| (label.key.clone(), label.value().to_owned())).collect();
+        let task_labels = labels.into_iter().flat_map(|labels| &labels.labels);
+        let by_key = task_labels.map(|label| (label.key.clone(), label.value().to_owned())).collect();
         let mut claims = TaskClaims::at_gateway(&by_key);
         let ports = virtual_addresses::of_task(framework, discovery, labels);
         claims.explicit.extend(ports.iter().map(|(port, _)| Claim::vip(&port.name)));

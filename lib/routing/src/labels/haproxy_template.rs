@@ -28,8 +28,9 @@ const HARMLESS_ACTIONS: [&str; 7] =
 /// Applies a label of a port, whose name lacks `HAPROXY_0_`.
 pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result<(), String> {
     let is_template = TEMPLATE_NAMES.iter().any(|part| name.contains(part)) && !VALUE_NAMES.contains(&name);
-    // Further lines of any value become lines of the configuration, too.
-    for (number, line) in text.lines().enumerate().skip((!is_template).into()) {
+    // Outside of templates the first line is a plain value, but further lines still end up in HAProxy's configuration.
+    let value_lines = usize::from(!is_template);
+    for (number, line) in text.lines().enumerate().skip(value_lines) {
         let words: Vec<&str> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
         // The options of `server` may stand alone.
         let is_fragment = name == "BACKEND_SERVER_OPTIONS"
@@ -96,6 +97,7 @@ fn strips_prefix(words: &[&str]) -> bool {
     ) && words.iter().any(|word| word.contains("{proxypath}"))
 }
 
+/// Applies a `set-header` or `del-header` line, and returns whether the route may stay open.
 fn edit_header(
     is_request: bool,
     is_set: bool,
@@ -103,7 +105,7 @@ fn edit_header(
     rest: &[&str],
     options: &mut RouteOptions,
 ) -> Result<bool, String> {
-    // Such a header only reports the scheme, and the client's own value must not do that.
+    // A header that depends on `ssl_fc` reports the scheme. It is removed, so that a client can't forge it.
     let is_scheme =
         matches!(rest, [_, "if", "{", "ssl_fc", "}"] | ["http", "if" | "unless", "{" | "!{", "ssl_fc", "}"]);
     if is_request && is_set && is_scheme {
@@ -116,7 +118,7 @@ fn edit_header(
     let value = rest.join(" ").replace("\\ ", " ");
     let is_computed = value.contains(['%', '{']);
     match (is_request, is_computed) {
-        // The app trusts this header, so at least the client's own value must not reach it.
+        // The gateway can't compute the value. The app trusts this header, so the client's value is removed.
         (true, true) => header_edit::add(&mut options.request_headers, name, "")?,
         (true, false) => header_edit::add(&mut options.request_headers, name, unquoted(&value))?,
         (false, true) => {}

@@ -96,24 +96,24 @@ fn read_port(port: &PortLabels<'_>, reader: &mut Reader) {
     }
 }
 
-/// The port of the gateway that leads to this port alone, if it is open.
+/// The dedicated gateway port for this app port, from the `PORT` label or the service port. `None` if it is disabled.
 fn own_port(
     port: &PortLabels<'_>,
     is_tcp: bool,
     options: RouteOptions,
 ) -> Result<Option<TcpExposure>, Problem> {
-    let named = port.get("PORT").map(|text| {
+    let labeled_port = port.get("PORT").map(|text| {
         let refused = || port.problem("PORT", format!("'{}' is not a valid port", text.escape_default()));
         text.parse::<u16>().ok().filter(|listen| *listen > 0).ok_or_else(refused)
     });
-    let named = named.transpose()?;
+    let labeled_port = labeled_port.transpose()?;
     let is_off = options.closed_by.is_some()
         || port.is_emptied("FRONTEND_HEAD")
         || port.is_emptied("FRONTEND_BACKEND_GLUE");
     if is_off {
         return Ok(None);
     }
-    let Some(listen) = named.or(port.service_port) else { return Ok(None) };
+    let Some(listen) = labeled_port.or(port.service_port) else { return Ok(None) };
     if port.get("BIND_ADDR").is_some_and(|address| !is_any_address(address)) {
         return Err(
             port.problem("BIND_ADDR", "a service port can't be limited to one address; remove this label")
@@ -129,7 +129,12 @@ fn own_port(
         return Err(port.problem(name, "connections in TCP mode can't be restricted"));
     }
     let options = if is_tcp { RouteOptions { is_tcp, ..RouteOptions::default() } } else { options };
-    Ok(Some(TcpExposure { listen, port: PortChoice::Index(port.index), is_named: named.is_some(), options }))
+    Ok(Some(TcpExposure {
+        listen,
+        port: PortChoice::Index(port.index),
+        is_named: labeled_port.is_some(),
+        options,
+    }))
 }
 
 fn exposure(port: &PortLabels<'_>, hosts: &str, options: &RouteOptions) -> Result<Exposure, Problem> {

@@ -206,6 +206,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
                 options.upstream.response_timeout.get_or_insert(timeout);
             }
         }
+        // An invalid timeout closes all routes. It is ignored if the other labels have produced nothing.
         Some(Err(why)) if found != Exposures::default() => {
             found.tcp.clear();
             all_closed = Some(found.close(Problem { label: RESPONSE_TIMEOUT.to_owned(), why }));
@@ -215,7 +216,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
     if let Some(closed) = all_closed {
         found.http.iter_mut().for_each(|exposure| exposure.options = closed.clone());
     }
-    // Of two routes for the same host and path the first one counts.
+    // Routes with access control go first, since the first route wins among those with the same host and path.
     found.http.sort_by_key(|exposure| !exposure.options.controls_access());
     found
 }

@@ -93,6 +93,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         if reader.found.excess.is_some() {
             return;
         }
+        // Each exposure that this router has added gets its rank.
         ranks.resize(reader.found.http.len() - first, rank);
     }
     close_outranked(first, &ranks, reader);
@@ -160,14 +161,14 @@ fn add_router(router: Router<'_>, reader: &mut Reader) {
 
 /// Closes open routes that would get requests which Traefik gives to a restricted router. The exposures begin at `first`.
 fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
-    for (at, rank) in ranks.iter().enumerate() {
-        let all = &reader.found.http[first..];
-        let open = &all[at];
-        let winner = all.iter().zip(ranks).find(|(other, other_rank)| {
+    for (index, rank) in ranks.iter().enumerate() {
+        let exposures = &reader.found.http[first..];
+        let exposure = &exposures[index];
+        let winner = exposures.iter().zip(ranks).find(|(other, other_rank)| {
             other_rank.priority > rank.priority
-                && !open.options.controls_access()
+                && !exposure.options.controls_access()
                 && other.options.controls_access()
-                && takes_requests(open, other)
+                && takes_requests(exposure, other)
         });
         if let Some((_, winner)) = winner {
             let why = format!(
@@ -175,7 +176,7 @@ fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
                  give this router the higher priority, or make their rules distinct",
                 winner.label.escape_default()
             );
-            reader.found.http[first + at].options =
+            reader.found.http[first + index].options =
                 reader.found.close(Problem { label: rank.label.clone(), why });
         }
     }
@@ -245,8 +246,8 @@ fn router(labels: &Labels<'_>, name: &str) -> Result<Target, String> {
         );
     }
     let services = labels.names("http.services.");
-    let only = if services.len() == 1 { services.first().copied() } else { None };
-    let service = get("service").map(own_name).or(only).unwrap_or(name).to_ascii_lowercase();
+    let only_service = if services.len() == 1 { services.first().copied() } else { None };
+    let service = get("service").map(own_name).or(only_service).unwrap_or(name).to_ascii_lowercase();
     let server = format!("http.services.{service}.loadbalancer.");
     let mut options = protocol_options(labels.get(&format!("{server}server.scheme")))?;
     let mut seen = BTreeSet::new();
@@ -334,6 +335,7 @@ fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -
     Ok(())
 }
 
+/// Maps a router's list of entry point names to the gateway's ports. Fails if all of them may be internal.
 fn entry_points(names: Option<&str>) -> Result<EntryPoints, String> {
     let Some(names) = names else { return Ok(EntryPoints::All) };
     let has = |kind| parts(names).any(|name| entry_point(name) == kind);
@@ -345,7 +347,7 @@ fn entry_points(names: Option<&str>) -> Result<EntryPoints, String> {
         return Ok(EntryPoints::All);
     }
     match (has(EntryPoints::Http), has(EntryPoints::Https)) {
-        // The other one may be for HTTPS.
+        // HTTP only, unless there is also an unrecognised entry point, which may be for HTTPS.
         (true, false) if !has(EntryPoints::All) => Ok(EntryPoints::Http),
         (true, _) => Ok(EntryPoints::All),
         (false, true) => Ok(EntryPoints::Https),

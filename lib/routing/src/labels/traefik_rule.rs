@@ -58,6 +58,7 @@ impl Alternative {
     }
 }
 
+/// Adds the hosts or paths of a matcher. Fails if an earlier matcher of the same alternative has already set them.
 fn put<T>(into: &mut Vec<T>, values: Vec<T>, what: &str) -> Result<(), String> {
     if !into.is_empty() && !values.is_empty() {
         return Err(format!("a request can't match two {what} at a time; join them with ||"));
