@@ -171,8 +171,8 @@ impl Authenticator {
     /// # Errors
     /// The request has no valid credentials or token.
     pub fn authenticate(&self, realm: &str, headers: &HeaderMap) -> Result<Principal, Unauthorized> {
-        let mut all = headers.get_all(AUTHORIZATION).iter();
-        let (message, bad_token) = match (all.next(), all.next()) {
+        let mut values = headers.get_all(AUTHORIZATION).iter();
+        let (message, bad_token) = match (values.next(), values.next()) {
             (None, _) => ("Authentication is required", None),
             (Some(header), None) => match self.check(header.to_str().unwrap_or_default()) {
                 Ok(principal) => return Ok(principal),
@@ -197,8 +197,8 @@ impl Authenticator {
                 format!("Bearer realm=\"{realm}\", error=\"invalid_token\", error_description=\"{why}\"")
             }
         });
-        let all: Vec<String> = basic.into_iter().chain(bearer).collect();
-        all.join(",")
+        let challenges: Vec<String> = basic.into_iter().chain(bearer).collect();
+        challenges.join(",")
     }
 
     /// The principal of a header with valid credentials; none for tokens.

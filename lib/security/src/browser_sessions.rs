@@ -60,7 +60,7 @@ impl BrowserSessions {
         }
     }
 
-    /// No code panics while the sessions are locked, so that a poisoned lock is still consistent.
+    /// Locks the sessions. Poisoning is ignored, since no code panics while it holds the lock.
     fn sessions(&self) -> MutexGuard<'_, BTreeMap<SessionId, Session>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }

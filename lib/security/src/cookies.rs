@@ -40,12 +40,12 @@ pub fn remove_sessions(request: &mut HeaderMap) {
 
 /// Removes each `Set-Cookie` from an app's response that would replace or shadow a session cookie.
 pub fn protect_sessions(response: &mut HeaderMap) {
-    let all = response.get_all(SET_COOKIE);
-    if !all.iter().any(|cookie| is_session(cookie.as_bytes())) {
+    let cookies = response.get_all(SET_COOKIE);
+    if !cookies.iter().any(|cookie| is_session(cookie.as_bytes())) {
         return;
     }
     let others: Vec<HeaderValue> =
-        all.iter().filter(|cookie| !is_session(cookie.as_bytes())).cloned().collect();
+        cookies.iter().filter(|cookie| !is_session(cookie.as_bytes())).cloned().collect();
     response.remove(SET_COOKIE);
     for cookie in others {
         response.append(SET_COOKIE, cookie);
@@ -63,8 +63,9 @@ fn is_session(cookie: &[u8]) -> bool {
 
 /// All cookies as `name=value`.
 fn pairs(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
-    let all = headers.get_all(COOKIE).iter().flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
-    all.map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
+    let cookies =
+        headers.get_all(COOKIE).iter().flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
+    cookies.map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
 }
 
 fn value_of<'a>(pair: &'a [u8], name: &str) -> Option<&'a [u8]> {

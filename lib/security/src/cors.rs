@@ -26,11 +26,12 @@ impl FromStr for AllowedOrigins {
         let origin = |text: &str| {
             let origin = text.trim_end_matches('/').to_ascii_lowercase();
             let uri = origin.parse::<Uri>().unwrap_or_default();
+            let has_path = uri.path_and_query().is_some_and(|rest| rest != "/");
+            if has_path || origin.contains(['*', '@']) {
+                return Err(InvalidOrigin(text.to_owned()));
+            }
             // Browsers omit the default port.
             let default_port = match uri.scheme_str() {
-                _ if uri.path_and_query().is_some_and(|rest| rest != "/") || origin.contains(['*', '@']) => {
-                    None
-                }
                 Some("http") => Some(":80"),
                 Some("https") => Some(":443"),
                 _ => None,

@@ -68,13 +68,13 @@ impl fmt::Debug for Credential {
 /// # Errors
 /// A description of the problem, without any secret.
 pub fn parse_list(text: &str) -> Result<Vec<Credential>, String> {
-    let all = if text.trim_start().starts_with('{') {
+    let credentials = if text.trim_start().starts_with('{') {
         from_json::<Credentials>(text, r#"{"credentials": [{"principal": …, "secret": …}]}"#)?.credentials
     } else {
         lines(text)?
     };
-    all.iter().try_for_each(check)?;
-    Ok(all)
+    credentials.iter().try_for_each(check)?;
+    Ok(credentials)
 }
 
 /// Parses one credential: `{"principal": …, "secret": …}`, or a line of both.
@@ -82,8 +82,8 @@ pub fn parse_one(text: &str) -> Result<Credential, String> {
     let credential = if text.trim_start().starts_with('{') {
         from_json::<Credential>(text, r#"{"principal": …, "secret": …}"#)?
     } else {
-        let mut all = lines(text)?;
-        match (all.pop(), all.is_empty()) {
+        let mut credentials = lines(text)?;
+        match (credentials.pop(), credentials.is_empty()) {
             (Some(credential), true) => credential,
             _ => return Err("expected one principal with its secret".into()),
         }
@@ -106,17 +106,20 @@ pub fn parse_login(text: &str) -> Result<Credential, String> {
 
 /// Mesos: two words per line, separated by blanks.
 fn lines(text: &str) -> Result<Vec<Credential>, String> {
-    let full = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
-    full.map(|(number, line)| {
-        let mut words = line.split_whitespace();
-        match (words.next(), words.next(), words.next()) {
-            (Some(principal), Some(secret), None) => {
-                Ok(Credential { principal: principal.to_owned(), secret: secret.to_owned() })
+    let numbered_lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
+    numbered_lines
+        .map(|(number, line)| {
+            let mut words = line.split_whitespace();
+            match (words.next(), words.next(), words.next()) {
+                (Some(principal), Some(secret), None) => {
+                    Ok(Credential { principal: principal.to_owned(), secret: secret.to_owned() })
+                }
+                _ => Err(format!(
+                    "line {number}: expected a principal and a secret, with a blank between them"
+                )),
             }
-            _ => Err(format!("line {number}: expected a principal and a secret, with a blank between them")),
-        }
-    })
-    .collect()
+        })
+        .collect()
 }
 
 fn check(credential: &Credential) -> Result<(), String> {
@@ -167,12 +170,12 @@ impl CredentialStore {
     ///
     /// # Errors
     /// The operating system provided no random bytes.
-    pub fn new(all: Vec<Credential>) -> Result<CredentialStore, SecretError> {
+    pub fn new(credentials: Vec<Credential>) -> Result<CredentialStore, SecretError> {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|_| SecretError::Random)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &random);
         let mut tags: HashMap<String, Vec<hmac::Tag>> = HashMap::new();
-        for credential in all {
+        for credential in credentials {
             tags.entry(credential.principal)
                 .or_default()
                 .push(hmac::sign(&key, credential.secret.as_bytes()));
@@ -183,11 +186,11 @@ impl CredentialStore {
 
     /// Whether the secret belongs to the principal. The time that this takes reveals nothing about either.
     pub fn verify_secret(&self, principal: &str, secret: &str) -> bool {
-        let known = self.tags.get(principal);
-        let tags = known.map_or(std::slice::from_ref(&self.unknown), Vec::as_slice);
+        let principal_tags = self.tags.get(principal);
+        let tags = principal_tags.map_or(std::slice::from_ref(&self.unknown), Vec::as_slice);
         let is_right = |tag: &hmac::Tag| hmac::verify(&self.key, secret.as_bytes(), tag.as_ref()).is_ok();
-        let same = tags.iter().fold(false, |same, tag| same | is_right(tag));
-        same && known.is_some()
+        let has_match = tags.iter().fold(false, |has_match, tag| has_match | is_right(tag));
+        has_match && principal_tags.is_some()
     }
 
     /// The principals, in any order.

@@ -42,8 +42,8 @@ impl LoopbackHostCheck {
         })
     }
 
-    /// Whether a host name belongs to this host. Any domain owner can let a name resolve to the loopback address, but
-    /// such a name has a dot. One without a dot comes from this network, such as from /etc/hosts.
+    /// Whether a host name belongs to this host. Names without a dot are trusted: they are resolved locally, such as by
+    /// /etc/hosts, whereas DNS rebinding needs a public domain.
     fn is_known(&self, host: &str) -> bool {
         let name = without_port(host);
         address(name).is_some()
@@ -70,12 +70,12 @@ pub(crate) fn refuses(method: &Method, headers: &HeaderMap) -> Option<String> {
         return None;
     }
     let origin = text(headers, ORIGIN.as_str()).unwrap_or("another site");
-    let foreign = match text(headers, "sec-fetch-site") {
+    let is_foreign = match text(headers, "sec-fetch-site") {
         Some(site) => !matches!(site, "same-origin" | "none"),
         // Older browsers don't send `Sec-Fetch-Site`, and no browser sends it to a server without TLS.
         None => headers.contains_key(ORIGIN) && !is_own(origin, headers),
     };
-    foreign.then(|| {
+    is_foreign.then(|| {
         format!(
             "Refused: a web page from {origin} may not change anything here. If that is a proxy for this port, let it forward \
              Host or X-Forwarded-Host"

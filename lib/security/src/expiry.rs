@@ -77,7 +77,7 @@ impl Expiry {
             (false, None, _) => CredentialKind::Untracked,
         };
         let lifetime = claims.iat.and_then(|created| claims.exp.checked_sub(created));
-        // Without a known lifetime, a token that lasts for minutes would always be warned about.
+        // An untracked token of unknown lifetime gets no notice: it may last only minutes, and would always cause a warning.
         let notice = match (lifetime, kind) {
             (Some(lifetime), _) => (lifetime / 10).min(MAX_NOTICE),
             (None, CredentialKind::Untracked) => 0,

@@ -38,15 +38,15 @@ impl BadFile {
 /// Reads a whole file. `expected` describes it for error messages.
 pub(crate) fn read(flag: &'static str, path: &Path, expected: &str) -> Result<(Vec<u8>, Metadata), BadFile> {
     let failed = |source| BadFile::unread(flag, path, source);
-    let found = fs::metadata(path).map_err(failed)?;
-    if !found.is_file() || found.len() > MAX_SIZE {
+    let metadata = fs::metadata(path).map_err(failed)?;
+    if !metadata.is_file() || metadata.len() > MAX_SIZE {
         return Err(BadFile::content(
             flag,
             path,
             format!("expected {expected}, at most a few kilobytes in size"),
         ));
     }
-    Ok((fs::read(path).map_err(failed)?, found))
+    Ok((fs::read(path).map_err(failed)?, metadata))
 }
 
 /// The warning for a file with a secret that every user of this host can read; none if it is protected.
@@ -62,8 +62,8 @@ pub fn readable_secret(flag: &str, path: &Path, file: &Metadata) -> Option<Strin
 
 /// Reads a file with a secret. Mesos: logs a warning if other users can read it.
 pub(crate) fn read_secret(flag: &'static str, path: &Path, expected: &str) -> Result<Vec<u8>, BadFile> {
-    let (bytes, found) = read(flag, path, expected)?;
-    if let Some(warning) = readable_secret(flag, path, &found) {
+    let (bytes, metadata) = read(flag, path, expected)?;
+    if let Some(warning) = readable_secret(flag, path, &metadata) {
         tracing::warn!("{warning}");
     }
     Ok(bytes)

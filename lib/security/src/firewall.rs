@@ -51,10 +51,10 @@ impl Firewall {
     }
 
     /// The message of the response 403 if the path is disabled. Mesos compares the path literally. Here all spellings
-    /// of an endpoint are disabled: `same` returns whether a listed path is the same endpoint.
-    pub fn refuses(&self, path: &str, same: impl Fn(&str) -> bool) -> Option<String> {
-        let closed = self.paths.iter().any(|listed| listed == path || same(listed));
-        closed.then(|| format!("Endpoint '{path}' is disabled"))
+    /// of an endpoint are disabled: `is_same_endpoint` tells whether a listed path is another spelling of `path`.
+    pub fn refuses(&self, path: &str, is_same_endpoint: impl Fn(&str) -> bool) -> Option<String> {
+        let is_disabled = self.paths.iter().any(|listed| listed == path || is_same_endpoint(listed));
+        is_disabled.then(|| format!("Endpoint '{path}' is disabled"))
     }
 }
 

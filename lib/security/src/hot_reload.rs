@@ -58,7 +58,8 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
 
     /// A value without files, which never changes.
     pub(crate) fn fixed(value: T) -> HotReload<T> {
-        let (now, read) = (RwLock::new(value.clone()), move || Ok(value.clone()));
+        let now = RwLock::new(value.clone());
+        let read = move || Ok(value.clone());
         HotReload {
             what: "fixed values",
             files: Box::new(Vec::new),
@@ -88,12 +89,12 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
     /// Reloads the files if they have changed, or in any case if `force` is set.
     fn reload(&self, force: bool) {
         // The lock is held until the value is replaced, so that no other caller returns with the old one.
-        let mut known = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded_versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let versions = versions_of((self.files)());
-        if *known == versions && !force {
+        if *loaded_versions == versions && !force {
             return;
         }
-        *known = versions;
+        *loaded_versions = versions;
         match (self.read)() {
             Ok(new) => {
                 *self.now.write().unwrap_or_else(PoisonError::into_inner) = new;
@@ -114,9 +115,9 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
                 () = tokio::time::sleep(CHECK_INTERVAL) => false,
                 Some(()) = async { hangup.as_mut()?.recv().await } => true,
             };
-            let same = self.clone();
-            // If it panics, the old value stays.
-            let _ = background::spawn_blocking(move || same.reload(force)).await;
+            let this = self.clone();
+            // If the reload panics, the old value stays in use.
+            let _ = background::spawn_blocking(move || this.reload(force)).await;
         }
     }
 }
@@ -137,8 +138,8 @@ impl<T> fmt::Debug for HotReload<T> {
 /// The current metadata of files.
 fn versions_of(files: Vec<PathBuf>) -> FileVersions {
     let version = |path: PathBuf| {
-        let found = fs::metadata(path).ok()?;
-        Some((found.dev(), found.ino(), found.len(), found.mtime(), found.mtime_nsec()))
+        let metadata = fs::metadata(path).ok()?;
+        Some((metadata.dev(), metadata.ino(), metadata.len(), metadata.mtime(), metadata.mtime_nsec()))
     };
     files.into_iter().map(version).collect()
 }

@@ -109,11 +109,14 @@ impl TokenKey {
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         let found = text("uid").zip(text("login").and_then(|sealed| self.unseal("", sealed)));
         let (name, header) = found.ok_or(BadToken::foreign())?;
-        let limit = text("client").map(str::to_owned);
-        if limit.as_ref().is_some_and(|limit| *limit != client.to_canonical().to_string()) {
+        let bound_address = text("client").map(str::to_owned);
+        if bound_address
+            .as_ref()
+            .is_some_and(|bound_address| *bound_address != client.to_canonical().to_string())
+        {
             return Err(BadToken::foreign());
         }
-        Ok(TokenLogin { name: name.to_owned(), header, client: limit.map(|_| client) })
+        Ok(TokenLogin { name: name.to_owned(), header, client: bound_address.map(|_| client) })
     }
 
     /// Encrypts a text into URL-safe characters. [`Self::unseal`] needs the same `context`; the empty one is for tokens.
@@ -163,7 +166,7 @@ pub(crate) fn create(path: &Path, key: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&name)?;
     writeln!(file, "{key}")?;
     file.sync_all()?;
-    // Others never see a part of the key. A link doesn't replace the key of another process.
+    // Linking the finished file publishes the key atomically, and unlike a rename never replaces another process's key.
     let linked = fs::hard_link(&name, path);
     fs::remove_file(&name)?;
     linked.or_else(|error| if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })

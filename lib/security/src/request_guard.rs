@@ -193,8 +193,8 @@ impl RequestGuard {
 
     /// Logs a warning if a port at this address receives credentials and tokens unencrypted.
     pub fn warn_of_listeners(&self, address: IpAddr, tls: Option<&TlsSettings>) {
-        let private = address.is_loopback() || tls.is_some_and(TlsSettings::is_encryption_required);
-        if !private && !self.authenticator.has_no_credentials() {
+        let is_private = address.is_loopback() || tls.is_some_and(TlsSettings::is_encryption_required);
+        if !is_private && !self.authenticator.has_no_credentials() {
             tracing::warn!(
                 "credentials and tokens are sent to {address} unencrypted; turn on TLS (--ssl_enabled, without \
                  --ssl_support_downgrade)"
@@ -227,7 +227,7 @@ impl RequestGuard {
         &self.authenticator
     }
 
-    /// Checks a request and returns its principal; none in a realm that needs no credentials. `same` returns whether
+    /// Checks a request and returns its principal; none in a realm that needs no credentials. `is_same_endpoint` returns whether
     /// another path is the same endpoint.
     ///
     /// # Errors
@@ -236,10 +236,10 @@ impl RequestGuard {
         &self,
         request: &Request<B>,
         realm: Option<&str>,
-        same: impl Fn(&str) -> bool,
+        is_same_endpoint: impl Fn(&str) -> bool,
     ) -> Result<Option<Principal>, AccessError> {
         let realm = realm.filter(|realm| self.realms.contains(realm));
-        self.check_site(request, realm.is_some(), same)?;
+        self.check_site(request, realm.is_some(), is_same_endpoint)?;
         let Some(realm) = realm else { return Ok(None) };
         if server_call::is_valid(request, || self.authenticator.latest_token_key()) {
             return Ok(Some(Principal { value: Some(SERVER_PRINCIPAL.to_owned()), scope: None }));
@@ -251,9 +251,10 @@ impl RequestGuard {
     /// The refusal of a request that lacks a permission: 401 if authenticating might help, so that browsers and tools
     /// send credentials, else 403 with the reason.
     pub fn refusal(&self, denied: &Denied, realm: &str) -> AccessError {
-        let is_possible = denied.needs_login && !self.authenticator.has_no_credentials();
+        let may_authenticate = denied.needs_login && !self.authenticator.has_no_credentials();
+        // Authenticating empty headers always fails, and yields the challenges for the 401 response.
         match self.authenticator.authenticate(realm, &HeaderMap::new()) {
-            Err(unauthorized) if is_possible => AccessError::Unauthorized(unauthorized),
+            Err(unauthorized) if may_authenticate => AccessError::Unauthorized(unauthorized),
             _ => AccessError::Forbidden(denied.to_string()),
         }
     }
@@ -274,10 +275,10 @@ impl RequestGuard {
         &self,
         request: &Request<B>,
         needs_login: bool,
-        same: impl Fn(&str) -> bool,
+        is_same_endpoint: impl Fn(&str) -> bool,
     ) -> Result<(), AccessError> {
         let headers = request.headers();
-        if let Some(why) = self.firewall.refuses(request.uri().path(), same) {
+        if let Some(why) = self.firewall.refuses(request.uri().path(), is_same_endpoint) {
             return Err(AccessError::Forbidden(why));
         }
         if let Some(why) = csrf::refuses(request.method(), headers)

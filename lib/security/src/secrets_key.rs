@@ -121,7 +121,7 @@ impl SecretsKeys {
 
     /// A key for another purpose, which reveals nothing about the secrets. All masters derive the same.
     pub fn derive_key(&self, purpose: &str) -> Vec<u8> {
-        // Unlike the input of a digest, this one has no NUL.
+        // This can't collide with `digest`, whose input always contains a NUL.
         hmac::sign(&self.0[0].digests, purpose.as_bytes()).as_ref().to_vec()
     }
 

@@ -59,10 +59,13 @@ impl Acls {
     /// All errors of the file.
     pub fn parse(text: &str) -> Result<(Acls, Vec<Remark>), Vec<Remark>> {
         let text = text.trim_start_matches('\u{feff}');
-        let whole = |text: String| vec![Remark { place: String::new(), text }];
-        let file = serde_json::from_str(text).map_err(|error| whole(format!("invalid JSON: {error}")))?;
+        let file_error = |text: String| vec![Remark { place: String::new(), text }];
+        let file =
+            serde_json::from_str(text).map_err(|error| file_error(format!("invalid JSON: {error}")))?;
         let Value::Object(file) = file else {
-            return Err(whole(r#"expected an object: {"permissive": …, "run_tasks": […], …}"#.to_owned()));
+            return Err(file_error(
+                r#"expected an object: {"permissive": …, "run_tasks": […], …}"#.to_owned(),
+            ));
         };
         let mut reader = Reader::default();
         if let Some(name) = repeated_key(text) {
@@ -128,7 +131,7 @@ impl Reader {
         self.remarks.push(Remark { place: place.to_owned(), text: text.into() });
     }
 
-    /// Without these lists a file with `permissive: false` stops the whole cluster.
+    /// Warns about missing lists without which a file with `permissive: false` stops the whole cluster.
     fn check_strict(&mut self, acls: &Acls) {
         let needed = [
             (Action::RegisterAgent, "no agent can register"),
@@ -187,7 +190,7 @@ impl Reader {
         let principals = self.entity(place, "principals", fields);
         let objects = self.entity(place, row.objects, fields);
         let (principals, objects) = (principals?, objects?);
-        let at = format!("{place}.{}", row.objects);
+        let objects_place = format!("{place}.{}", row.objects);
         if let Entity::Some(values) = &objects {
             // Mesos: such values are accepted, and never match.
             let is_impossible = |role: &&String| {
@@ -197,18 +200,27 @@ impl Reader {
             if row.kind == ObjectKind::Roles
                 && let Some(role) = values.iter().find(is_impossible)
             {
-                self.remark(&at, format!("no role can be named {role}; eng/% covers all below eng"));
+                self.remark(
+                    &objects_place,
+                    format!("no role can be named {role}; eng/% covers all below eng"),
+                );
             }
             if action == Action::MarkAgentGone {
-                self.remark(&at, "this rule never applies: this list applies to all agents together");
+                self.remark(
+                    &objects_place,
+                    "this rule never applies: this list applies to all agents together",
+                );
             } else if row.kind == ObjectKind::Whole {
-                self.error(&at, "only {\"type\": \"ANY\"} or {\"type\": \"NONE\"} is allowed here");
+                self.error(
+                    &objects_place,
+                    "only {\"type\": \"ANY\"} or {\"type\": \"NONE\"} is allowed here",
+                );
             }
             let is_unknown =
                 |path: &&String| action == Action::GetEndpoint && !ENDPOINTS.contains(&path.as_str());
             for path in values.iter().filter(is_unknown) {
                 let known = ENDPOINTS.join(", ");
-                self.error(&at, format!("{path} can't be protected by this list, only {known}"));
+                self.error(&objects_place, format!("{path} can't be protected by this list, only {known}"));
             }
         }
         Some(Rule { principals, objects })
@@ -247,8 +259,8 @@ impl Reader {
             }
             other => {
                 let upper = other.to_uppercase();
-                let known = ["SOME", "ANY", "NONE"].contains(&upper.as_str());
-                let hint = if known {
+                let has_wrong_case = ["SOME", "ANY", "NONE"].contains(&upper.as_str());
+                let hint = if has_wrong_case {
                     format!("write {upper} in capitals")
                 } else {
                     "expected SOME, ANY or NONE".into()
@@ -285,18 +297,22 @@ impl Reader {
 
 /// A key that the outermost object of a JSON text has more than once.
 fn repeated_key(text: &str) -> Option<&str> {
-    let (mut depth, mut start, mut escaped, mut last) = (0, None, false, "");
+    let mut depth = 0;
+    // Inside a string literal, the offset of its first character.
+    let mut string_start = None;
+    let mut escaped = false;
+    let mut last_string = "";
     let mut seen = BTreeSet::new();
     for (i, c) in text.char_indices() {
-        match (start, c) {
+        match (string_start, c) {
             (Some(_), _) if escaped => escaped = false,
             (Some(_), '\\') => escaped = true,
-            (Some(from), '"') => (last, start) = (&text[from..i], None),
+            (Some(from), '"') => (last_string, string_start) = (&text[from..i], None),
             (Some(_), _) => {}
-            (None, '"') => start = Some(i + 1),
+            (None, '"') => string_start = Some(i + 1),
             (None, '{' | '[') => depth += 1,
             (None, '}' | ']') => depth -= 1,
-            (None, ':') if depth == 1 && !seen.insert(last) => return Some(last),
+            (None, ':') if depth == 1 && !seen.insert(last_string) => return Some(last_string),
             (None, _) => {}
         }
     }

@@ -85,8 +85,8 @@ impl Acls {
 
     /// The rules that match a principal, with their numbers.
     fn rules_for(&self, principal: Option<&str>, action: Action) -> impl Iterator<Item = (usize, &Rule)> {
-        let all = self.rules.get(&action).into_iter().flatten().enumerate();
-        all.filter(move |(_, rule)| rule.principals.matches(principal, ObjectKind::Names))
+        let rules = self.rules.get(&action).into_iter().flatten().enumerate();
+        rules.filter(move |(_, rule)| rule.principals.matches(principal, ObjectKind::Names))
     }
 }
 

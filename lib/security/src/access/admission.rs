@@ -84,15 +84,15 @@ impl Restrictions<'_> {
     }
 
     fn check_published_ports(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
-        let all: BTreeSet<_> =
+        let publications: BTreeSet<_> =
             Publication::of_task(task.discovery.as_ref()).map(|(publication, _)| publication).collect();
-        if all.len() > MAX_PUBLISHED_PORTS {
+        if publications.len() > MAX_PUBLISHED_PORTS {
             self.require(
                 Rule::BeyondQuota,
                 format_args!("the container publishes more than {MAX_PUBLISHED_PORTS} ports"),
             )?;
         }
-        for published in all {
+        for published in publications {
             if published.address.is_some() {
                 self.require(
                     Rule::HostNetwork,
@@ -135,7 +135,7 @@ impl Restrictions<'_> {
         tasks: &[v1::TaskInfo],
     ) -> Result<(), Violation> {
         let memory =
-            |resources: &[v1::Resource]| Resources::from_wire(resources).map(|all| all.mem().as_f64());
+            |resources: &[v1::Resource]| Resources::from_wire(resources).map(|parsed| parsed.mem().as_f64());
         for task in tasks {
             // An executor outlives its tasks. Invalid resources are reported by the master's validation.
             let outer = executor.map_or(&task.resources, |executor| &executor.resources);
@@ -221,8 +221,8 @@ impl Restrictions<'_> {
     }
 
     fn check_networks(&self, container: &v1::ContainerInfo, parent: Parent) -> Result<(), Violation> {
-        let named = wanted(Some(container));
-        for name in named.iter().map(|interface| &interface.network) {
+        let interfaces = wanted(Some(container));
+        for name in interfaces.iter().map(|interface| &interface.network) {
             if !self.policy.networks.contains(name) {
                 let what = format!("the container joins the network {}", quoted(name));
                 self.require(Rule::OtherNetworks, self.with_own_networks(what))?;
@@ -236,11 +236,11 @@ impl Restrictions<'_> {
                 .iter()
                 .any(|info| !info.port_mappings.is_empty() || info.name.as_deref() == Some(BUILT_IN_NETWORK));
         // An explicit mode counts even if a network is named too, whichever of the two the agent prefers.
-        if mode == Some(DockerNetwork::Bridge) || named.is_empty() && implies_bridge {
+        if mode == Some(DockerNetwork::Bridge) || (interfaces.is_empty() && implies_bridge) {
             let what = "the container joins the bridge network".to_owned();
             self.require(Rule::OtherNetworks, self.with_own_networks(what))?;
         }
-        let implies_host = mode.is_none() && named.is_empty() && !implies_bridge;
+        let implies_host = mode.is_none() && interfaces.is_empty() && !implies_bridge;
         if parent == Parent::Host && (mode == Some(DockerNetwork::Host) || implies_host) {
             let what = "the container uses the host's network".to_owned();
             self.require(Rule::HostNetwork, self.with_own_networks(what))?;
@@ -339,24 +339,26 @@ impl Restrictions<'_> {
     }
 
     fn check_volume(&self, volume: &v1::Volume) -> Result<(), Violation> {
-        let mounts = |path: &str| {
+        let check_host_path = |path: &str| {
             self.require(Rule::HostPaths, format_args!("the container mounts the host path {}", quoted(path)))
         };
-        let below_sandbox = |path: &str| {
-            let leaves = path.starts_with('/') || path.split('/').any(|segment| segment == "..");
-            if leaves { mounts(path) } else { Ok(()) }
+        let check_sandbox_path = |path: &str| {
+            let escapes_sandbox = path.starts_with('/') || path.split('/').any(|segment| segment == "..");
+            if escapes_sandbox { check_host_path(path) } else { Ok(()) }
         };
         // Mesos: a relative `host_path` is below the sandbox.
-        volume.host_path.as_deref().map_or(Ok(()), below_sandbox)?;
+        volume.host_path.as_deref().map_or(Ok(()), check_sandbox_path)?;
         let Some(source) = &volume.source else { return Ok(()) };
         match source.r#type() {
             SourceType::Secret => Ok(()),
-            SourceType::SandboxPath => source.sandbox_path.iter().try_for_each(|it| below_sandbox(&it.path)),
-            SourceType::HostPath => mounts(source.host_path.as_ref().map_or("", |host| &host.path)),
+            SourceType::SandboxPath => {
+                source.sandbox_path.iter().try_for_each(|sandbox| check_sandbox_path(&sandbox.path))
+            }
+            SourceType::HostPath => check_host_path(source.host_path.as_ref().map_or("", |host| &host.path)),
             SourceType::DockerVolume => source.docker_volume.iter().try_for_each(|docker| {
                 match check_driver(docker.driver()) {
                     // Docker: an absolute path in place of a name is a bind mount.
-                    Ok(()) if docker.name.starts_with('/') => mounts(&docker.name),
+                    Ok(()) if docker.name.starts_with('/') => check_host_path(&docker.name),
                     // The agent keeps named volumes to their paths, and has no option that names a file.
                     Ok(()) => Ok(()),
                     Err(_) => {
@@ -422,7 +424,7 @@ impl Restrictions<'_> {
         )
     }
 
-    /// The messages leave the URI out, since it may contain credentials.
+    /// Checks a URI that the agent fetches. The messages leave it out, since it may contain credentials.
     fn check_uri(&self, uri: &str) -> Result<(), Violation> {
         let scheme = uri.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         if !matches!(scheme.as_deref(), Some("http" | "https")) {

@@ -91,24 +91,29 @@ pub fn allows<G: AsRef<Grants>>(
         return Decision { allowed: true, reason: Reason::NoRoleNeeded };
     }
     let needs = action.row().needs;
-    let (Needs::AtPath(role) | Needs::InCluster(role) | Needs::Anywhere(role)) = needs else {
+    let (Needs::AtPath(needed_role) | Needs::InCluster(needed_role) | Needs::Anywhere(needed_role)) = needs
+    else {
         return Decision { allowed: true, reason: Reason::NoRoleNeeded };
     };
-    let fits = |has: Role, at: &Path| {
-        has >= role
+    let suffices = |held_role: Role, at: &Path| {
+        held_role >= needed_role
             && match needs {
                 Needs::AtPath(_) => at.covers(&object.path),
                 Needs::InCluster(_) => at.is_root(),
                 Needs::Anywhere(_) | Needs::Nothing => true,
             }
     };
-    if subject.limits().is_some_and(|limits| !limits.iter().any(|(has, at)| fits(*has, at))) {
-        return Decision { allowed: false, reason: Reason::Token(role) };
+    if subject.limits().is_some_and(|limits| !limits.iter().any(|(held_role, at)| suffices(*held_role, at))) {
+        return Decision { allowed: false, reason: Reason::Token(needed_role) };
     }
     let grants = policy.grants();
-    match grants.rows.iter().position(|row| fits(row.role, &row.path) && grants.includes(&row.who, subject)) {
+    match grants
+        .rows
+        .iter()
+        .position(|row| suffices(row.role, &row.path) && grants.includes(&row.who, subject))
+    {
         Some(row) => Decision { allowed: true, reason: Reason::Grant(row) },
-        None => Decision { allowed: false, reason: Reason::NoGrant(role) },
+        None => Decision { allowed: false, reason: Reason::NoGrant(needed_role) },
     }
 }
 

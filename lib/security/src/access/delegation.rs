@@ -30,7 +30,7 @@ impl AccessPolicy {
     pub fn require_change(&self, author: &Subject, change: &AccessChange) -> Result<(), Denied> {
         match change {
             AccessChange::Team { name, .. } => self.require_team_admin(author, name),
-            // These depend on the client's own token, so the master's API has checked them.
+            // Revoking and adopting depend on the client's own token, so the master's API has already authorized them.
             AccessChange::Token { change, .. }
                 if matches!(**change, TokenChange::Revoke { .. } | TokenChange::Adopt { .. }) =>
             {
@@ -124,7 +124,8 @@ impl AccessRecord {
     fn shares(&self) -> BTreeMap<Path, usize> {
         let size = |json: serde_json::Result<Vec<u8>>| json.map_or(0, |json| json.len());
         let rows = self.rows.iter().map(|row| (row.path.top_level(), size(serde_json::to_vec(row))));
-        let members = self.teams.iter().map(|(name, all)| (Path::of(name), size(serde_json::to_vec(all))));
+        let members =
+            self.teams.iter().map(|(name, users)| (Path::of(name), size(serde_json::to_vec(users))));
         let guests = self.guests.iter().map(|guest| (guest.1.clone(), size(serde_json::to_vec(guest))));
         let mut shares = BTreeMap::new();
         for (path, bytes) in rows.chain(members).chain(guests) {
@@ -154,8 +155,9 @@ impl AccessRecord {
         self.guests.retain(|guest| editors.contains(guest));
         if is_delegated {
             let earlier = before.editors();
-            let known: BTreeSet<&Who> = earlier.iter().map(|(who, _)| who).collect();
-            let is_outsider = |who: &Who| known.contains(who) || !matches!(who, Who::Name(_));
+            let earlier_holders: BTreeSet<&Who> = earlier.iter().map(|(who, _)| who).collect();
+            // An outsider is a group, or a user who could already edit some other path.
+            let is_outsider = |who: &Who| earlier_holders.contains(who) || !matches!(who, Who::Name(_));
             self.guests.extend(editors.difference(&earlier).filter(|(who, _)| is_outsider(who)).cloned());
         }
     }
@@ -166,16 +168,16 @@ impl AccessRecord {
         let editable: BTreeSet<&Path> =
             roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
         let is_inner = |path: &Path| editable.iter().any(|other| *other != path && other.covers(path));
-        let is_own = |row: &&Grant| {
+        let is_member_grant = |row: &&Grant| {
             let mut holders = subject.name.clone().map(Who::Name).into_iter().chain([row.who.clone()]);
             row.role >= Role::Edit
                 && self.includes(&row.who, subject)
                 && !holders.any(|who| self.guests.contains(&(who, row.path.top_level())))
         };
-        let own_rows: Vec<&Grant> = self.rows.iter().filter(is_own).collect();
+        let member_grants: Vec<&Grant> = self.rows.iter().filter(is_member_grant).collect();
         let outer = editable.iter().copied().filter(|path| !is_inner(path)).cloned();
         let (as_member, as_guest): (Vec<Path>, Vec<Path>) =
-            outer.partition(|path| own_rows.iter().any(|row| row.path.covers(path)));
+            outer.partition(|path| member_grants.iter().any(|row| row.path.covers(path)));
         if as_member.is_empty() { as_guest } else { as_member }
     }
 }

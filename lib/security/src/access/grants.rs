@@ -39,8 +39,8 @@ impl FromStr for Role {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Role, String> {
-        let mut all = [Role::View, Role::Edit, Role::Admin].into_iter();
-        all.find(|role| role.as_str().eq_ignore_ascii_case(text)).ok_or_else(|| {
+        let mut roles = [Role::View, Role::Edit, Role::Admin].into_iter();
+        roles.find(|role| role.as_str().eq_ignore_ascii_case(text)).ok_or_else(|| {
             format!("'{}' is not a valid role; the roles are view, edit and admin", text.escape_debug())
         })
     }
@@ -170,8 +170,8 @@ impl Change {
 
 impl Default for Grants {
     fn default() -> Grants {
-        let all = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
-        Grants { version: 0, rows: vec![all], teams: BTreeMap::new() }
+        let open_grant = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
+        Grants { version: 0, rows: vec![open_grant], teams: BTreeMap::new() }
     }
 }
 
@@ -208,7 +208,8 @@ impl Grants {
             (Who::Everyone, _) => true,
             (Who::Name(grantee), Some(name)) => grantee == name,
             (Who::Team(team), Some(name)) => {
-                subject.groups().contains(team) || self.teams.get(team).is_some_and(|all| all.contains(name))
+                subject.groups().contains(team)
+                    || self.teams.get(team).is_some_and(|members| members.contains(name))
             }
             (Who::Name(_) | Who::Team(_), None) => false,
         }

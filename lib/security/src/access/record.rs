@@ -237,27 +237,29 @@ impl AccessRecord {
     /// room for the change.
     pub fn commit_at(
         &self,
-        mut new: AccessRecord,
+        mut draft: AccessRecord,
         author: &Subject,
         logins: &[String],
         now: u64,
     ) -> Result<AccessRecord, String> {
-        if self.has_admin(author, logins) && !new.has_admin(author, logins) {
+        if self.has_admin(author, logins) && !draft.has_admin(author, logins) {
             return Err("After this change no user could change permissions; first make one admin: \
                         tepui access grant NAME admin"
                 .to_owned());
         }
-        new.version = self.version + 1;
+        draft.version = self.version + 1;
         let is_delegated = !self.has_admin(author, &[]);
-        new.update_tokens(self);
-        // This follows the check for an admin, so that a token can always revoke itself.
-        new.remove_unused_grants();
+        draft.update_tokens(self);
+        // Unused grants are removed only after the check for a remaining admin, so that a token can always revoke itself.
+        draft.remove_unused_grants();
         loop {
-            new.update_guests(self, is_delegated);
-            new.update_review(self);
-            // Servers redeem the invitations of a team's admins.
-            let Err(full) = new.check_size(self, is_delegated || author.is_server()) else { return Ok(new) };
-            if !new.evict_dead_grants(&full.path, full.excess, now) {
+            draft.update_guests(self, is_delegated);
+            draft.update_review(self);
+            // The limits for delegated changes also apply to servers, which redeem invitations on behalf of team admins.
+            let Err(full) = draft.check_size(self, is_delegated || author.is_server()) else {
+                return Ok(draft);
+            };
+            if !draft.evict_dead_grants(&full.path, full.excess, now) {
                 return Err(full.message);
             }
         }

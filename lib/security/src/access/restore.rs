@@ -37,19 +37,19 @@ impl AccessRecord {
         if !self.tokens.needs_review() || !(is_newer || copy.is_ahead_of(self)) {
             return None;
         }
-        let mut next = self.clone();
-        next.tokens.adopt_revocations(&copy.tokens);
+        let mut updated = self.clone();
+        updated.tokens.adopt_revocations(&copy.tokens);
         // An open record is replaced as a whole; see `overrides`.
         if is_newer && !self.is_open() {
-            next.limit_to(copy);
+            updated.limit_to(copy);
         }
-        if next == *self {
+        if updated == *self {
             return None;
         }
-        next.version += 1;
-        next.update_guests(self, false);
-        next.update_tokens(self);
-        Some(next)
+        updated.version += 1;
+        updated.update_guests(self, false);
+        updated.update_tokens(self);
+        Some(updated)
     }
 
     /// Whether a copy from before the restore descends from the backup, possibly by an earlier restore of it.
@@ -61,6 +61,7 @@ impl AccessRecord {
         is_related && copy.restored_at != self.restored_at && copy.version > version
     }
 
+    /// Lowers or removes the grants and memberships that `copy` lacks, except those that were made after the restore.
     fn limit_to(&mut self, copy: &AccessRecord) {
         let Some(review) = &mut self.review else { return };
         self.grants.rows.retain_mut(|row| {

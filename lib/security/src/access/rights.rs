@@ -14,10 +14,10 @@ pub struct Rights {
 impl<G: AsRef<Grants>> PolicyOf<G> {
     /// The rights of a client.
     pub fn rights(&self, subject: Subject) -> Rights {
-        let all = self.grants();
-        let subject_rows = all.rows.iter().filter(|row| all.includes(&row.who, &subject));
+        let all_grants = self.grants();
+        let subject_rows = all_grants.rows.iter().filter(|row| all_grants.includes(&row.who, &subject));
         let rows = subject_rows.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
-        let grants = Grants { version: all.version, rows, ..Grants::default() };
+        let grants = Grants { version: all_grants.version, rows, ..Grants::default() };
         Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
     }
 }
@@ -72,13 +72,13 @@ impl Rights {
     pub fn roles(&self) -> Vec<(Role, Path)> {
         let granted = self.policy.grants.rows.iter().map(|row| (row.role, row.path.clone()));
         let Some(limits) = self.subject.limits() else { return granted.collect() };
-        let within = |(role, path): (Role, Path)| {
+        let apply_limits = |(role, path): (Role, Path)| {
             limits.iter().filter_map(move |(limit, at)| {
-                let lower = if at.covers(&path) { &path } else { Some(at).filter(|at| path.covers(at))? };
-                Some((role.min(*limit), lower.clone()))
+                let narrower_path = if at.covers(&path) { &path } else { path.covers(at).then_some(at)? };
+                Some((role.min(*limit), narrower_path.clone()))
             })
         };
-        granted.flat_map(within).collect()
+        granted.flat_map(apply_limits).collect()
     }
 
     /// Whether the two differ in nothing but the version of the grants.

@@ -140,6 +140,7 @@ impl AccessRecord {
         self.change_members(name, &add, &remove)?;
         if settings.admins.is_some() {
             let path = Path::of(name);
+            // At the team's path, drop the grants of the former admins and any grants that the new admins had.
             self.rows.retain(|row| match &row.who {
                 Who::Name(user) if row.path == path => row.role != Role::Admin && !admins.contains(user),
                 _ => true,

@@ -122,21 +122,22 @@ impl AccessRecord {
         add: &BTreeSet<String>,
         remove: &BTreeSet<String>,
     ) -> Result<(), String> {
-        let mut listed = remove.clone();
+        let mut leaving_members = remove.clone();
         if self.team_records.contains_key(name) {
             let path = Path::of(name);
             let members = self.teams.get(name).cloned().unwrap_or_default();
             self.grants.rows.retain(|row| match &row.who {
                 Who::Name(user) if remove.contains(user) && path.covers(&row.path) => {
+                    // This user had only a grant. `change_team` would refuse to remove a non-member.
                     if !members.contains(user) {
-                        listed.remove(user);
+                        leaving_members.remove(user);
                     }
                     false
                 }
                 _ => true,
             });
         }
-        self.grants.change_team(name, add, &listed)
+        self.grants.change_team(name, add, &leaving_members)
     }
 
     pub(super) fn remove_user(&mut self, name: &str) {

@@ -207,7 +207,7 @@ impl AccessRecord {
     /// paths, even if the workload has no policy or one that allows other networks.
     pub fn check_network(&self, path: &Path, network: &str) -> Result<(), ForeignNetwork> {
         let listing =
-            self.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == network));
+            self.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|name| name == network));
         let mut owners = listing.map(|(at, _)| at.top_level()).peekable();
         if owners.peek().is_none() || owners.any(|owner| owner.covers(path)) {
             return Ok(());

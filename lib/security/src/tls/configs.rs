@@ -64,15 +64,15 @@ fn warn_if_untrusted(
     settings: &TlsSettings,
     chain: &[rustls::pki_types::CertificateDer<'_>],
 ) {
-    let Some((leaf, behind)) = chain.split_first() else { return };
-    let verified = verifier.verify_client_cert(leaf, behind, UnixTime::now());
+    let Some((leaf, intermediates)) = chain.split_first() else { return };
+    let verified = verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
     // A master's certificate may be for servers only.
-    let purpose = |error: &Error| {
+    let is_wrong_purpose = |error: &Error| {
         use CertificateError::{InvalidPurpose, InvalidPurposeContext};
         matches!(error, Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }))
     };
     if let Err(error) = verified
-        && !purpose(&error)
+        && !is_wrong_purpose(&error)
     {
         let cert = settings.cert.as_deref().unwrap_or(Path::new("")).display();
         tracing::warn!(

@@ -41,10 +41,10 @@ fn hot_reload<T: Send + Sync + 'static>(
     settings: TlsSettings,
     make: fn(&TlsSettings) -> Result<Arc<T>, TlsError>,
 ) -> Result<Arc<HotReload<Arc<T>>>, TlsError> {
-    let same = settings.clone();
+    let watched_settings = settings.clone();
     let started = AtomicBool::new(false);
     let read = move || -> Result<_, TlsError> {
-        let made = make(&settings)?;
+        let config = make(&settings)?;
         // At its start a process may use an expired certificate and wait for a new one. Later a valid certificate is
         // never replaced by an expired one.
         let is_reload = started.swap(true, Ordering::Relaxed);
@@ -54,9 +54,9 @@ fn hot_reload<T: Send + Sync + 'static>(
             }
             validity::record_expiry(cert);
         }
-        Ok(made)
+        Ok(config)
     };
-    Ok(Arc::new(HotReload::load("certificates", move || pem::files(&same), read)?))
+    Ok(Arc::new(HotReload::load("certificates", move || pem::files(&watched_settings), read)?))
 }
 
 /// TLS for the accepted connections of a port.
@@ -114,8 +114,8 @@ impl ServerTls {
 
     /// Reloads changed files, and logs a warning when the certificate should be renewed; never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (reload, warnings) =
-            (self.hot_reload.clone().watch_files(), self.cert.clone().map(validity::warn_before_expiry));
+        let reload = self.hot_reload.clone().watch_files();
+        let warnings = self.cert.clone().map(validity::warn_before_expiry);
         let revoked = self.revoked.clone().watch_files();
         async move {
             tokio::join!(reload, revoked, await_optional(warnings));
@@ -135,6 +135,7 @@ impl ServerTls {
     }
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<(Stream, TlsPeer)> {
+        // The inner `Err` hands back an unencrypted stream, which is accepted with `--ssl_support_downgrade`.
         let hello = async {
             let mut first = [0];
             let plain = stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE_RECORD;
@@ -219,7 +220,7 @@ impl ClientTls {
         })
     }
 
-    /// TLS that accepts every certificate. It protects from listeners, but a third server may pretend to be the right one, so
+    /// TLS that accepts every certificate. It prevents eavesdropping, but not a man-in-the-middle attack, so
     /// send no secrets.
     pub fn unverified() -> Result<ClientTls, TlsError> {
         let config = x509::unverified_client();

@@ -19,12 +19,13 @@ const MAX_CA_FILES: usize = 1000;
 
 fn certificates(flag: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, BadFile> {
     let (pem, _) = read(flag, path, PEM)?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let all = all.map_err(|why| BadFile::content(flag, path, format!("no certificate in PEM: {why}")))?;
-    if all.is_empty() {
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    let parsed =
+        parsed.map_err(|why| BadFile::content(flag, path, format!("no certificate in PEM: {why}")))?;
+    if parsed.is_empty() {
         return Err(BadFile::content(flag, path, "there is no certificate in it"));
     }
-    Ok(all)
+    Ok(parsed)
 }
 
 /// Reads this process' certificate, with its intermediate certificates.
@@ -50,10 +51,10 @@ pub(super) fn pair(cert: &Path, key: &Path) -> Result<Pair, TlsError> {
 pub(super) fn authorities(settings: &TlsSettings) -> Result<RootCertStore, TlsError> {
     let mut store = RootCertStore::empty();
     for (flag, path) in authority_files(settings)? {
-        let whole = flag == "ssl_ca_file";
+        let is_ca_file = flag == "ssl_ca_file";
         match certificates(flag, &path) {
-            Ok(all) => {
-                for certificate in all {
+            Ok(parsed) => {
+                for certificate in parsed {
                     let added = store.add(certificate);
                     added.map_err(|why| {
                         BadFile::content(flag, &path, format!("not a valid CA certificate: {why}"))
@@ -61,7 +62,7 @@ pub(super) fn authorities(settings: &TlsSettings) -> Result<RootCertStore, TlsEr
                 }
             }
             // A CA directory may also contain other files.
-            Err(BadFile::Content { .. }) if !whole => {}
+            Err(BadFile::Content { .. }) if !is_ca_file => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -73,16 +74,17 @@ pub(super) fn authorities(settings: &TlsSettings) -> Result<RootCertStore, TlsEr
 }
 
 fn authority_files(settings: &TlsSettings) -> Result<Vec<(&'static str, PathBuf)>, BadFile> {
-    let mut all: Vec<_> = settings.ca_file.iter().map(|file| ("ssl_ca_file", file.clone())).collect();
+    let mut flags_and_paths: Vec<_> =
+        settings.ca_file.iter().map(|file| ("ssl_ca_file", file.clone())).collect();
     if let Some(dir) = &settings.ca_dir {
         let failed = |source| BadFile::unread("ssl_ca_dir", dir, source);
         let entries = fs::read_dir(dir).map_err(failed)?.take(MAX_CA_FILES);
         let mut files: Vec<PathBuf> =
             entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect();
         files.sort();
-        all.extend(files.into_iter().map(|path| ("ssl_ca_dir", path)));
+        flags_and_paths.extend(files.into_iter().map(|path| ("ssl_ca_dir", path)));
     }
-    Ok(all)
+    Ok(flags_and_paths)
 }
 
 /// All files that the settings name, including those in the CA directory.

@@ -103,8 +103,8 @@ pub(super) fn check(path: &Path) -> Result<(), TlsError> {
 /// Logs warnings while the certificate should be renewed; never returns.
 pub(super) async fn warn_before_expiry(path: PathBuf) {
     loop {
-        let same = path.clone();
-        let found = background::spawn_blocking(move || read(&same)).await;
+        let cert_path = path.clone();
+        let found = background::spawn_blocking(move || read(&cert_path)).await;
         // Errors are logged by the code that reloads the files.
         let validity = found.ok().and_then(Result::ok).flatten();
         if let Some(warning) = validity.and_then(|validity| validity.warning(UnixTime::now().as_secs())) {

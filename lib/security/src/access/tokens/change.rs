@@ -93,6 +93,7 @@ impl Tokens {
     pub fn adopt_revocations(&mut self, copy: &Tokens) -> bool {
         let Some(restored) = self.restored else { return false };
         let before = self.clone();
+        // A token of the backup was revoked if the copy has seen its serial, but no longer has its row.
         self.issued.retain(|id, token| {
             token.serial > restored || !copy.has_seen(token.serial) || copy.issued.contains_key(id)
         });
@@ -217,7 +218,7 @@ impl AccessRecord {
             .check_invitation(&invitation, now)
             .map_err(|lapse| format!("the join token is no longer valid: {lapse}; ask for a new one"))?;
         let grant = self.grant_of_invitation(&invitation);
-        // The person relies on all grants of the name, also on those of former CI tokens.
+        // The name now belongs to a person, so grants made for its CI tokens must no longer be removed with those tokens.
         let who = Who::Name(invitation.name.clone());
         self.tokens.grants.retain(|(holder, _)| *holder != who);
         let token = IssuedToken {
@@ -261,7 +262,7 @@ impl AccessRecord {
 
     /// The roles of each name, by its own grants and those of its teams.
     pub fn roles_by_name(&self) -> BTreeMap<String, Vec<(Role, Path)>> {
-        let mut all: BTreeMap<String, Vec<(Role, Path)>> = BTreeMap::new();
+        let mut by_name: BTreeMap<String, Vec<(Role, Path)>> = BTreeMap::new();
         for row in &self.rows {
             let names: Vec<&String> = match &row.who {
                 Who::Everyone => Vec::new(),
@@ -269,10 +270,10 @@ impl AccessRecord {
                 Who::Team(team) => self.teams.get(team).into_iter().flatten().collect(),
             };
             for name in names {
-                all.entry(name.clone()).or_default().push((row.role, row.path.clone()));
+                by_name.entry(name.clone()).or_default().push((row.role, row.path.clone()));
             }
         }
-        all
+        by_name
     }
 
     /// Completes any change: revokes the tokens of deleted teams, and notes who has lost a role, so that an earlier

@@ -145,15 +145,15 @@ impl Tokens {
     /// The CI tokens that have expired at `now` or expire by `horizon`, except those that a later one of the same name and
     /// path replaces.
     pub fn expiring(&self, now: u64, horizon: u64) -> Vec<(&String, &IssuedToken)> {
-        let all = || self.issued.iter().filter(|(_, token)| token.kind == IssuedKind::Ci);
-        let mut last: BTreeMap<(&str, Path), u64> = BTreeMap::new();
-        for (_, token) in all() {
-            let until = last.entry((&token.name, token.path())).or_default();
+        let ci_tokens = || self.issued.iter().filter(|(_, token)| token.kind == IssuedKind::Ci);
+        let mut latest_expiry: BTreeMap<(&str, Path), u64> = BTreeMap::new();
+        for (_, token) in ci_tokens() {
+            let until = latest_expiry.entry((&token.name, token.path())).or_default();
             *until = token.until.max(*until);
         }
-        all()
+        ci_tokens()
             .filter(|(_, token)| token.until <= horizon.max(now))
-            .filter(|(_, token)| last[&(token.name.as_str(), token.path())] == token.until)
+            .filter(|(_, token)| latest_expiry[&(token.name.as_str(), token.path())] == token.until)
             .collect()
     }
 

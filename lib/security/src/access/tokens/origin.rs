@@ -106,7 +106,7 @@ impl AccessRecord {
                     self.tokens.cutoff(&maker.name).is_some_and(|cut| maker.version <= cut.version);
                 return if is_revoked { Vec::new() } else { roles };
             };
-            // A person outlasts the expiry of a login, but a program doesn't outlast its token.
+            // An expired login still backs the tokens created with it; an expired CI token doesn't.
             let via = self.tokens.get(via).filter(|via| via.kind == IssuedKind::Login || now < via.until);
             let Some(via) = via else { break };
             if via.limit.is_some() {
@@ -142,16 +142,13 @@ impl AccessRecord {
         let is_for_path = invitation.role.is_some() || !path.is_root();
         let demotions = self.tokens.demotions.iter().filter(|(at, _)| is_for_path && at.covers(path));
         let removal = self.tokens.cutoffs.get(name).map(|cutoff| &cutoff.version);
-        if demotions
-            .filter_map(|(_, names)| names.get(name))
-            .chain(removal)
-            .any(|last| origin.version <= *last)
-        {
+        let mut loss_versions = demotions.filter_map(|(_, names)| names.get(name)).chain(removal);
+        if loss_versions.any(|version| origin.version <= *version) {
             return Err(Lapse::UserRemoved(name.clone()));
         }
         self.check_maker(origin, path, now)?;
         let is_delegated = self.check_maker(origin, &Path::root(), now).is_err();
-        // SSO names people by their address.
+        // A name with `@` may belong to an SSO user, since SSO uses email addresses as names.
         let is_foreign = || {
             name.contains('@') || !self.reach_of_name(name, now).iter().all(|at| path.top_level().covers(at))
         };
@@ -222,9 +219,9 @@ impl AccessRecord {
 impl AccessPolicy {
     /// Whether a client may see and revoke a token, besides the one that it uses.
     pub fn manages_token(&self, subject: &Subject, token: &IssuedToken) -> bool {
-        // A limited JWT doesn't stand for everything of its name.
+        // Users manage their own tokens, unless they have authenticated with a limited JWT.
         let is_limited = subject.scope.as_ref().is_some_and(|scope| scope.limits.is_some());
-        !is_limited && subject.name.as_ref() == Some(&token.name)
+        (!is_limited && subject.name.as_ref() == Some(&token.name))
             || self.administers(subject, &token.name, || self.grants.reach_of_token(token))
     }
 
@@ -236,8 +233,8 @@ impl AccessPolicy {
 
     fn administers(&self, subject: &Subject, name: &str, reach: impl FnOnce() -> Vec<Path>) -> bool {
         let is_admin = |path| self.may(subject, Action::ChangeGrants, &Object::at(path));
-        // The ACL file gives rights beyond a path.
+        // A name in the ACL file has rights beyond any path, so only a cluster admin administers it.
         let has_acls = self.acls.as_ref().is_some_and(|acls| acls.has_principal(name));
-        is_admin(Path::root()) || !has_acls && reach().into_iter().all(is_admin)
+        is_admin(Path::root()) || (!has_acls && reach().into_iter().all(is_admin))
     }
 }

@@ -108,6 +108,7 @@ impl AccessRecord {
             if !marked.contains(&key) {
                 return true;
             }
+            // A grant that a token still uses stays, and gets back its mark in `tokens.grants`.
             used.contains(&key) && self.tokens.grants.insert(key)
         });
     }
