@@ -31,8 +31,8 @@ pub fn listen_ip(
 /// Reads `--hostname`. `example` is for the error message.
 pub fn hostname_flag(flag: &Setting<Option<String>>, example: &str) -> Result<Option<String>, BadFlag> {
     let Some(name) = flag.text() else { return Ok(None) };
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':');
-    if name.is_empty() || name.len() > 253 || !name.chars().all(fits) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':');
+    if name.is_empty() || name.len() > 253 || !name.chars().all(is_allowed) {
         return Err(flag.invalid(format!("expected a host name such as {example}")));
     }
     Ok(Some(name.to_owned()))
@@ -44,7 +44,7 @@ pub fn advertised_ip(bound: IpAddr) -> IpAddr {
     if !bound.is_unspecified() {
         return bound;
     }
-    // The targets are documentation addresses.
+    // Ask the kernel for the route to an address reserved for documentation, which normally is the default route.
     match bound {
         IpAddr::V4(_) => {
             let found = source_for(Ipv4Addr::new(192, 0, 2, 1).into()).or_else(|| {
@@ -104,7 +104,7 @@ fn local_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
 /// many hosts have the same ones.
 fn networks() -> Vec<Ipv4Addr> {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-    let first = |line: &str| {
+    let first_address = |line: &str| {
         // The kernel prints the address as a number in the host's byte order.
         let network = u32::from_str_radix(line.split_whitespace().nth(1)?, 16).ok()?;
         Some(Ipv4Addr::from_bits(u32::from_be_bytes(network.to_ne_bytes()).saturating_add(1)))
@@ -114,7 +114,7 @@ fn networks() -> Vec<Ipv4Addr> {
         Path::new("/sys/class/net").join(name).join("bridge").exists()
     };
     let (bridges, others): (Vec<_>, Vec<_>) = routes.lines().skip(1).partition(is_bridge);
-    others.into_iter().chain(bridges).filter_map(first).collect()
+    others.into_iter().chain(bridges).filter_map(first_address).collect()
 }
 
 /// The name servers in a `resolv.conf` of this host. A link-local one names its interface: `fe80::1%eth0`.
@@ -124,7 +124,7 @@ pub fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
         let mut words = line.split_whitespace();
         let text = words.next().filter(|word| *word == "nameserver").and(words.next())?;
         match text.split('%').next()?.parse::<IpAddr>() {
-            // libc finds the interface.
+            // libc resolves the `%eth0` suffix to a scope id.
             Ok(_) => (text, DNS_PORT).to_socket_addrs().ok()?.next(),
             Err(_) => text.parse().ok(),
         }
@@ -140,9 +140,9 @@ pub async fn name_of(ip: IpAddr) -> Option<String> {
         tokio::fs::read_to_string("/proc/sys/kernel/hostname").await.ok()?.trim().to_owned()
     };
     let lookup = tokio::net::lookup_host((name.as_str(), 0));
-    let known =
+    let resolves_to_ip =
         tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?.ok()?.any(|address| address.ip() == ip);
-    known.then_some(name)
+    resolves_to_ip.then_some(name)
 }
 
 #[cfg(test)]

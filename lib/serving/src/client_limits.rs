@@ -61,8 +61,8 @@ pub(crate) fn parse_rate(flag: &'static str, text: &str) -> Result<Option<Rate>,
         return Ok(None);
     }
     let why = "expected N/duration such as 600/1mins, with at most one day, or off";
-    let given = rate(text.trim()).ok().filter(|(_, period)| *period <= MAX_PERIOD);
-    given.map(Some).ok_or_else(|| invalid_flag(flag, text, why))
+    let parsed = rate(text.trim()).ok().filter(|(_, period)| *period <= MAX_PERIOD);
+    parsed.map(Some).ok_or_else(|| invalid_flag(flag, text, why))
 }
 
 /// A token bucket, as the time at which it is full again.
@@ -72,12 +72,12 @@ pub(crate) struct Bucket(Option<Instant>);
 impl Bucket {
     /// Takes one token. The error is the time until there is one.
     pub(crate) fn take(&mut self, now: Instant, (count, period): Rate) -> Result<(), Duration> {
-        let full = self.0.map_or(now, |full| full.max(now)) + period / count;
-        let wait = (full - now).saturating_sub(period);
+        let full_at = self.0.map_or(now, |full_at| full_at.max(now)) + period / count;
+        let wait = (full_at - now).saturating_sub(period);
         if !wait.is_zero() {
             return Err(wait);
         }
-        self.0 = Some(full);
+        self.0 = Some(full_at);
         Ok(())
     }
 }
@@ -191,11 +191,8 @@ impl Buckets {
         let is_told_apart = clients.buckets.len() < MAX_CLIENTS
             || matches!(client, Client::Principal(_))
             || clients.buckets.contains_key(&client);
-        clients
-            .buckets
-            .entry(if is_told_apart { client } else { Client::Others })
-            .or_default()
-            .take(now, rate)
+        let key = if is_told_apart { client } else { Client::Others };
+        clients.buckets.entry(key).or_default().take(now, rate)
     }
 }
 

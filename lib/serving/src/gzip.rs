@@ -15,20 +15,20 @@ pub const MIN_SIZE: usize = 1024;
 /// Whether the client accepts gzip: by name without `q=0`, or as `*`.
 pub fn is_accepted(headers: &HeaderMap) -> bool {
     let values = headers.get_all(ACCEPT_ENCODING).into_iter().filter_map(|value| value.to_str().ok());
-    let mut all = false;
+    let mut accepts_wildcard = false;
     for coding in values.flat_map(|value| value.split(',')) {
         let (name, parameters) = coding.split_once(';').unwrap_or((coding, ""));
-        let refused = parameters
+        let is_refused = parameters
             .trim()
             .strip_prefix("q=")
             .is_some_and(|q| q.trim().parse::<f32>().is_ok_and(|q| q <= 0.0));
         match name.trim() {
-            name if name.eq_ignore_ascii_case("gzip") => return !refused,
-            "*" => all = !refused,
+            name if name.eq_ignore_ascii_case("gzip") => return !is_refused,
+            "*" => accepts_wildcard = !is_refused,
             _ => {}
         }
     }
-    all
+    accepts_wildcard
 }
 
 pub fn compress(body: &[u8]) -> Vec<u8> {
@@ -36,11 +36,11 @@ pub fn compress(body: &[u8]) -> Vec<u8> {
     encoder.write_all(body).and_then(|()| encoder.finish()).expect("writing to memory doesn't fail")
 }
 
-/// Decompresses a body; none if the result is longer than `most` bytes.
-pub fn decompress(compressed: &[u8], most: usize) -> io::Result<Option<Vec<u8>>> {
+/// Decompresses a body; none if the result is longer than `max_bytes`.
+pub fn decompress(compressed: &[u8], max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
     let mut body = Vec::new();
-    MultiGzDecoder::new(compressed).take((most as u64).saturating_add(1)).read_to_end(&mut body)?;
-    Ok(Some(body).filter(|body| body.len() <= most))
+    MultiGzDecoder::new(compressed).take((max_bytes as u64).saturating_add(1)).read_to_end(&mut body)?;
+    Ok(Some(body).filter(|body| body.len() <= max_bytes))
 }
 
 #[cfg(test)]

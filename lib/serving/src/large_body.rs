@@ -110,14 +110,16 @@ impl Default for ResponseBudget {
 async fn watch_progress(taken: Weak<AtomicU64>, budget: ResponseBudget, cut: impl FnOnce()) {
     let ResponseBudget { waiting, limits, .. } = budget;
     let check_interval = limits.stalled_when_tight / 4;
-    let (mut before, mut idle_time) = (0, Duration::ZERO);
+    let mut last_count = 0;
+    let mut idle_time = Duration::ZERO;
     loop {
         tokio::time::sleep(check_interval).await;
-        let Some(now) = taken.upgrade().map(|taken| taken.load(Ordering::Relaxed)) else { return };
-        idle_time = if now == before { idle_time + check_interval } else { Duration::ZERO };
-        before = now;
+        let Some(chunk_count) = taken.upgrade().map(|taken| taken.load(Ordering::Relaxed)) else { return };
+        idle_time = if chunk_count == last_count { idle_time + check_interval } else { Duration::ZERO };
+        last_count = chunk_count;
         let is_tight = *waiting.borrow() > 0;
-        if idle_time >= if is_tight { limits.stalled_when_tight } else { limits.stalled } {
+        let stall_timeout = if is_tight { limits.stalled_when_tight } else { limits.stalled };
+        if idle_time >= stall_timeout {
             return cut();
         }
     }

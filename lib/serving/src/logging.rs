@@ -66,8 +66,8 @@ pub fn set(level: u32, duration: Duration) -> Result<(), LevelError> {
     tracing::info!(level, ?duration, "log level changed");
     background::spawn(async move {
         tokio::time::sleep(duration).await;
-        let still = log().changes == change;
-        if still && change_to(START).is_ok() {
+        let is_unchanged = log().changes == change;
+        if is_unchanged && change_to(START).is_ok() {
             tracing::info!("log level reset to {START}");
         }
     });

@@ -13,8 +13,8 @@ static BY_SOURCE: Mutex<BTreeMap<String, Vec<Problem>>> = Mutex::new(BTreeMap::n
 /// Replaces the problems of a source, such as `"scheduled backup"`. Logs those that are new or resolved.
 pub fn set(source: &str, problems: impl IntoIterator<Item = Problem>) {
     let problems: Vec<Problem> = problems.into_iter().collect();
-    let mut all = BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner);
-    let before = all.remove(source).unwrap_or_default();
+    let mut by_source = BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = by_source.remove(source).unwrap_or_default();
     if before != problems {
         for problem in difference(&problems, &before) {
             tracing::warn!(kind = %problem.kind, "{problem}");
@@ -24,7 +24,7 @@ pub fn set(source: &str, problems: impl IntoIterator<Item = Problem>) {
         }
     }
     if !problems.is_empty() {
-        all.insert(source.to_owned(), problems);
+        by_source.insert(source.to_owned(), problems);
     }
 }
 

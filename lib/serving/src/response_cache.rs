@@ -90,12 +90,15 @@ impl<K: PartialEq> ResponseCache<K> {
         R: Future<Output = Result<(DataVersion, D), ErrorResponse>>,
         B: Future<Output = Result<Response<Body>, ErrorResponse>>,
     {
-        let (arrived, shared) = (Instant::now(), self.slot((key, accepts_gzip)));
+        let arrived = Instant::now();
+        let shared = self.slot((key, accepts_gzip));
         let mut slot = shared.lock().await;
+        // Another request may have refreshed the entry while this one waited for the lock.
         if let Some(entry) = slot.entry.as_ref().filter(|entry| entry.checked > arrived) {
             return Ok(self.hit(entry));
         }
-        let (checked, mut reading) = (Instant::now(), std::pin::pin!(read()));
+        let checked = Instant::now();
+        let mut reading = std::pin::pin!(read());
         let (version, data) = tokio::select! {
             biased;
             read = &mut reading => read?,
@@ -121,7 +124,8 @@ impl<K: PartialEq> ResponseCache<K> {
         let (StatusCode::OK, Body::Bytes(body)) = (response.status(), response.body()) else {
             return Ok(response);
         };
-        let (headers, body) = (response.headers().clone(), body.clone());
+        let headers = response.headers().clone();
+        let body = body.clone();
         let encoding = response.extensions_mut().remove::<EncodePermit>();
         let permit = match self.budget.try_reserve(body.len()) {
             Some(permit) => permit,
@@ -140,6 +144,7 @@ impl<K: PartialEq> ResponseCache<K> {
         entry.response()
     }
 
+    /// Finds or creates the slot of a key and marks it as most recently used, evicting the oldest slot if necessary.
     fn slot(&self, key: (K, bool)) -> Arc<SharedSlot> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let known = slots.iter().rposition(|(other, _)| *other == key).and_then(|at| slots.remove(at));

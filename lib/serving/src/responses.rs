@@ -224,24 +224,24 @@ pub async fn finish(
     connection: &ConnectionHandle,
 ) -> Response<Body> {
     let mut response = if accepts_gzip { compressed(response).await } else { response };
-    let permit = response.extensions_mut().remove::<EncodePermit>();
+    let encode_permit = response.extensions_mut().remove::<EncodePermit>();
     let cached = response.extensions_mut().remove::<BudgetPermit>();
     let (head, body) = response.into_parts();
     let body = match body {
         Body::Bytes(bytes) if bytes.len() > large_body::SMALL_RESPONSE => {
-            let room = match cached {
-                Some(room) => room,
+            let reserved = match cached {
+                Some(reserved) => reserved,
                 None => budget.reserve(bytes.len()).await,
             };
             let connection = connection.clone();
-            Body::Large(budget.send(room, bytes, move || {
+            Body::Large(budget.send(reserved, bytes, move || {
                 tracing::warn!(peer = %connection.peer(), "disconnected an HTTP client that did not read its response");
                 connection.force_close();
             }))
         }
         body => body,
     };
-    drop(permit);
+    drop(encode_permit);
     Response::from_parts(head, body)
 }
 

@@ -38,14 +38,11 @@ impl Revocation {
     /// Watches the credentials or the token of a request, if it has valid ones.
     pub fn of_credentials(authenticator: &Authenticator, headers: &HeaderMap) -> Revocation {
         let header = headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok());
-        let Some((header, admitted)) =
-            header.and_then(|header| Some((header, authenticator.principal(header)?)))
-        else {
-            return Revocation::default();
-        };
+        let Some(header) = header else { return Revocation::default() };
+        let Some(admitted) = authenticator.principal(header) else { return Revocation::default() };
         let header = header.to_owned();
         let authenticator = authenticator.clone();
-        // The request keeps the limits that it began with, but those of a token shrink with its maker's rights.
+        // A token's limits shrink with its maker's rights. The request keeps its original limits, so it is aborted then.
         Revocation::new(move || {
             authenticator.principal(&header).is_some_and(|now| now.is_as_wide_as(&admitted))
         })

@@ -40,6 +40,7 @@ pub fn find<R: Copy>(routes: &[(&str, R)], process: &str, path: &str) -> Result<
     }
     for length in (1..=segments.len().min(MAX_SEGMENTS)).rev() {
         let mut prefix = segments[..length].join("/");
+        // A final `.json` is dropped, unless it is part of a route's name.
         if length == segments.len()
             && let Some(name) = prefix.strip_suffix(".json")
             && !routes.iter().any(|(route, _)| *route == prefix)

@@ -39,7 +39,7 @@ impl System {
         // The kernel prints two decimals; widening an f32 would invent more.
         let widen = |average: f32| (f64::from(average) * 100.0).round() / 100.0;
         let load = self.load.as_ref();
-        let all = [
+        let rows = [
             ("avg_load_1min", "system/load_1min", load.map(|load| widen(load.one))),
             ("avg_load_5min", "system/load_5min", load.map(|load| widen(load.five))),
             ("avg_load_15min", "system/load_15min", load.map(|load| widen(load.fifteen))),
@@ -47,7 +47,7 @@ impl System {
             ("mem_total_bytes", "system/mem_total_bytes", self.total_memory().map(|bytes| bytes as f64)),
             ("mem_free_bytes", "system/mem_free_bytes", self.memory("MemFree:").map(|bytes| bytes as f64)),
         ];
-        all.into_iter().filter_map(|(name, key, value)| Some((name, key, value?)))
+        rows.into_iter().filter_map(|(name, key, value)| Some((name, key, value?)))
     }
 
     /// `/system/stats.json`

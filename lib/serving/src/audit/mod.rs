@@ -97,12 +97,12 @@ impl AuditSettings {
             })?,
         };
         let refused_rate = parse_rate(flags.refused_rate_limit.name(), flags.refused_rate_limit.non_empty())?;
-        let named = flags.audit_log.path();
-        let file = named.clone().or_else(|| Some(work_dir?.join(FILE_NAME)));
+        let explicit_path = flags.audit_log.path();
+        let file = explicit_path.clone().or_else(|| Some(work_dir?.join(FILE_NAME)));
         Ok(AuditSettings {
             server: server.to_lowercase(),
             file,
-            is_named: named.is_some(),
+            is_named: explicit_path.is_some(),
             max_size,
             refused_rate,
         })
@@ -199,11 +199,12 @@ impl AuditLog {
         // The console passes each change on to another server, which records it.
         let is_read =
             [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) || path.starts_with("/ui/");
-        let claimed = request.headers().get("x-forwarded-for").and_then(|list| list.to_str().ok());
-        let claimed = claimed.and_then(|list| list.rsplit(',').next()?.trim().parse::<IpAddr>().ok());
+        let forwarded_for = request.headers().get("x-forwarded-for").and_then(|list| list.to_str().ok());
+        let forwarded_for =
+            forwarded_for.and_then(|list| list.rsplit(',').next()?.trim().parse::<IpAddr>().ok());
         let entry = AuditEntry {
             from: peer.to_canonical().to_string(),
-            forwarded_for: claimed.map(|address| address.to_canonical().to_string()),
+            forwarded_for: forwarded_for.map(|address| address.to_canonical().to_string()),
             action: format!("{method} {path}"),
             allowed: true,
             ..AuditEntry::default()
@@ -222,12 +223,10 @@ impl AuditLog {
                 }
                 let Some(refusals) = &self.refusals else { return };
                 // A forged address gains little: refusals of all anonymous clients together are limited in the storage.
-                let address = if draft.entry.allowed { peer } else { claimed.unwrap_or(peer) };
-                if !refusals.admit(
-                    Client::new(draft.entry.who.as_deref(), address),
-                    has_credentials,
-                    &mut response,
-                ) {
+                let address = if draft.entry.allowed { peer } else { forwarded_for.unwrap_or(peer) };
+                let client = Client::new(draft.entry.who.as_deref(), address);
+                if !refusals.admit(client, has_credentials, &mut response) {
+                    // Beyond the limit, the refusal is aggregated instead of getting an entry when the draft is dropped.
                     draft.is_change = false;
                     self.write(std::mem::take(&mut draft.entry), true);
                 }
@@ -370,7 +369,7 @@ impl Draft {
 }
 
 fn change_draft(change: impl FnOnce(&mut Draft)) {
-    // There is none if the log is off.
+    // There is no draft if the log is off.
     let _ = DRAFT.try_with(|draft| change(&mut draft.borrow_mut()));
 }
 
@@ -417,9 +416,9 @@ pub fn set_is_change(is_change: bool) {
 
 /// Names the current request by the type of its call. Operator calls that only read get no entry.
 pub fn set_call(kind: &str) {
-    let reads = ["GET_", "LIST_", "READ_", "WAIT_"].iter().any(|start| kind.starts_with(start));
+    let is_read = ["GET_", "LIST_", "READ_", "WAIT_"].iter().any(|start| kind.starts_with(start));
     change_draft(|draft| {
-        draft.is_change = !reads;
+        draft.is_change = !is_read;
         kind.clone_into(&mut draft.entry.action);
     });
 }
@@ -450,6 +449,7 @@ pub fn set_target<T: ToString>(names: impl IntoIterator<Item = T>) {
     change_draft(|draft| draft.entry.target = target_of(names));
 }
 
+/// Joins the first names into a list that ends with "and N more" if there are too many; `None` if the result is empty.
 fn target_of<T: ToString>(names: impl IntoIterator<Item = T>) -> Option<String> {
     let mut names = names.into_iter();
     let first: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();

@@ -76,7 +76,7 @@ impl Reader {
         });
         let team = Path::of(found.paths.first()?).top_level();
         if found.paths.len() < count {
-            // Each of the texts may name the other paths.
+            // Action, target and summary may name paths that the reader must not see, so they are redacted.
             entry.action.truncate(entry.action.find(' ').unwrap_or(entry.action.len()));
             entry.target = Some(found.paths.join(", "));
             entry.summary = None;

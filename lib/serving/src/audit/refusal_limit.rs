@@ -28,9 +28,9 @@ impl RefusalLimit {
     /// Counts a response if it is a refusal, and returns whether it is within the limit. A denial beyond it becomes 429.
     pub(super) fn admit(&self, client: Client, has_credentials: bool, response: &mut Response<Body>) -> bool {
         let status = response.status();
-        // Some clients send their credentials only after a challenge, so that one must reach them.
+        // A 401 without credentials is never turned into 429: some clients send credentials only after this challenge.
         let is_denied =
-            status == StatusCode::FORBIDDEN || status == StatusCode::UNAUTHORIZED && has_credentials;
+            status == StatusCode::FORBIDDEN || (status == StatusCode::UNAUTHORIZED && has_credentials);
         if !is_denied {
             return !status.is_client_error() || self.invalid.admit(client, FLAG, self.rate).is_ok();
         }

@@ -40,10 +40,12 @@ impl Shares {
         let Some(name) = &entry.who else { return Some(entry) };
         let user = self.users.entry(name.clone()).or_default();
         if !is_refusal(&entry) {
-            let texts = serde_json::to_vec(&(&entry.action, &entry.target, &entry.summary))
+            let text_bytes = serde_json::to_vec(&(&entry.action, &entry.target, &entry.summary))
                 .map_or(0, |json| json.len());
-            let part = (ENTRY_OVERHEAD + texts) as f64 / (log_size / 10).max(MIN_DAILY_BYTES) as f64;
-            user.refilled = Some(user.refilled.map_or(now, |at| at.max(now)) + DAY.mul_f64(part));
+            // A user's daily share is a tenth of the log. Each entry delays the refill by its fraction of a day.
+            let share_fraction =
+                (ENTRY_OVERHEAD + text_bytes) as f64 / (log_size / 10).max(MIN_DAILY_BYTES) as f64;
+            user.refilled = Some(user.refilled.map_or(now, |at| at.max(now)) + DAY.mul_f64(share_fraction));
         } else if user.refusals.take(now, SINGLE_REFUSALS).is_err() {
             self.aggregate(entry);
             return None;

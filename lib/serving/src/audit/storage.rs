@@ -82,13 +82,14 @@ impl Storage {
         lock(&self.queue).shares.wait_for_change(name, Instant::now())
     }
 
+    /// Queues an entry, or drops or aggregates it if its client exceeds a limit. Aggregates are written by a timer.
     /// `is_repeated` marks a refusal beyond `--refused_rate_limit`.
     pub(super) fn add(self: &Arc<Self>, entry: AuditEntry, is_repeated: bool) {
         let mut queue = lock(&self.queue);
         let now = Instant::now();
         if entry.who.is_none()
             && (is_repeated
-                || !entry.allowed && queue.anonymous_refusals.take(now, ANONYMOUS_REFUSALS).is_err())
+                || (!entry.allowed && queue.anonymous_refusals.take(now, ANONYMOUS_REFUSALS).is_err()))
         {
             queue.omitted += 1;
             return;
@@ -147,7 +148,7 @@ impl Storage {
         if entries.is_empty() {
             return problem;
         }
-        let now = self.append(path, &mut entries).err().map(|why| {
+        let write_error = self.append(path, &mut entries).err().map(|why| {
             format!(
                 "the audit log {} can't be written: {why}; changes are still applied, and up to \
                  {MAX_QUEUED} entries wait in memory",
@@ -155,11 +156,11 @@ impl Storage {
             )
         });
         let remedy = "free space, or make the file writable";
-        let listed = now
+        let listed = write_error
             .as_ref()
             .map(|why| Problem::critical(ProblemKind::WriteFailed, Subject::this_host(), why, remedy));
         crate::problems::set(&path.to_string_lossy(), listed);
-        *problem = now;
+        *problem = write_error;
         let mut queue = lock(&self.queue);
         queue.is_failing = problem.is_some();
         if queue.is_failing {
@@ -183,12 +184,12 @@ impl Storage {
                 (file, _) => file?,
             };
             let size = file.metadata()?.len();
-            let mut last = *b"\n";
+            let mut last_byte = *b"\n";
             if size > 0 {
-                file.read_exact_at(&mut last, size - 1)?;
+                file.read_exact_at(&mut last_byte, size - 1)?;
             }
             // A crash may have left a part of a line.
-            let mut lines = if last == *b"\n" { Vec::new() } else { vec![b'\n'] };
+            let mut lines = if last_byte == *b"\n" { Vec::new() } else { vec![b'\n'] };
             let mut count = 0;
             for entry in &*entries {
                 let line = serde_json::to_vec(entry)?;
@@ -200,7 +201,7 @@ impl Storage {
                 count += 1;
             }
             if let Err(why) = file.write_all(&lines) {
-                // The next write ends a part of a line that can't be removed.
+                // If truncating fails too, the next write terminates the partial line.
                 let _ = file.set_len(size);
                 return Err(why);
             }
@@ -218,8 +219,9 @@ impl Storage {
         let mut skipped = 0;
         found.problem = self.scan(&mut |line| {
             let is_wanted = |entry: &AuditEntry| query.state != "refused" || !entry.allowed;
-            let entry = query.matches(|| String::from_utf8_lossy(line).into_owned());
-            match entry.then(|| serde_json::from_slice(line).ok()).flatten().filter(is_wanted) {
+            let has_words = query.matches(|| String::from_utf8_lossy(line).into_owned());
+            let parsed: Option<AuditEntry> = if has_words { serde_json::from_slice(line).ok() } else { None };
+            match parsed.filter(is_wanted) {
                 Some(_) if skipped < query.offset => skipped += 1,
                 Some(_) if found.entries.len() == query.limit => found.has_more = true,
                 entry => found.entries.extend(entry),
@@ -281,16 +283,18 @@ impl Drop for Storage {
 
 /// Passes the lines of a file to `add`, the last one first, while it returns true. Returns whether it always did.
 fn read_backwards(file: &File, add: &mut impl FnMut(&[u8]) -> bool) -> io::Result<bool> {
-    let (mut end, mut rest) = (file.metadata()?.len(), Vec::new());
+    let mut end = file.metadata()?.len();
+    let mut partial_line = Vec::new();
     while end > 0 {
         let start = end.saturating_sub(CHUNK);
         let mut chunk = vec![0; usize::try_from(end - start).unwrap_or(0)];
         file.read_exact_at(&mut chunk, start)?;
-        chunk.append(&mut rest);
+        chunk.append(&mut partial_line);
         let mut lines = chunk.split(|byte| *byte == b'\n');
         if start > 0 {
             // The line may begin in the chunk before. No entry is as long as a chunk.
-            rest = lines.next().filter(|line| (line.len() as u64) < CHUNK).unwrap_or_default().to_vec();
+            partial_line =
+                lines.next().filter(|line| (line.len() as u64) < CHUNK).unwrap_or_default().to_vec();
         }
         if !lines.rev().all(&mut *add) {
             return Ok(false);

@@ -124,7 +124,8 @@ pub fn debug(attached: &AttachedPaths) -> Value {
 
 /// LIST_FILES
 pub fn list_files(attached: &AttachedPaths, path: &str) -> Result<Vec<v1::FileInfo>, FilesError> {
-    let (entries, names) = (find(attached, path)?.list()?, AccountNames::read());
+    let entries = find(attached, path)?.list()?;
+    let names = AccountNames::read();
     let info = |Entry { path, stat }| v1::FileInfo {
         path,
         nlink: i32::try_from(stat.st_nlink).ok(),

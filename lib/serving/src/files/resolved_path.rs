@@ -200,8 +200,8 @@ impl ResolvedPath {
         while let Some(name) = names.read() {
             let name = name.map_err(|e| self.error(e))?;
             let name = name.file_name();
-            // Mesos: sandboxes have only files of the task, its output and fetched files. The last names are the agent's
-            // record of when the output was written.
+            // Mesos: sandboxes have only files of the task, its output and fetched files. So the agent's index of
+            // output times is hidden.
             if matches!(name.to_bytes(), b"." | b".." | b".output_times" | b".output_times.rotated") {
                 continue;
             }

@@ -47,10 +47,10 @@ impl Read for KeptOutput {
             if read > 0 || buffer.is_empty() {
                 return Ok(read);
             }
-            let Some(next) = self.unopened.next() else {
+            let Some(next_segment) = self.unopened.next() else {
                 return self.current.as_mut().map_or(Ok(0), |file| file.read(buffer));
             };
-            match self.path.sibling(&next.path).file() {
+            match self.path.sibling(&next_segment.path).file() {
                 Ok((file, size)) => self.segment = Some(file.take(size)),
                 // The oldest segments may have been removed since the listing. A later one would leave a gap.
                 Err(FilesError::Missing(_)) if self.segment.is_none() => {}
@@ -73,12 +73,12 @@ impl StoredFile for StoredOutput<'_> {
 
     fn last_block(&self, range: Range<u64>) -> io::Result<Block> {
         let Snapshot { segments, current, range: current_range } = &self.snapshot;
-        let old = segments.iter().rev().map(|segment| (&segment.range, Some(&segment.path)));
+        let rotated = segments.iter().rev().map(|segment| (&segment.range, Some(&segment.path)));
         let mut data = vec![0; BLOCK_SIZE];
         // The block is filled from its end, and has the file's bytes from `offset` on.
         let mut free = BLOCK_SIZE;
         let mut offset = range.end;
-        for (stored, segment) in [(current_range, None)].into_iter().chain(old) {
+        for (stored, segment) in [(current_range, None)].into_iter().chain(rotated) {
             let end = stored.end.min(offset);
             let start = stored.start.max(range.start).max(end.saturating_sub(free as u64));
             if start >= end {
@@ -125,26 +125,26 @@ impl ResolvedPath {
         let mut chunk = Chunk { offset: offset.unwrap_or(range.end), size: range.end, data: Vec::new() };
         let length = length.unwrap_or(MAX_READ).min(MAX_READ);
         let from = chunk.offset;
-        let old = segments.into_iter().filter(|segment| segment.range.end > from).filter_map(|segment| {
+        let rotated = segments.into_iter().filter(|segment| segment.range.end > from).filter_map(|segment| {
             // The oldest segment may have been removed since the listing.
             let (file, size) = self.sibling(&segment.path).file().ok()?;
             let end = segment.range.end.min(segment.range.start.saturating_add(size));
             (end > from).then_some((Some(file), segment.range.start..end))
         });
-        for (file, range) in old.chain([(current, range)]) {
+        for (file, range) in rotated.chain([(current, range)]) {
             if chunk.data.is_empty() {
                 chunk.offset = chunk.offset.max(range.start);
             }
-            let next = chunk.offset + chunk.data.len() as u64;
-            if range.contains(&next)
+            let next_offset = chunk.offset + chunk.data.len() as u64;
+            if range.contains(&next_offset)
                 && let Some(mut file) = file
             {
-                let wanted = (length - chunk.data.len() as u64).min(range.end - next);
-                file.seek(SeekFrom::Start(next - range.start))
+                let wanted = (length - chunk.data.len() as u64).min(range.end - next_offset);
+                file.seek(SeekFrom::Start(next_offset - range.start))
                     .and_then(|_| file.take(wanted).read_to_end(&mut chunk.data))
                     .map_err(|source| FilesError::Io { path: self.path.clone(), source })?;
             }
-            if chunk.data.len() as u64 == length || next < range.start {
+            if chunk.data.len() as u64 == length || next_offset < range.start {
                 break;
             }
         }

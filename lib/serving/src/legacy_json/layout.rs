@@ -18,12 +18,13 @@ impl Object<'_> {
     /// Writes sums of resources by name: scalars as numbers, ranges and sets as text. Revocable resources have names of
     /// their own.
     pub fn resources<'r>(&mut self, name: &str, resources: impl IntoIterator<Item = &'r Resource>) {
-        let (mut usual, mut sums) = ([Milli::ZERO; ALWAYS.len()], Resources::none());
+        let mut standard_sums = [Milli::ZERO; ALWAYS.len()];
+        let mut other_sums = Resources::none();
         for resource in resources {
             let at = ALWAYS.iter().position(|name| *name == &*resource.name);
             if let (Some(at), Amount::Scalar(amount), false) = (at, &resource.amount, resource.kind.revocable)
             {
-                usual[at] = usual[at] + *amount;
+                standard_sums[at] = standard_sums[at] + *amount;
                 continue;
             }
             let name = if resource.kind.revocable {
@@ -31,12 +32,13 @@ impl Object<'_> {
             } else {
                 resource.name.clone()
             };
-            sums.add_one(&Resource { name, amount: resource.amount.clone(), kind: Arc::default() });
+            other_sums.add_one(&Resource { name, amount: resource.amount.clone(), kind: Arc::default() });
         }
-        let mut others: Vec<&Resource> = sums.iter().filter(|sum| !ALWAYS.contains(&&*sum.name)).collect();
+        let mut others: Vec<&Resource> =
+            other_sums.iter().filter(|sum| !ALWAYS.contains(&&*sum.name)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));
         self.object(name, |o| {
-            ALWAYS.iter().zip(usual).for_each(|(name, sum)| o.number(name, sum.as_f64()));
+            ALWAYS.iter().zip(standard_sums).for_each(|(name, sum)| o.number(name, sum.as_f64()));
             for sum in others {
                 match &sum.amount {
                     Amount::Scalar(amount) => o.number(&sum.name, amount.as_f64()),

@@ -42,7 +42,8 @@ impl Snapshot {
         let mut families: BTreeMap<String, Family<'_>> = BTreeMap::new();
         for (key, metric) in &self.0 {
             let Metric { kind, value, family } = metric;
-            let (key, labels) = family.as_ref().map_or((key.as_str(), ""), |of| (&*of.key, &*of.labels));
+            let (key, labels) =
+                family.as_ref().map_or((key.as_str(), ""), |shared| (&*shared.key, &*shared.labels));
             let (name, factor) = name_of(key);
             let family = Family { kind: *kind, key, samples: Vec::new() };
             families.entry(name).or_insert(family).samples.push((labels, value * factor));
@@ -73,11 +74,15 @@ fn name_of(key: &str) -> (String, f64) {
         let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
         PREFIX.chars().chain(key.chars().map(plain)).collect::<String>()
     };
-    let (timer, part) = key.rsplit_once('/').filter(|(timer, _)| timer.ends_with("_ms")).unwrap_or((key, ""));
+    // A timer's key ends with `_ms`, or with `_ms/STATISTIC`, such as `_ms/p99`.
+    let (timer, statistic) =
+        key.rsplit_once('/').filter(|(timer, _)| timer.ends_with("_ms")).unwrap_or((key, ""));
     match timer.strip_suffix("_ms") {
         None => (plain(key), 1.0),
-        Some(timer) if part.is_empty() => (plain(&format!("{timer}_seconds")), 0.001),
-        Some(timer) => (plain(&format!("{timer}_seconds/{part}")), if part == "count" { 1.0 } else { 0.001 }),
+        Some(timer) if statistic.is_empty() => (plain(&format!("{timer}_seconds")), 0.001),
+        Some(timer) => {
+            (plain(&format!("{timer}_seconds/{statistic}")), if statistic == "count" { 1.0 } else { 0.001 })
+        }
     }
 }
 

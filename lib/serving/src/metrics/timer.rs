@@ -27,8 +27,8 @@ impl Timer {
     /// Adds a measurement.
     pub fn add(&mut self, now: Instant, took: Duration) {
         self.measured.push_back((now, took.as_secs_f64() * 1000.0));
-        let old = |first: &(Instant, f64)| now.since(first.0) > self.window;
-        while self.measured.len() > MAX_MEASUREMENTS || self.measured.front().is_some_and(old) {
+        let is_expired = |first: &(Instant, f64)| now.since(first.0) > self.window;
+        while self.measured.len() > MAX_MEASUREMENTS || self.measured.front().is_some_and(is_expired) {
             self.measured.pop_front();
         }
     }

@@ -279,7 +279,8 @@ pub(super) async fn serve_connection<S, H, F, B>(
         let guard = connection.begin_request();
         let (request, unread) = track(request);
         let answer = |response: Response<B>| response.map(|body| ResponseBody { body, _request: guard });
-        let (answered, connection_handle) = (handler(request, connection.clone()), connection.clone());
+        let answered = handler(request, connection.clone());
+        let connection_handle = connection.clone();
         answered.then(|response| after(unread, connection_handle, Ok::<_, Infallible>(answer(response))))
     });
     let stream = ClientSocket { stream, connection: open.handle.clone() };
@@ -291,7 +292,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
     let done = tokio::select! {
         done = &mut serving => Some(done),
         () = &mut closed => return,
-        // Boxed, so that its memory is freed after that time: the connection may stay open for years.
+        // The timeout for the first request. Boxed, so that it is freed afterwards: the connection may stay open for years.
         () = Box::pin(tokio::time::sleep(settings.first_request)) => None,
     };
     let done = match done {

@@ -132,7 +132,8 @@ pub async fn serve_on<H, F, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let Listener { socket: listener, proxy_protocol } = listener.into();
-    let (table, handler) = (ConnectionTable::new(limits.connections), Arc::new(handler));
+    let table = ConnectionTable::new(limits.connections);
+    let handler = Arc::new(handler);
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     let mut end = pin!(end);
@@ -152,10 +153,12 @@ pub async fn serve_on<H, F, B>(
         last_accept = Instant::now();
         let (runtime, place) = workers.least_busy().unzip();
         let Ok(accepted) = Accepted::new(stream, runtime.is_some()) else { continue };
-        let (table, handler, watcher) = (table.clone(), handler.clone(), graceful.watcher());
+        let table = table.clone();
+        let handler = handler.clone();
+        let watcher = graceful.watcher();
         let settings = ConnectionSettings::from(limits);
         let proxy_protocol = proxy_protocol.clone();
-        let handshakes = runtime.map(|_| Handle::current());
+        let handshake_runtime = runtime.map(|_| Handle::current());
         // Plain and TLS connections have separate futures, so that plain ones take as little memory as possible.
         match tls.clone() {
             None => spawn(&mut connections, runtime, async move {
@@ -169,7 +172,7 @@ pub async fn serve_on<H, F, B>(
                 let _place = place;
                 let Ok(mut stream) = accepted.attach() else { return };
                 let Some(peer) = proxy_protocol.read_client(&mut stream, peer).await else { return };
-                if let Some((stream, tls_peer)) = accept_tls(tls, stream, peer, handshakes).await {
+                if let Some((stream, tls_peer)) = accept_tls(tls, stream, peer, handshake_runtime).await {
                     let connection = table.open(permit, peer, tls_peer);
                     serve_connection(stream, connection, handler, watcher, settings).await;
                 }
@@ -218,7 +221,7 @@ where
 {
     let table = ConnectionTable::new(1);
     let connection = table.open(table.permit().await, peer, TlsPeer::Unknown);
-    // It is never triggered, but dropping it would close the connection.
+    // This shutdown is never triggered, but it must stay alive: dropping it would close the connection.
     let graceful = GracefulShutdown::new();
     let settings = ServerLimits::default().into();
     serve_connection(stream, connection, Arc::new(handler), graceful.watcher(), settings).await;

@@ -19,8 +19,12 @@ pub(super) struct ClientSocket<S> {
 
 impl<S> ClientSocket<S> {
     /// Replaces the failure of a write to a one-way connection with success.
-    fn written<T>(&self, result: io::Result<T>, all: impl FnOnce() -> T) -> Poll<io::Result<T>> {
-        Poll::Ready(if result.is_err() && self.connection.is_one_way() { Ok(all()) } else { result })
+    fn written<T>(&self, result: io::Result<T>, as_if_written: impl FnOnce() -> T) -> Poll<io::Result<T>> {
+        Poll::Ready(if result.is_err() && self.connection.is_one_way() {
+            Ok(as_if_written())
+        } else {
+            result
+        })
     }
 }
 

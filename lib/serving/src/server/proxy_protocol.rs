@@ -63,6 +63,7 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
         let [command, family, length @ ..] = fixed;
         let mut block = vec![0; u16::from_be_bytes(length).into()];
         stream.read_exact(&mut block).await?;
+        // Command 0x20 is LOCAL and 0x21 is PROXY. The address families are 0: unspecified, 1: IPv4, 2: IPv6, 3: Unix.
         return match (command, family >> 4) {
             (0x20, _) | (0x21, 0 | 3) => Ok(None),
             (0x21, 1) => binary_source::<4>(&block).map(Some).ok_or_else(invalid),

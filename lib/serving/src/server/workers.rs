@@ -92,7 +92,8 @@ impl Worker {
             builder.on_thread_start(move || run_on(&affinity.allowed));
         }
         let runtime = builder.enable_all().build()?;
-        let (handle, (end, ended)) = (runtime.handle().clone(), oneshot::channel::<()>());
+        let handle = runtime.handle().clone();
+        let (end, ended) = oneshot::channel::<()>();
         thread::Builder::new().name(name).spawn(move || {
             if let Some(affinity) = affinity {
                 run_on(&affinity.pinned);
