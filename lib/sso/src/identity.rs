@@ -52,9 +52,9 @@ impl ExpectedClaims<'_> {
             .and_then(|json| serde_json::from_slice(&json).ok())
             .ok_or("it is not an unencrypted JWT")?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
-        if !text("iss")
-            .is_some_and(|issuer| issuer == self.issuer || is_google(issuer) && is_google(self.issuer))
-        {
+        let is_expected_issuer =
+            |issuer: &str| issuer == self.issuer || (is_google(issuer) && is_google(self.issuer));
+        if !text("iss").is_some_and(is_expected_issuer) {
             return Err("it is from another issuer");
         }
         let is_for_cluster = texts(claims.get("aud")).iter().any(|audience| audience == self.client_id);
@@ -81,7 +81,7 @@ fn is_google(issuer: &str) -> bool {
 pub(crate) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
         Some(Value::String(text)) => vec![text.clone()],
-        Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
         _ => Vec::new(),
     }
 }
@@ -111,17 +111,17 @@ impl ClaimNames {
     /// Whether the provider has replaced the groups by a reference, as Entra ID does beyond 200.
     pub(crate) fn has_group_overage(&self, claims: &Claims) -> bool {
         !claims.contains_key(&self.groups)
-            && claims.get("_claim_names").is_some_and(|all| all.get(&self.groups).is_some())
+            && claims.get("_claim_names").is_some_and(|references| references.get(&self.groups).is_some())
     }
 
     /// Extracts the user from these claims. The error is a message for that user.
     pub(crate) fn person(&self, claims: &Claims) -> Result<Person, String> {
         let Some(name) = claims.get(&self.name).and_then(Value::as_str) else {
-            let known: Vec<&str> = claims.keys().map(String::as_str).collect();
+            let claim_names: Vec<&str> = claims.keys().map(String::as_str).collect();
             return Err(format!(
                 "The provider sends no claim '{}', only {}; see --oidc_name_claim and --oidc_scopes of the master",
                 self.name,
-                known.join(", ")
+                claim_names.join(", ")
             ));
         };
         let is_plain =
@@ -147,9 +147,9 @@ impl ClaimNames {
         let groups = texts(claims.get(&self.groups));
         let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
         let text = |claim: &str| claims.get(claim).and_then(Value::as_str);
-        let private = if name.ends_with("@gmail.com") { "gmail.com" } else { "" };
+        let private_domain = if name.ends_with("@gmail.com") { "gmail.com" } else { "" };
         let organization =
-            text("hd").or(text("iss").is_some_and(is_google).then_some(private)).map(str::to_owned);
+            text("hd").or(text("iss").is_some_and(is_google).then_some(private_domain)).map(str::to_owned);
         Ok(Person { name, groups, organization })
     }
 }
@@ -179,6 +179,7 @@ impl Admission {
     }
 
     pub(crate) fn admits(&self, person: &Person) -> bool {
+        // With Google, the organization that manages the account must be listed too: the address alone proves nothing.
         let is_in_domain = person.name.rsplit_once('@').is_some_and(|(_, domain)| self.has_domain(domain))
             && person
                 .organization

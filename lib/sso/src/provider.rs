@@ -73,7 +73,9 @@ impl Description {
     /// Whether the provider names this method of client authentication. OpenID Connect Discovery: the default is Basic.
     fn accepts(&self, method: &str) -> bool {
         let methods = self.token_endpoint_auth_methods_supported.as_ref();
-        methods.map_or(method == "client_secret_basic", |all| all.iter().any(|supported| supported == method))
+        methods.map_or(method == "client_secret_basic", |listed| {
+            listed.iter().any(|supported| supported == method)
+        })
     }
 }
 
@@ -96,7 +98,9 @@ impl Provider {
         let mut builder = new_builder();
         if let Some(path) = &settings.ca_file {
             let pem = read_text("oidc_ca_file", path)?;
-            let found = Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|all| !all.is_empty());
+            let found = Certificate::from_pem_bundle(pem.as_bytes())
+                .ok()
+                .filter(|certificates| !certificates.is_empty());
             let missing =
                 || invalid_flag("oidc_ca_file", &path.to_string_lossy(), "expected certificates in PEM");
             builder = builder.tls_certs_only(found.ok_or_else(missing)?);
@@ -118,8 +122,8 @@ impl Provider {
     }
 
     pub(crate) async fn description(&self) -> Result<Arc<Description>, ProviderError> {
-        let known = self.description.lock().await.clone();
-        if let Some((_, description)) = known.filter(|(at, _)| at.elapsed() < DESCRIPTION_LIFETIME) {
+        let cached = self.description.lock().await.clone();
+        if let Some((_, description)) = cached.filter(|(at, _)| at.elapsed() < DESCRIPTION_LIFETIME) {
             return Ok(description);
         }
         let url = endpoint(&format!("{}{DISCOVERY_PATH}", self.settings.issuer))?;
@@ -138,7 +142,9 @@ impl Provider {
             None => *scope != "groups",
         });
         let scopes: Vec<&str> = match &self.settings.scopes {
-            Some(given) => given.iter().map(String::as_str).filter(|scope| *scope != "openid").collect(),
+            Some(configured) => {
+                configured.iter().map(String::as_str).filter(|scope| *scope != "openid").collect()
+            }
             None => usual.collect(),
         };
         [&["openid"][..], &scopes].concat().join(" ")
@@ -316,7 +322,7 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Provide
         }
     }
     if status == StatusCode::OK {
-        // The error would quote parts of tokens.
+        // The parser's error is discarded, since it could quote parts of tokens.
         let unknown = |_| ProviderError::Failed(format!("{url}: the response is not valid OpenID Connect"));
         return serde_json::from_slice(&body).map_err(unknown);
     }

@@ -143,8 +143,8 @@ impl SignOn {
             checked.map_err(|why| forbidden(&format!("The provider's ID token is refused: {why}")))?;
         if !self.settings.claims.are_in(&claims) {
             match self.provider.user_info(tokens).await {
-                Ok(more) if more.get("sub") == claims.get("sub") => {
-                    claims = more.into_iter().chain(claims).collect();
+                Ok(user_info) if user_info.get("sub") == claims.get("sub") => {
+                    claims = user_info.into_iter().chain(claims).collect();
                 }
                 Err(why) if !claims.contains_key(&self.settings.claims.name) => return Err(self.explain(why)),
                 // The user signs in without groups.
@@ -186,7 +186,7 @@ impl SignOn {
         let sign =
             |groups: &[String]| key.issue(&name, &TokenScope { groups: groups.to_vec(), limits: None }, end);
         let mut token = sign(&groups);
-        // If all groups fit they are kept, so that later grants apply without a new sign-in.
+        // Groups without grants are dropped only if the token is too long: keeping them lets later grants apply at once.
         if token.len() > MAX_TOKEN_LENGTH {
             let has_grant = |group: &String| {
                 grants.rows.iter().any(|row| matches!(&row.who, Who::Team(team) if team == group))

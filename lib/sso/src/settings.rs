@@ -88,13 +88,13 @@ impl OAuthClient {
 impl Settings {
     /// Reads the flags; none without `--oidc_issuer`. `key` is the master's `--jwt_secret_key`.
     pub fn from_flags(flags: &Flags, key: Option<&str>) -> Result<Option<Settings>, BadFlag> {
-        let Some(given) = flags.oidc_issuer.trimmed() else {
+        let Some(issuer_flag) = flags.oidc_issuer.trimmed() else {
             return match flags.oidc_client_id.trimmed() {
                 Some(_) => Err(flags.oidc_client_id.invalid("this needs --oidc_issuer")),
                 None => Ok(None),
             };
         };
-        let issuer = given.trim_end_matches('/').trim_end_matches(DISCOVERY_PATH).trim_end_matches('/');
+        let issuer = issuer_flag.trim_end_matches('/').trim_end_matches(DISCOVERY_PATH).trim_end_matches('/');
         protected_url(issuer).map_err(|why| flags.oidc_issuer.invalid(why))?;
         let needs = |what: &str| flags.oidc_issuer.invalid(format!("this needs {what}"));
         let client = OAuthClient::from_flags(&flags.oidc_client_id, &flags.oidc_client_secret_file)
