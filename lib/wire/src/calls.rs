@@ -29,7 +29,7 @@ pub fn decode<T: V1Message>(media: ContentType, body: &[u8]) -> Result<T, Invali
     })?)
 }
 
-/// `rest` is the body from the unexpected character on.
+/// Formats a JSON syntax error at the byte offset `at`. For an unexpected character it quotes the rest of that line.
 pub fn describe_syntax_error(body: &[u8], at: usize, what: &str) -> String {
     if !what.starts_with("expected ") {
         return format!("{what} at byte {at}");

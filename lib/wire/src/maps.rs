@@ -40,7 +40,8 @@ fn complete_entry(bytes: &[u8], table: &MessageSchema, empty: fn() -> Vec<u8>) -
     Some(out)
 }
 
-/// Replaces the length-delimited fields for which `replace` returns a value.
+/// Replaces the length-delimited fields for which `replace` returns a value. Returns `None`, without copying, if there are
+/// no such fields.
 fn rewrite(bytes: &[u8], mut replace: impl FnMut(u32, &[u8]) -> Option<Vec<u8>>) -> Option<Vec<u8>> {
     let mut out = None;
     let mut rest = bytes;

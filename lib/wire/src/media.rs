@@ -286,10 +286,10 @@ fn accepts(headers: &HeaderMap, header: &HeaderName, media: &str) -> bool {
     // Mesos: of repeated headers the last one counts.
     let Some(value) = headers.get_all(header).iter().next_back() else { return true };
     let ranges = || value.as_bytes().split(|byte| *byte == b',');
-    let decides = [media, "application/*", "*/*"].into_iter().find_map(|range| {
+    let deciding_range = [media, "application/*", "*/*"].into_iter().find_map(|range| {
         ranges().filter_map(|text| std::str::from_utf8(text).ok()).find(|text| matches(text, range))
     });
-    decides.is_some_and(|range| !forbidden(range))
+    deciding_range.is_some_and(|range| !forbidden(range))
 }
 
 fn matches(text: &str, range: &str) -> bool {

@@ -145,13 +145,14 @@ impl MessageWriter<'_> {
         self.out.extend([0; LENGTH_BYTES]);
         MessageWriter::write(self.media, self.out, fields);
         let length = self.out.len() - start - LENGTH_BYTES;
-        let body = start + encoded_len_varint(length as u64);
-        if body != start + LENGTH_BYTES {
-            self.out.resize(self.out.len().max(body + length), 0);
-            self.out.copy_within(start + LENGTH_BYTES..start + LENGTH_BYTES + length, body);
-            self.out.truncate(body + length);
+        let body_start = start + encoded_len_varint(length as u64);
+        // If the length needs fewer or more bytes than were reserved for it, the body is moved.
+        if body_start != start + LENGTH_BYTES {
+            self.out.resize(self.out.len().max(body_start + length), 0);
+            self.out.copy_within(start + LENGTH_BYTES..start + LENGTH_BYTES + length, body_start);
+            self.out.truncate(body_start + length);
         }
-        encode_varint(length as u64, &mut &mut self.out[start..body]);
+        encode_varint(length as u64, &mut &mut self.out[start..body_start]);
     }
 
     /// Writes a list with a message for each item. JSON has the list even if it is empty.

@@ -16,6 +16,7 @@ pub fn field<'a>(bytes: &mut &'a [u8], depth: u32) -> Result<(u32, Wire<'a>), De
     if number == 0 {
         return Err(MALFORMED);
     }
+    // Protobuf's wire types are 0: varint, 1: 64 bits, 2: length-delimited, 3: start of a group, 5: 32 bits.
     let value = match key & 7 {
         0 => Wire::Varint(varint(bytes)?),
         1 => take(bytes, 8).map(|_| Wire::Other)?,
@@ -35,6 +36,7 @@ fn skip_group(bytes: &mut &[u8], number: u32, depth: u32) -> Result<(), DecodeEr
     let depth = depth.checked_sub(1).ok_or(DecodeError::TooDeep)?;
     loop {
         let mut ahead = *bytes;
+        // Wire type 4 marks the end of a group.
         if varint(&mut ahead)? == u64::from(number << 3 | 4) {
             *bytes = ahead;
             return Ok(());

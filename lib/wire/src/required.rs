@@ -107,7 +107,7 @@ impl Checker {
                     self.map_entry(inner, table, &path, decrement(depth)?)?;
                     *count = count.saturating_add(1);
                 }
-                // The wire type is wrong, and prost will refuse it.
+                // A scalar, or a field with the wrong wire type, which prost will refuse.
                 _ => *count = 1,
             }
         }

@@ -347,6 +347,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Sets or clears the bit of a required field in `seen`.
 fn mark(seen: &mut u64, bit: u32, present: bool) {
-    *seen = *seen & !(1 << bit) | u64::from(present) << bit;
+    *seen = (*seen & !(1 << bit)) | (u64::from(present) << bit);
 }

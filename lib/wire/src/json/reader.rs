@@ -159,8 +159,8 @@ impl<'a> Reader<'a> {
         mut each: impl FnMut(&mut Self, Cow<'a, str>) -> Result<(), JsonError>,
     ) -> Result<(), JsonError> {
         self.open()?;
-        let mut more = self.peek() != Some(b'}');
-        while more {
+        let mut has_more = self.peek() != Some(b'}');
+        while has_more {
             if self.peek() != Some(b'"') {
                 return self.syntax("expected a key");
             }
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
             }
             self.at += 1;
             each(self, key)?;
-            more = self.comma(b'}')?;
+            has_more = self.comma(b'}')?;
         }
         self.close();
         Ok(())
@@ -182,14 +182,14 @@ impl<'a> Reader<'a> {
         mut each: impl FnMut(&mut Self) -> Result<(), JsonError>,
     ) -> Result<(), JsonError> {
         self.open()?;
-        let mut more = self.peek() != Some(b']');
+        let mut has_more = self.peek() != Some(b']');
         let mut index = 0;
-        while more {
+        while has_more {
             self.path.push(Segment::Index(index));
             each(self)?;
             self.path.pop();
             index += 1;
-            more = self.comma(b']')?;
+            has_more = self.comma(b']')?;
         }
         self.close();
         Ok(())
@@ -268,7 +268,7 @@ impl<'a> Reader<'a> {
     /// Records the fields of `required` whose bit is not set in `seen` as missing.
     pub fn require(&mut self, required: &'static [&'static str], seen: u64) -> Result<(), JsonError> {
         for (bit, name) in required.iter().enumerate() {
-            if seen & 1 << bit == 0 {
+            if seen & (1 << bit) == 0 {
                 let path = self.path_to(Some(name));
                 self.missing.push(path);
             }
