@@ -109,8 +109,9 @@ impl Allocator {
         let account = &mut self.agents.rows[slot];
         account.described = info;
         account.is_remote = is_remote;
-        if std::mem::replace(&mut account.is_low_on_disk, is_low_on_disk) && !is_low_on_disk {
-            // Frameworks have declined the agent because of its disk.
+        let was_low_on_disk = std::mem::replace(&mut account.is_low_on_disk, is_low_on_disk);
+        if was_low_on_disk && !is_low_on_disk {
+            // Frameworks may have declined the agent because of its disk, so their filters are obsolete.
             self.filters.forget_agent(slot);
         }
         account.free = free.unwrap_or_default();
@@ -139,7 +140,7 @@ impl Allocator {
     /// Queues an agent for the next round, if a framework may want its free resources.
     pub(super) fn reconsider(&mut self, slot: AgentSlot) {
         let agents = &mut self.agents;
-        if agents.idle.contains(slot) || !self.modest.is_empty() && agents.remnants.contains(slot) {
+        if agents.idle.contains(slot) || (!self.modest.is_empty() && agents.remnants.contains(slot)) {
             agents.candidates.insert(slot);
         }
     }

@@ -59,7 +59,7 @@ pub fn parse_constraints(
     if groups.map(|group| group.attribute_constraints.len()).sum::<usize>() > MAX_CONSTRAINTS {
         return Err(format!("'OfferConstraints' has more than {MAX_CONSTRAINTS} constraints"));
     }
-    let mut all = BTreeMap::new();
+    let mut by_role = BTreeMap::new();
     let mut patterns = Patterns::new();
     for (name, role_constraints) in &constraints.role_constraints {
         let role = name.escape_default();
@@ -85,9 +85,9 @@ pub fn parse_constraints(
                 parsed.map_err(|why| format!("A role {role} has an invalid 'AttributeConstraint': {why}"))?,
             );
         }
-        all.extend(Role::new(name).ok().map(|role| (role, Arc::new(RoleConstraints { groups }))));
+        by_role.extend(Role::new(name).ok().map(|role| (role, Arc::new(RoleConstraints { groups }))));
     }
-    Ok(all)
+    Ok(by_role)
 }
 
 fn parse<'a>(
@@ -109,7 +109,7 @@ fn parse<'a>(
                 .to_owned());
         }
     };
-    let mut matches = |text: &'a str| -> Result<Predicate, String> {
+    let mut regex_predicate = |text: &'a str| -> Result<Predicate, String> {
         if !patterns.contains_key(text) {
             if patterns.len() == MAX_PATTERNS {
                 return Err(format!("The framework has more than {MAX_PATTERNS} different regexes"));
@@ -124,8 +124,8 @@ fn parse<'a>(
             WirePredicate::NotExists(_) => (Predicate::Exists, true),
             WirePredicate::TextEquals(text) => (Predicate::Equals(text.value.clone()), false),
             WirePredicate::TextNotEquals(text) => (Predicate::Equals(text.value.clone()), true),
-            WirePredicate::TextMatches(text) => (matches(&text.regex)?, false),
-            WirePredicate::TextNotMatches(text) => (matches(&text.regex)?, true),
+            WirePredicate::TextMatches(text) => (regex_predicate(&text.regex)?, false),
+            WirePredicate::TextNotMatches(text) => (regex_predicate(&text.regex)?, true),
         };
     Ok(Constraint { selector, predicate, is_negated })
 }

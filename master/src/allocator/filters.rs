@@ -50,6 +50,7 @@ impl Filters {
             if filters.iter().any(|filter| filter.until >= until && filter.refused.contains(&refused)) {
                 return;
             }
+            // Drop the filters that the new one makes redundant.
             filters.retain(|filter| filter.until > until || !refused.contains(&filter.refused));
             if filters.len() >= MAX_PER_AGENT {
                 filters.remove(0);

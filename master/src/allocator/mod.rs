@@ -120,18 +120,19 @@ impl Allocator {
 
     /// Counts resources that a framework uses, for the roles that they are allocated to.
     pub fn hold(&mut self, framework: &FrameworkId, resources: &Resources) {
-        for (role, all, unreserved) in by_role(resources) {
+        for (role, scalars, unreserved) in by_role(resources) {
             let member = self.roles.member(framework, role);
-            self.roles.change_held(member, &all, &unreserved);
+            self.roles.change_held(member, &scalars, &unreserved);
         }
     }
 
     /// Stops counting resources that a framework was offered or has used.
     pub fn release(&mut self, framework: &FrameworkId, resources: &Resources) {
-        for (role, all, unreserved) in by_role(resources) {
+        for (role, scalars, unreserved) in by_role(resources) {
             let Some(member) = self.roles.find_member(framework, role) else { continue };
-            let [all, unreserved] = [all, unreserved].map(|part| Quantities::default().minus(&part));
-            self.roles.change_held(member, &all, &unreserved);
+            // A release is counted as holding negative amounts.
+            let [scalars, unreserved] = [scalars, unreserved].map(|part| Quantities::default().minus(&part));
+            self.roles.change_held(member, &scalars, &unreserved);
             self.roles.prune_member(member);
         }
     }
@@ -177,9 +178,11 @@ impl Allocator {
         self.roles.prune_member(member);
     }
 
+    /// Sets whether a member wants offers, and updates the counters, the sets and the DRF order that depend on that.
     fn set_open(&mut self, member: MemberId, is_open: bool) {
         let row = &mut self.roles.members[member];
-        self.open_members -= usize::from(std::mem::replace(&mut row.order.is_open, is_open));
+        let was_open = std::mem::replace(&mut row.order.is_open, is_open);
+        self.open_members -= usize::from(was_open);
         self.open_members += usize::from(is_open);
         let minimum = row.requirements.as_ref().and_then(|requirements| requirements.minimum.as_ref());
         let is_modest = minimum.is_some_and(|minimum| minimum.is_below(&self.roles.settings.minimum));
@@ -230,12 +233,12 @@ impl Allocator {
 
     /// Scalars that are offered to frameworks or used by them, where there are any.
     pub fn allocations(&self) -> impl Iterator<Item = (&Role, &FrameworkId, &Quantities)> {
-        let all = self.roles.frameworks.iter().flat_map(move |(framework, roles)| {
+        let held = self.roles.frameworks.iter().flat_map(move |(framework, roles)| {
             roles
                 .iter()
                 .map(move |(role, member)| (role, framework, &self.roles.members[*member].held.scalars))
         });
-        all.filter(|(.., scalars)| !scalars.is_zero())
+        held.filter(|(.., scalars)| !scalars.is_zero())
     }
 
     /// Scalars that count against the quota of a role: its reservations, and unreserved ones that are offered or used.
@@ -256,7 +259,7 @@ impl Allocator {
     /// Whether offers may have come into conflict with quota since [`Allocator::mark_offers_checked`].
     pub fn must_check_offers(&self) -> bool {
         self.roles.has_tightened
-            || !self.roles.all_promised().is_zero() && !self.shortage().fits_in(&self.checked_shortage)
+            || (!self.roles.all_promised().is_zero() && !self.shortage().fits_in(&self.checked_shortage))
     }
 
     /// Whether an offer must be rescinded, because it passes a limit or has resources that a guarantee needs.
@@ -282,7 +285,8 @@ impl Allocator {
         if self.open_members > 0
             && let Some(agent) = self.agents.ids.get(agent)
         {
-            self.early.get_or_insert_with(|| (now + EARLY_ROUND_DELAY, BTreeSet::new())).1.insert(*agent);
+            let (_, agents) = self.early.get_or_insert_with(|| (now + EARLY_ROUND_DELAY, BTreeSet::new()));
+            agents.insert(*agent);
         }
     }
 
@@ -315,9 +319,9 @@ impl Allocator {
     /// The first batch time after `now`.
     fn after(&self, now: Instant) -> Instant {
         let step = i64::try_from(self.interval.as_micros()).unwrap_or(i64::MAX).max(1);
-        let passed = now.micros().saturating_sub(self.origin.micros()).max(0);
-        let next = (passed / step).saturating_add(1).saturating_mul(step);
-        Instant::from_micros(self.origin.micros().saturating_add(next))
+        let elapsed = now.micros().saturating_sub(self.origin.micros()).max(0);
+        let next_offset = (elapsed / step).saturating_add(1).saturating_mul(step);
+        Instant::from_micros(self.origin.micros().saturating_add(next_offset))
     }
 }
 

@@ -111,21 +111,25 @@ impl Allocator {
         {
             return Obstacle::Capability(capability);
         }
-        let others = free.iter().filter(|resource| !is_for(resource, role));
-        let mut others: Vec<Role> = others.map(Resource::reserved_for).collect();
-        others.sort();
-        others.dedup();
-        if is_enough(free) { Obstacle::Reserved(others) } else { Obstacle::Minimum(usable, minimum.clone()) }
+        let other_roles = free.iter().filter(|resource| !is_for(resource, role));
+        let mut other_roles: Vec<Role> = other_roles.map(Resource::reserved_for).collect();
+        other_roles.sort();
+        other_roles.dedup();
+        if is_enough(free) {
+            Obstacle::Reserved(other_roles)
+        } else {
+            Obstacle::Minimum(usable, minimum.clone())
+        }
     }
 
     /// Names the limit or the guarantees that leave a member less than the agent has.
     fn quota_obstacle(&self, agent: AgentSlot, member: MemberId, allowance: &Quantities) -> Obstacle {
-        let beyond = self.agents.rows[agent].unreserved.clone().minus(allowance);
-        let names = beyond.positive();
+        let excess = self.agents.rows[agent].unreserved.clone().minus(allowance);
+        let names = excess.positive();
         // The resource of which the least is allowed explains most.
         let name =
             names.iter().map(|(name, _)| *name).min_by_key(|name| allowance.get(name)).unwrap_or("cpus");
-        let mut found = None;
+        let mut limit_obstacle = None;
         let missing = self.roles.missing.get(name);
         let to_others = self.roles.visit_quotas(self.roles.members[member].role, |row, quota, to_others| {
             let limit = quota.limit.get(name);
@@ -134,9 +138,16 @@ impl Allocator {
             if limit - consumed - promised - missing <= allowance.get(name) {
                 let role = row.name.clone();
                 let name = name.to_owned();
-                found.get_or_insert(Obstacle::Limit { role, name, limit, consumed, promised, missing });
+                limit_obstacle.get_or_insert(Obstacle::Limit {
+                    role,
+                    name,
+                    limit,
+                    consumed,
+                    promised,
+                    missing,
+                });
             }
         });
-        found.unwrap_or_else(|| Obstacle::Guarantees(name.to_owned(), to_others.get(name)))
+        limit_obstacle.unwrap_or_else(|| Obstacle::Guarantees(name.to_owned(), to_others.get(name)))
     }
 }

@@ -48,7 +48,11 @@ impl RoleOrder {
     fn replace(&mut self, before: Option<(Place, List)>, place: Option<(Place, List)>) {
         for list in [List::Ready, List::Claims, List::AtLimit] {
             let is_in = |assigned: List| assigned == list || (assigned, list) == (List::Claims, List::Ready);
-            let [before, place] = [before, place].map(|it| it.filter(|it| is_in(it.1)).map(|it| it.0));
+            let place_in_list = |entry: Option<(Place, List)>| {
+                let (place, assigned) = entry?;
+                is_in(assigned).then_some(place)
+            };
+            let [before, place] = [before, place].map(place_in_list);
             self.lists[list as usize].replace(before, place);
         }
     }
@@ -123,7 +127,7 @@ impl RoleTree {
             order.place = None;
             self.place_member(member);
         }
-        // The name of a parent sorts before those of its subroles.
+        // A parent's place depends on its subroles, whose names sort after its own. So roles are placed in reverse.
         roles.into_iter().rev().for_each(|role| self.place_role(role));
     }
 

@@ -28,8 +28,8 @@ pub(super) fn compile(pattern: &str, max_size: usize) -> Result<Regex, String> {
             "Regex '{pattern}' is too complex: program size of {size} is larger than maximum of {max_size} allowed"
         ));
     }
-    let whole = format!(r"\A(?:{})\z", rewrite(pattern, ascii_class));
-    RegexBuilder::new(&whole).size_limit(MAX_COMPILED_BYTES).build().map_err(|error| match error {
+    let anchored = format!(r"\A(?:{})\z", rewrite(pattern, ascii_class));
+    RegexBuilder::new(&anchored).size_limit(MAX_COMPILED_BYTES).build().map_err(|error| match error {
         regex::Error::CompiledTooBig(_) => invalid("pattern too large - compile failed"),
         error => invalid(error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ")),
     })
@@ -97,7 +97,7 @@ fn describe(error: &ast::Error) -> String {
 /// Estimates the number of RE2's instructions. It is exact for literals, simple classes, groups and fixed counts.
 fn size_of(part: &Ast, pattern: &str) -> Result<usize, String> {
     let sum = |parts: &[Ast]| {
-        parts.iter().try_fold(0usize, |sum, it| Ok(sum.saturating_add(size_of(it, pattern)?)))
+        parts.iter().try_fold(0usize, |sum, child| Ok(sum.saturating_add(size_of(child, pattern)?)))
     };
     match part {
         Ast::Empty(_) | Ast::Flags(_) | Ast::Assertion(_) => Ok(0),
@@ -112,13 +112,13 @@ fn size_of(part: &Ast, pattern: &str) -> Result<usize, String> {
         Ast::Group(group) => {
             Ok(size_of(&group.ast, pattern)?.saturating_add(2 * usize::from(group.is_capturing())))
         }
-        Ast::Alternation(all) => sum(&all.asts),
-        Ast::Concat(all) => sum(&all.asts),
+        Ast::Alternation(list) => sum(&list.asts),
+        Ast::Concat(list) => sum(&list.asts),
         Ast::Repetition(repetition) => {
             let operator = &repetition.op;
-            let from = |start: usize| pattern.get(start..operator.span.end.offset).unwrap_or_default();
+            let text_from = |start: usize| pattern.get(start..operator.span.end.offset).unwrap_or_default();
             if let Ast::Repetition(inner) = &*repetition.ast {
-                return Err(format!("bad repetition operator: {}", from(inner.op.span.start.offset)));
+                return Err(format!("bad repetition operator: {}", text_from(inner.op.span.start.offset)));
             }
             let count = match operator.kind {
                 RepetitionKind::Range(
@@ -129,7 +129,7 @@ fn size_of(part: &Ast, pattern: &str) -> Result<usize, String> {
                 _ => 1,
             };
             if count > MAX_REPETITIONS {
-                return Err(format!("invalid repetition size: {}", from(operator.span.start.offset)));
+                return Err(format!("invalid repetition size: {}", text_from(operator.span.start.offset)));
             }
             Ok(size_of(&repetition.ast, pattern)?.saturating_mul(count as usize))
         }
@@ -145,7 +145,7 @@ fn item_size(item: &ClassSetItem) -> usize {
     match item {
         ClassSetItem::Perl(class) => perl_size(class),
         // Neighbouring items may be one range for RE2, so a class counts with three at most.
-        ClassSetItem::Union(all) => all.items.iter().map(item_size).sum::<usize>().min(3),
+        ClassSetItem::Union(union_set) => union_set.items.iter().map(item_size).sum::<usize>().min(3),
         _ => 1,
     }
 }

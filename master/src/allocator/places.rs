@@ -35,9 +35,9 @@ impl Places {
         match (self, last) {
             (Places::Empty, _) => None,
             (Places::One(only), _) => (Some(*only) > last).then_some(*only),
-            (Places::Many(all), None) => all.first().copied(),
-            (Places::Many(all), Some(last)) => {
-                all.range((Bound::Excluded(last), Bound::Unbounded)).next().copied()
+            (Places::Many(places), None) => places.first().copied(),
+            (Places::Many(places), Some(last)) => {
+                places.range((Bound::Excluded(last), Bound::Unbounded)).next().copied()
             }
         }
     }
@@ -54,13 +54,13 @@ impl Places {
             (Places::One(only), None) => {
                 *self = Places::Many(place.into_iter().chain([*only]).collect());
             }
-            (Places::Many(all), _) => {
-                all.extend(place);
+            (Places::Many(places), _) => {
+                places.extend(place);
                 if let Some(before) = before {
-                    all.remove(&before);
+                    places.remove(&before);
                 }
-                if all.len() < 2 {
-                    *self = all.pop_first().map_or(Places::Empty, Places::One);
+                if places.len() < 2 {
+                    *self = places.pop_first().map_or(Places::Empty, Places::One);
                 }
             }
         }

@@ -82,10 +82,10 @@ impl Quantities {
     /// The listed names with an amount above zero, sorted.
     pub fn positive(&self) -> Vec<(&str, Milli)> {
         let names = USUAL_NAMES.into_iter().chain(self.others.iter().map(|(name, _)| &**name));
-        let mut all: Vec<_> = names.map(|name| (name, self.get(name))).collect();
-        all.retain(|(_, amount)| *amount > Milli::ZERO);
-        all.sort_unstable();
-        all
+        let mut amounts: Vec<_> = names.map(|name| (name, self.get(name))).collect();
+        amounts.retain(|(_, amount)| *amount > Milli::ZERO);
+        amounts.sort_unstable();
+        amounts
     }
 
     /// The positive amounts as floats, for API responses.
@@ -205,7 +205,7 @@ fn usual_position(name: &str) -> Option<usize> {
     }
 }
 
-/// Processors convert 64 bits in one instruction, and 128 bits in a function.
+/// Converts via `i64`, which takes one instruction, whereas converting an `i128` needs a function call.
 fn to_f64(amount: i128) -> f64 {
     i64::try_from(amount).unwrap_or(i64::MAX) as f64
 }

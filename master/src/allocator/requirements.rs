@@ -55,7 +55,8 @@ impl Minimum {
     /// Whether resources with these scalars are enough.
     pub(super) fn is_met(&self, resources: &Resources, scalars: &Quantities) -> bool {
         let is_enough = |least: &Quantities| {
-            least.fits_in(scalars) || least.usual_fit_in(scalars) && least.fits_in(&counted(resources))
+            // Ranges and sets are counted only if the scalars alone fall short, and the four usual ones suffice.
+            least.fits_in(scalars) || (least.usual_fit_in(scalars) && least.fits_in(&counted(resources)))
         };
         !resources.is_empty() && (self.0.is_empty() || self.0.iter().any(is_enough))
     }

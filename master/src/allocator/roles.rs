@@ -240,7 +240,7 @@ impl RoleTree {
         self.prune(role);
     }
 
-    /// Counts reservations that were made or came with an agent, or with negative amounts that went.
+    /// Adds `change` to a role's reservations. It is negative for reservations that are gone.
     pub(super) fn change_reserved(&mut self, name: &Role, change: &Quantities) {
         let role = self.row(name);
         self.consume(role, change);
@@ -248,9 +248,9 @@ impl RoleTree {
         self.prune(role);
     }
 
-    /// Counts resources that a member uses from now on, or with negative amounts that it gave back.
-    pub(super) fn change_held(&mut self, member: MemberId, all: &Quantities, unreserved: &Quantities) {
-        self.hold(member, all, unreserved, None);
+    /// Adds to the resources that a member holds. The amounts are negative for resources that it has released.
+    pub(super) fn change_held(&mut self, member: MemberId, scalars: &Quantities, unreserved: &Quantities) {
+        self.hold(member, scalars, unreserved, None);
         // Tasks of an agent that comes back can bring a role above its limit.
         let is_beyond = |row: &RoleRow| {
             row.quota().is_some_and(|quota| unreserved.overlaps(&row.consumed.clone().minus(&quota.limit)))
@@ -260,34 +260,35 @@ impl RoleTree {
     }
 
     /// Counts resources that a round offers to a member.
-    pub(super) fn grant(&mut self, member: MemberId, all: &Quantities, unreserved: &Quantities) {
+    pub(super) fn grant(&mut self, member: MemberId, scalars: &Quantities, unreserved: &Quantities) {
         self.grants += 1;
-        self.hold(member, all, unreserved, Some(self.grants));
+        self.hold(member, scalars, unreserved, Some(self.grants));
     }
 
-    fn hold(&mut self, member: MemberId, all: &Quantities, unreserved: &Quantities, grant: Option<u64>) {
+    /// Adds resources to a member, its role and that role's parents, and updates their quota usage and DRF order.
+    fn hold(&mut self, member: MemberId, scalars: &Quantities, unreserved: &Quantities, grant: Option<u64>) {
         let change = |held: &mut Held| {
-            held.scalars.add(all);
+            held.scalars.add(scalars);
             held.last_grant = grant.unwrap_or(held.last_grant);
         };
         let role = self.members[member].role;
         change(&mut self.members[member].held);
         change(&mut self.rows[role].held_directly);
-        let mut at = role;
-        while at != ROOT {
-            change(&mut self.rows[at].held);
-            at = self.rows[at].parent;
+        let mut ancestor = role;
+        while ancestor != ROOT {
+            change(&mut self.rows[ancestor].held);
+            ancestor = self.rows[ancestor].parent;
         }
         self.consume(role, unreserved);
         self.place_member(member);
         if self.chain(role).any(|row| row.quota.is_some()) {
             return self.update(role);
         }
-        // Without quota no promise changes.
-        let mut at = role;
-        while at != ROOT {
-            self.place_role(at);
-            at = self.rows[at].parent;
+        // Without quota no promised amount changes, so only the order needs an update.
+        let mut ancestor = role;
+        while ancestor != ROOT {
+            self.place_role(ancestor);
+            ancestor = self.rows[ancestor].parent;
         }
     }
 

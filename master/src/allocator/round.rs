@@ -78,6 +78,7 @@ impl Allocator {
         self.visit(agents, &[], now, random)
     }
 
+    /// Shares out the agents in random order. An agent paired with `false` is offered only to the `revived` members.
     fn visit(
         &mut self,
         mut agents: Vec<(AgentSlot, bool)>,
@@ -149,10 +150,10 @@ impl Allocator {
         if !revived.is_empty() {
             let remnants = self.agents.remnants.iter();
             let has_modest = revived.iter().any(|member| self.modest.contains(member));
-            let all = self.agents.idle.iter().chain(remnants.take_while(|_| has_modest));
-            agents.extend(all.map(|agent| (agent, revived.len() > MAX_REVIVED)));
+            let with_free_resources = self.agents.idle.iter().chain(remnants.take_while(|_| has_modest));
+            agents.extend(with_free_resources.map(|agent| (agent, revived.len() > MAX_REVIVED)));
         }
-        // The first entry of an agent stays.
+        // The sort is stable, so an agent's first entry survives, and entries that ask all members were added first.
         agents.sort_by_key(|(agent, _)| *agent);
         agents.dedup_by_key(|(agent, _)| *agent);
         agents
@@ -174,7 +175,7 @@ impl Round<'_> {
     fn share_out(&mut self, agent: AgentSlot, only: Option<&[MemberId]>) {
         self.agent = agent;
         self.is_cut = false;
-        let first = self.grants.len();
+        let grants_before = self.grants.len();
         self.yielding = Some(Vec::new());
         match only {
             Some(members) => self.ask_some(members),
@@ -182,10 +183,11 @@ impl Round<'_> {
         }
         self.ask_yielding();
         let allocator = &mut *self.allocator;
-        if self.grants.len() > first {
+        if self.grants.len() > grants_before {
             allocator.index_agent(agent);
         }
         let unreserved = &allocator.agents.rows[agent].unreserved;
+        // An agent is held back if quota may have kept a framework from its remaining unreserved resources.
         let is_held_back = !unreserved.is_zero()
             && (self.is_cut
                 || allocator.roles.left_out > 0
@@ -195,12 +197,14 @@ impl Round<'_> {
         }
     }
 
+    /// Runs each [`Pass`] for the current agent, then offers what is left to members with a smaller minimum.
     fn ask_all(&mut self) {
         if self.allocator.roles.has_claims() && self.is_worthwhile(Pass::Claims) {
             let _ = self.walk(ROOT, List::Claims, Pass::Claims);
         }
         if self.is_worthwhile(Pass::Everybody) {
             self.largest = Quantities::default();
+            // A complete walk has seen every ready role, so its largest allowance bounds the rest of the round.
             if self.walk(ROOT, List::Ready, Pass::Everybody).is_continue() {
                 self.ceiling = std::mem::take(&mut self.largest);
             }
@@ -208,7 +212,7 @@ impl Round<'_> {
         let roles = &self.allocator.roles;
         let reservations = self.free().iter().filter_map(|resource| resource.kind.reservations.last());
         let mut reserved: Vec<RoleId> =
-            reservations.filter_map(|it| roles.names.get(&it.role).copied()).collect();
+            reservations.filter_map(|reservation| roles.names.get(&reservation.role).copied()).collect();
         reserved.sort_unstable();
         reserved.dedup();
         reserved.sort_by_cached_key(|role| roles.path_of_role(*role));
@@ -241,10 +245,12 @@ impl Round<'_> {
         match pass {
             Pass::Claims => account.unreserved.overlaps(roles.all_promised()),
             Pass::Everybody => {
-                account.free.iter().any(is_unreserved) && {
-                    let most = self.allocator.spare().at_most(&self.ceiling).at_most(&account.unreserved);
-                    roles.settings.minimum.may_be_met(&most)
+                if !account.free.iter().any(is_unreserved) {
+                    return false;
                 }
+                let largest_offer =
+                    self.allocator.spare().at_most(&self.ceiling).at_most(&account.unreserved);
+                roles.settings.minimum.may_be_met(&largest_offer)
             }
             Pass::Reserved(role) => {
                 let name = &roles.rows[role].name;
@@ -259,6 +265,7 @@ impl Round<'_> {
         let mut last = None;
         while let Some(place) = self.allocator.roles.next_in(role, list, last) {
             last = Some(place);
+            // A role's own frameworks appear among its subroles under the role's id.
             if place.id == role {
                 self.walk_members(role, pass)?;
             } else if matches!(pass, Pass::Reserved(_)) {
@@ -306,6 +313,7 @@ impl Round<'_> {
             round.allowance(role)
         };
         let mut sorted = Vec::new();
+        // A single member needs no sorting. Members with an unmet guarantee sort first, then by DRF order.
         if members.len() > 1 {
             for member in members {
                 let allowance = allowance(self, *member);
@@ -352,6 +360,7 @@ impl Round<'_> {
         }
         let framework = row.framework.clone();
         let role = self.allocator.roles.rows[row.role].name.clone();
+        // `None` means that the member gets all free resources.
         let part = match exclusive {
             Cow::Borrowed(_) => None,
             Cow::Owned(part) => Some(part),

@@ -59,11 +59,12 @@ impl Allocator {
         // Mesos: a filter hides an offer only if all of it was declined.
         let filters = self.filters.of(agent, member);
         let check_filters = |exclusive: &Resources, shared: &Resources| {
-            let mut running = filters.iter().rev().take_while(|filter| filter.until > now);
-            let hiding = running.find(|it| it.refused.contains(exclusive) && it.refused.contains(shared));
+            let mut unexpired = filters.iter().rev().take_while(|filter| filter.until > now);
+            let hiding = unexpired
+                .find(|filter| filter.refused.contains(exclusive) && filter.refused.contains(shared));
             hiding.map_or(Ok(()), |filter| Err(Refusal::Declined(filter.until)))
         };
-        // The most frequent case, which needs no selection.
+        // Fast path for the most frequent case: the framework has declined everything that is free.
         check_filters(&account.free, &account.shared)?;
         if requirements.constraints.as_ref().is_some_and(|wanted| !wanted.accepts(account.described.info())) {
             return Err(Refusal::Constraints);
@@ -77,8 +78,8 @@ impl Allocator {
         if account.is_low_on_disk && !capabilities.named_volumes && !has_persistent_volume() {
             return Err(Refusal::DiskFull);
         }
-        let is_whole = account.unreserved.fits_in(allowance);
-        let exclusive = if is_whole && account.free.iter().all(is_usable) {
+        let fits_allowance = account.unreserved.fits_in(allowance);
+        let exclusive = if fits_allowance && account.free.iter().all(is_usable) {
             Cow::Borrowed(&account.free)
         } else if account.free.iter().any(|resource| !is_unreserved(resource) && is_usable(resource))
             || minimum.may_be_met(&account.unreserved.clone().at_most(allowance))
@@ -128,7 +129,7 @@ fn cut<'a>(resources: impl Iterator<Item = &'a Resource>, mut allowance: Quantit
             return Some(resource.clone());
         };
         let part = allowance.get(&resource.name).min(*amount);
-        if part <= Milli::ZERO || part < *amount && !is_divisible(resource) {
+        if part <= Milli::ZERO || (part < *amount && !is_divisible(resource)) {
             return None;
         }
         allowance.add_one(&resource.name, -i128::from(part.millis()));

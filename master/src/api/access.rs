@@ -190,7 +190,8 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Resul
     };
     let Decision { allowed, reason } = allows(policy, &subject, action, &object);
     answer["allowed"] = allowed.into();
-    // The invitation of a team's admin yields a login that is limited to that team.
+    // A login from a team admin's invitation is limited to that team. If the user has tokens, but none of them covers the
+    // path, a new login is needed.
     let logins =
         policy.grants.tokens.current(now).filter(|(_, token)| Some(&token.name) == subject.name.as_ref());
     if logins.map(|(_, token)| token.path().covers(&object.path)).max() == Some(false) {

@@ -65,7 +65,7 @@ pub async fn handle(api: &Api, request: HttpRequest, connection: &ConnectionHand
     let challenge = serde_json::from_slice(&api.bodies.read(request).await?).ok().filter(Challenge::is_valid);
     let challenge =
         challenge.ok_or_else(|| bad_request("expected a challenge with name, response and is_alpn"))?;
-    let is_added = api.challenges.send_if_modified(|all| all.add(Instant::now(), challenge));
+    let is_added = api.challenges.send_if_modified(|challenges| challenges.add(Instant::now(), challenge));
     if is_added {
         Ok(empty(StatusCode::OK))
     } else {
@@ -75,8 +75,9 @@ pub async fn handle(api: &Api, request: HttpRequest, connection: &ConnectionHand
 
 /// Waits until the newest challenge has another token than this one.
 async fn wait_for_other(mut challenges: watch::Receiver<Challenges>, token: &str) {
-    let is_other =
-        |all: &Challenges| all.recent(Instant::now()).last().map_or("", |newest| newest.token()) != token;
+    let is_other = |current: &Challenges| {
+        current.recent(Instant::now()).last().map_or("", |newest| newest.token()) != token
+    };
     // This can't fail: the sender belongs to the API.
     let _ = challenges.wait_for(is_other).await;
 }

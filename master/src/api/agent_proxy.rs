@@ -72,13 +72,14 @@ pub async fn handle(
     let uri: Uri = format!("{path}{query}").parse().map_err(bad)?;
     let agent = AgentId::new(id.as_str());
     // Read-only requests accept the credentials of either realm.
-    let has_login = api.guard.protects(READWRITE) || !may_write && api.guard.protects(READONLY);
+    let has_login = api.guard.protects(READWRITE) || (!may_write && api.guard.protects(READONLY));
     let authenticated =
         has_login || caller.principal.is_some() || matches!(connection.tls_peer(), TlsPeer::Certified(_));
     let rights = ClientRights { authenticated, may_write, caller };
     let (head, body) = request.into_parts();
     let mut request = Request::new(body);
-    (*request.method_mut(), *request.uri_mut()) = (head.method, uri);
+    *request.method_mut() = head.method;
+    *request.uri_mut() = uri;
     *request.headers_mut() = filter_headers(REQUEST_HEADERS, &head.headers);
     request.headers_mut().insert(HOST, HeaderValue::from_static(HOST_NAME));
     let sent = api.tunnels.send(&api.handle, agent, rights, request, connection).await;
@@ -93,8 +94,8 @@ pub async fn handle(
     Ok(response)
 }
 
-fn filter_headers(names: &[&str], given: &HeaderMap) -> HeaderMap {
-    let kept = given.iter().filter(|(name, _)| names.contains(&name.as_str()));
+fn filter_headers(names: &[&str], headers: &HeaderMap) -> HeaderMap {
+    let kept = headers.iter().filter(|(name, _)| names.contains(&name.as_str()));
     kept.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 

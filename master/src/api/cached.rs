@@ -49,7 +49,7 @@ impl Api {
             let encode = move || {
                 let (content_type, mut body) =
                     ClientView::with(&view, &caller, &rights, |view| write(&about, view, out));
-                // The budget counts the length. A buffer has little more room, unless its size has changed a lot.
+                // The memory budget counts only the length, so capacity far beyond it is freed.
                 if body.capacity() > body.len() + body.len() / 4 {
                     body.shrink_to_fit();
                 }

@@ -66,7 +66,7 @@ impl Route {
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))
             }
-            // The action stands for its role: edit for the whole cluster.
+            // `ChangeNetworks` is borrowed here because it needs the same role: edit for the whole cluster.
             Route::AcmeChallenges => Check::Gate(&[Action::ChangeNetworks]),
             Route::Ingress => Check::Gate(&[Action::ViewServers]),
             Route::Volumes => {
@@ -168,6 +168,7 @@ impl Api {
         let mut subject = caller.subject();
         let policy = if !is_leading && matches!(route, Route::Process(_) | Route::Prometheus | Route::Audit) {
             let policy = self.standby_grants.policy(&self.about.config, &self.guard).await;
+            // Authenticate again with the leader's record, so that its revocations and token limits apply.
             if self.guard.optional_principal(headers).is_some() {
                 let current = self.guard.authenticator().with_record(policy.grants.clone());
                 let principal =

@@ -48,12 +48,10 @@ impl EventFilter {
             OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
                 vec![message(&OperatorEvent::AgentAdded(visible.agent_row(agent)), None)]
             }
-            OperatorEvent::EndpointRemoved(framework, task) => self
-                .shown_tasks
-                .remove(&TaskKey::new(framework, task.clone()))
-                .then(whole)
-                .into_iter()
-                .collect(),
+            OperatorEvent::EndpointRemoved(framework, task) => {
+                let was_shown = self.shown_tasks.remove(&TaskKey::new(framework, task.clone()));
+                if was_shown { vec![whole()] } else { Vec::new() }
+            }
             OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, ..) => {
                 let key = task.key();
                 let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task))
@@ -71,16 +69,16 @@ impl EventFilter {
                 let key = TaskKey::new(framework, &status.task_id);
                 let shown = &mut self.shown_tasks;
                 let is_shown = if state.is_terminal() { shown.remove(&key) } else { shown.contains(&key) };
-                is_shown.then(whole).into_iter().collect()
+                if is_shown { vec![whole()] } else { Vec::new() }
             }
             OperatorEvent::FrameworkAdded(row) | OperatorEvent::FrameworkUpdated(row) => {
                 self.frameworks.insert(row.id.clone(), row.clone());
                 if !self.shown_frameworks.contains(&row.id) && !visible.framework(row) {
                     return Vec::new();
                 }
-                if self.shown_frameworks.insert(row.id.clone())
-                    && matches!(event, OperatorEvent::FrameworkUpdated(_))
-                {
+                // An update that makes a framework visible is sent as FRAMEWORK_ADDED.
+                let is_newly_shown = self.shown_frameworks.insert(row.id.clone());
+                if is_newly_shown && matches!(event, OperatorEvent::FrameworkUpdated(_)) {
                     return vec![added(visible, row)];
                 }
                 let mut event = whole();

@@ -127,9 +127,10 @@ impl OperatorEventStream {
         if !self.policy.has_changed().unwrap_or_default() {
             return false;
         }
-        let now = self.policy.borrow_and_update().rights(self.caller.subject());
-        !(now.is_same(&self.rights)
-            || Visibility(&now).is_complete() && Visibility(&self.rights).is_complete())
+        let current_rights = self.policy.borrow_and_update().rights(self.caller.subject());
+        let sees_same_rows = current_rights.is_same(&self.rights)
+            || (Visibility(&current_rights).is_complete() && Visibility(&self.rights).is_complete());
+        !sees_same_rows
     }
 
     fn encode(&self, view: Arc<SharedView>) -> JoinHandle<Option<EncodedState>> {

@@ -43,9 +43,10 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
     // Clients poll, so only the requests that start a pull are recorded.
     audit::set_is_change(false);
-    // Until an agent has the digest, one that has pulled the tag ahead probably has the same image.
+    // While no agent has the exact digest, agents that have pulled the tag count as holders: it is probably the same image.
     let [exact, tag] = [key.image.as_str(), unpinned(&key.image)].map(ImageHash::of);
-    let (resolve_only, prefer_stored) = (request.resolve_only, request.prefer_stored);
+    let resolve_only = request.resolve_only;
+    let prefer_stored = request.prefer_stored;
     let select = move |_: &_, view: &View| {
         let agents = select_agents(view, &request.agents)?;
         let image = if view.agents.iter().any(|(_, row)| row.images.contains(exact)) { exact } else { tag };
@@ -108,7 +109,9 @@ fn key_of(request: &PullRequest) -> Result<PullKey, ErrorResponse> {
     if image.is_empty() {
         return Err(bad_request("The request has no 'image'"));
     }
-    if agents.len() > MAX_AGENTS || agents.iter().chain(secret).chain([image]).any(|it| it.len() > MAX_NAME) {
+    if agents.len() > MAX_AGENTS
+        || agents.iter().chain(secret).chain([image]).any(|name| name.len() > MAX_NAME)
+    {
         return Err(bad_request(format!(
             "A request has at most {MAX_AGENTS} agents, and a name at most {MAX_NAME} bytes"
         )));
@@ -121,8 +124,8 @@ fn key_of(request: &PullRequest) -> Result<PullKey, ErrorResponse> {
 fn authorize(policy: &AccessPolicy, caller: &Caller, path: &Path) -> Result<(), Denied> {
     let subject = caller.subject();
     let require = |user: &str| policy.require(&subject, Action::RunTask, &Object::user(user, path.clone()));
-    let mut named = policy.acls.iter().flat_map(|acls| acls.task_users());
-    if named.any(|user| require(user).is_ok()) {
+    let mut listed_users = policy.acls.iter().flat_map(|acls| acls.task_users());
+    if listed_users.any(|user| require(user).is_ok()) {
         Ok(())
     } else {
         require("").map_err(|denied| denied.attempting("pull images for this path"))
@@ -149,8 +152,8 @@ fn select_agents(view: &View, names: &[String]) -> Option<BTreeSet<AgentId>> {
     let is_all = names.iter().any(|name| name == ALL_AGENTS);
     if is_all || !hosts.is_empty() {
         for (id, row) in view.agents.iter() {
-            let named = hosts.get_mut(&row.facts.info.hostname.to_ascii_lowercase()).map(Option::take);
-            if is_all || named.is_some() {
+            let matched_host = hosts.get_mut(&row.facts.info.hostname.to_ascii_lowercase()).map(Option::take);
+            if is_all || matched_host.is_some() {
                 selected.insert(id.clone());
             }
         }

@@ -27,12 +27,13 @@ pub async fn handle(
     caller: &Caller,
     connection: &ConnectionHandle,
 ) -> HttpResult {
-    // A server repeats this for its own gateway after every change of grants.
+    // Requests of servers are not audited, since a server repeats this one after every change of grants.
     serving::audit::set_is_change(!caller.subject().is_server());
     api.need_leader(request.uri())?;
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "POST"));
     }
+    // A client without the role edit for the whole cluster may open only ports of its own host, the `sender`.
     let sender = match api.policy().require(&caller.subject(), Action::ChangeNetworks, &Object::cluster()) {
         Ok(()) => None,
         // A user's request that a gateway passes on comes from the gateway's host, too.

@@ -115,7 +115,7 @@ impl Session {
     /// change of the leader, so with several masters only a framework that runs nothing but commands gets one.
     fn may_name_master(&self, has_standbys: bool) -> bool {
         !has_standbys
-            || self.has_command_tasks.load(Ordering::Relaxed) && !self.has_executors.load(Ordering::Relaxed)
+            || (self.has_command_tasks.load(Ordering::Relaxed) && !self.has_executors.load(Ordering::Relaxed))
     }
 
     /// Waits for the calls that the driver sent before it closed its connections, such as TEARDOWN.
@@ -129,7 +129,7 @@ impl Session {
                 }
             }
         };
-        // After that time only the link has broken.
+        // A timeout means that the driver is still connected, and only the link to it has broken.
         let _ = timeout(LAST_CALLS_TIMEOUT, ended).await;
     }
 }
@@ -174,7 +174,7 @@ pub(super) async fn forward(
             End::Broken
         }
     };
-    // This reports the stream as lost.
+    // Dropping the receiver reports the stream as lost.
     drop(events);
     {
         let mut sessions = lock(&drivers.sessions);
@@ -186,10 +186,11 @@ pub(super) async fn forward(
         return link.close().await;
     }
     drop(link);
-    // Mesos: this error, for a driver that still runs. After the term it must stay, and find the next leader.
+    // Like Mesos, send an error in case the driver still runs. Not after this master's term: the error would abort the
+    // driver, which has to find the next leader instead.
     if !session.is_replaced() && drivers.api.handle.epoch() == Some(session.epoch) {
         let why = session.error.get().map_or("Framework disconnected", String::as_str);
-        // Usually the driver is gone.
+        // Sending usually fails, because the driver is gone.
         let _ = drivers.send(&peer, &error(why)).await;
     }
 }
@@ -220,6 +221,7 @@ async fn send_all(
     }
 }
 
+/// Converts an event to the driver's message, if it gets one. Remembers the agents' PIDs from offers for later events.
 fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Option<Message> {
     session.audit.observe(&event);
     let about = &drivers.api.about;

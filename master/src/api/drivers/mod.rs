@@ -188,7 +188,7 @@ impl Drivers {
         connection: ConnectionHandle,
     ) -> Result<(), String> {
         let is_subscribe = is_subscribe(name, body.clone());
-        // Before the message is decoded, which may take many times its size.
+        // Credentials are checked first, because the decoded message may take many times its size in memory.
         if self.lacks_credentials(peer) {
             if is_subscribe {
                 self.need_leader().await?;
@@ -233,7 +233,7 @@ impl Drivers {
             return self.act(peer, call).await;
         };
         let Some(turn) = throttle.reserve(tokio::time::Instant::now()) else {
-            // Mesos: this error, since the driver can't repeat the call.
+            // The queue is full. As in Mesos the session is aborted, since the driver can't repeat the call.
             let why =
                 format!("Message {name} dropped: capacity({}) exceeded", throttle.capacity.unwrap_or(0));
             session.abort(&why);
@@ -247,11 +247,11 @@ impl Drivers {
         let drivers = self.clone();
         let peer = peer.clone();
         let mut last = lock(&session.last_queued);
-        let before = last.take();
+        let previous_call = last.take();
         *last = Some(background::spawn(async move {
-            if let Some(before) = before {
-                // Its result was logged.
-                let _ = before.await;
+            if let Some(previous_call) = previous_call {
+                // Calls run in order. The previous one has logged its own result.
+                let _ = previous_call.await;
             }
             tokio::time::sleep_until(turn).await;
             if let Err(why) = drivers.act(&peer, call).await {

@@ -48,18 +48,19 @@ pub(super) async fn handle(
         Ok(login) => login,
         Err(why) => {
             drivers.send(peer, &error(&why)).await?;
+            // The id in the PID is the secret of the session, so it is kept out of the log.
             return Err(why.replace(peer.pid.id(), "…"));
         }
     };
-    let named = subscription.info.id.as_ref().map(FrameworkId::from);
-    match (&earlier, &named) {
+    let requested_id = subscription.info.id.as_ref().map(FrameworkId::from);
+    match (&earlier, &requested_id) {
         // Mesos: the driver has not got the first reply yet.
         (Some(session), None) => {
             return drivers
                 .send(peer, &registered(&(&session.framework).into(), &about.master_info(), false))
                 .await;
         }
-        (Some(session), Some(named)) if session.framework != *named => {
+        (Some(session), Some(requested_id)) if session.framework != *requested_id => {
             return Err("the driver is subscribed with another framework id".to_owned());
         }
         (None, _) if lock(&drivers.sessions).len() >= MAX_SESSIONS => {
@@ -67,12 +68,12 @@ pub(super) async fn handle(
         }
         _ => {}
     }
-    let Known { is_connected, has_subscribed, rescinds } = known(drivers, named.as_ref()).await?;
+    let Known { is_connected, has_subscribed, rescinds } = known(drivers, requested_id.as_ref()).await?;
     // Mesos: a driver that comes back doesn't get its framework back from a newer one.
     if is_connected && earlier.is_none() && !takes_over {
         return drivers.send(peer, &error("Framework failed over")).await;
     }
-    // Before the subscription, so that a driver that can't be reached changes nothing.
+    // Connect before subscribing, so that an unreachable driver changes nothing.
     let link = drivers.connect(peer, &about.pid()).await?;
     let outgoing = ConnectionHandle::outgoing(peer.reply_address());
     if let Some(session) = &earlier {
@@ -89,12 +90,16 @@ pub(super) async fn handle(
             return link.send_last(&error(&why)).await.map_err(|why| why.to_string());
         }
     };
-    let mut first = if earlier.is_some() { rescinds } else { Vec::new() };
-    first.push(registered(&(&framework).into(), &about.master_info(), has_subscribed && !takes_over));
+    let mut first_messages = if earlier.is_some() { rescinds } else { Vec::new() };
+    first_messages.push(registered(
+        &(&framework).into(),
+        &about.master_info(),
+        has_subscribed && !takes_over,
+    ));
     let start = SessionStart { framework, token, login, epoch, principal, audit };
     let session = Arc::new(Session::new(start, connection, outgoing));
     lock(&drivers.sessions).insert(peer.clone(), session.clone());
-    background::spawn(forward(drivers.clone(), peer.clone(), session, link, first, events));
+    background::spawn(forward(drivers.clone(), peer.clone(), session, link, first_messages, events));
     Ok(())
 }
 
@@ -111,8 +116,8 @@ fn check_credentials(
         return if drivers.is_authentication_required() { Err(not_authenticated(peer)) } else { Ok(None) };
     };
     scheduler::check_principal(Some(principal.clone()), &mut subscription.info).map_err(|_| {
-        let named = subscription.info.principal();
-        format!("Framework principal '{named}' does not match authenticated principal '{principal}'")
+        let claimed = subscription.info.principal();
+        format!("Framework principal '{claimed}' does not match authenticated principal '{principal}'")
     })?;
     Ok(login)
 }
