@@ -13,7 +13,7 @@ pub const UNKNOWN_DIGEST: &str = "sha256:000000000000000000000000000000000000000
 pub struct BuildOptions {
     /// Whether services that also have an `image` are built.
     pub builds_all: bool,
-    /// Whether those return to their `image` if they run an earlier build.
+    /// Whether services with both `build` and `image` return to their `image` if they run an earlier build.
     pub pulls: bool,
     /// The prefix of built images, in place of the servers' registry.
     pub registry: Option<String>,

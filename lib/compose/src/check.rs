@@ -127,6 +127,7 @@ impl Checker<'_> {
         value.ok_or_else(|| expected(description, node))
     }
 
+    /// Checks a mapping with fixed keys: first each key that it has, then whether a required one is missing.
     fn record(&mut self, node: &mut Node, fields: &[(&'static str, Shape)]) {
         let mut checked = Map::new();
         for (key, mut child) in std::mem::take(node.make_map()) {
@@ -168,7 +169,8 @@ impl Checker<'_> {
         }
         let is_command = matches!(key, "command" | "entrypoint");
         let is_empty = node.as_str() == Some("") && !is_command && key != "content";
-        if is_empty || node.is_null() && (is_command || node.tag == Tag::Override) {
+        let is_explicit_null = node.is_null() && (is_command || node.tag == Tag::Override);
+        if is_empty || is_explicit_null {
             node.clear(Tag::Reset);
         } else if !node.is_null() {
             self.check(node, shape);
@@ -180,6 +182,7 @@ impl Checker<'_> {
         }
     }
 
+    /// Checks a mapping whose keys are names that the user chooses, such as `services`.
     fn named(&mut self, map: &mut Map, shape: &Shape) {
         for (name, node) in map {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);

@@ -9,7 +9,7 @@ use crate::{Location, Map, Node, Value, files};
 #[derive(Default)]
 pub(crate) struct EnvFiles {
     pub values: Variables,
-    /// The same with their locations.
+    /// The values with their locations.
     pub nodes: Map,
 }
 

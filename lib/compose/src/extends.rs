@@ -11,7 +11,7 @@ use crate::problem::{MAX_DEPTH, quote};
 use crate::source::Source;
 use crate::{Location, Map, Node, schema};
 
-/// Merges the services that the given ones extend into them.
+/// Merges each service that has `extends` with its base service.
 pub(crate) fn resolve(services: &mut Map, variables: &Variables, source: &mut Source<'_>) {
     let extending = services.iter().filter(|(_, service)| service.entry("extends").is_some());
     let names: Vec<String> = extending.map(|(name, _)| name.clone()).collect();
@@ -82,9 +82,11 @@ impl Resolver<'_, '_> {
     }
 
     /// A copy of the service that `extends` names.
-    fn base(&mut self, of: &ServiceId, extends: &Node) -> Option<Node> {
-        let file = extends.text("file").map(PathBuf::from).or_else(|| of.file.clone());
-        extends.entries().all(|(_, value)| value.tag != Tag::Invalid).then_some(())?;
+    fn base(&mut self, extending: &ServiceId, extends: &Node) -> Option<Node> {
+        let file = extends.text("file").map(PathBuf::from).or_else(|| extending.file.clone());
+        if extends.entries().any(|(_, value)| value.tag == Tag::Invalid) {
+            return None;
+        }
         let id = ServiceId { file, name: extends.text("service")?.to_owned() };
         self.resolve(&id, &extends.at)?;
         let base = self.resolved.get(&id)?;

@@ -46,7 +46,9 @@ impl Template<'_> {
         if depth > MAX_DEPTH {
             return self.fail(format!("variables are nested more than {MAX_DEPTH} levels deep"));
         }
-        self.report.spend(self.at, text.len()).then_some(())?;
+        if !self.report.spend(self.at, text.len()) {
+            return None;
+        }
         let mut expanded = String::new();
         let mut rest = text;
         let mut is_valid = true;
@@ -62,10 +64,12 @@ impl Template<'_> {
             } else {
                 (self.evaluate(name, depth), tail)
             };
-            // The remaining variables may have errors of their own.
+            // Continue after an error, so that errors in the remaining variables are reported too.
             is_valid &= value.is_some();
             let value = value.unwrap_or_default();
-            self.report.spend(self.at, value.len()).then_some(())?;
+            if !self.report.spend(self.at, value.len()) {
+                return None;
+            }
             expanded.push_str(&value);
         }
         is_valid.then(|| expanded + rest)

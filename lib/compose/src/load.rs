@@ -71,22 +71,24 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
+    /// Runs all steps of loading. Errors go to the report; `None` only if no Compose file was found.
     fn project(&mut self) -> Option<Project> {
         let options = self.source.options;
         let mut variables = options.environment.clone();
         // Files often use `$PWD`, which sudo and service managers don't set.
         variables.entry("PWD".to_owned()).or_insert_with(|| options.directory.to_string_lossy().into_owned());
-        let mut named = options.files.clone();
-        if named.is_empty() {
+        let mut requested_files = options.files.clone();
+        if requested_files.is_empty() {
             // The variables of the current directory can name the files.
             variables = self.variables(&variables, &options.directory);
             let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|separator| !separator.is_empty());
             let paths = split(&variables, "COMPOSE_FILE", separator.map_or(":", String::as_str));
-            named = paths.into_iter().map(PathBuf::from).collect();
+            requested_files = paths.into_iter().map(PathBuf::from).collect();
         }
-        let paths = self.find_files(&named)?;
+        let paths = self.find_files(&requested_files)?;
         let directory = paths.iter().find(|path| path.is_absolute()).and_then(|path| path.parent());
         let directory = directory.unwrap_or(&options.directory);
+        // Read the variables of the project's directory, unless that has happened above.
         if !options.files.is_empty() || directory != options.directory {
             variables = self.variables(&variables, directory);
         }
@@ -138,9 +140,9 @@ impl Loader<'_> {
     }
 
     /// The absolute paths of the project's files; at least one.
-    fn find_files(&mut self, named: &[PathBuf]) -> Option<Vec<PathBuf>> {
-        let current = &self.source.options.directory;
-        let mut missing = |directory: &Path| {
+    fn find_files(&mut self, requested_files: &[PathBuf]) -> Option<Vec<PathBuf>> {
+        let current_dir = &self.source.options.directory;
+        let mut report_missing = |directory: &Path| {
             let message = format!(
                 "{} has no compose.yaml or docker-compose.yml; name a file with -f",
                 directory.display()
@@ -148,23 +150,23 @@ impl Loader<'_> {
             self.source.report.abandon(Location::default().problem(message));
             None
         };
-        if named.is_empty() {
-            return current
+        if requested_files.is_empty() {
+            return current_dir
                 .ancestors()
                 .map(default_files)
                 .find(|found| !found.is_empty())
-                .or_else(|| missing(current));
+                .or_else(|| report_missing(current_dir));
         }
         let mut paths = Vec::new();
-        for path in named {
-            let absolute = clean(&current.join(path));
+        for path in requested_files {
+            let absolute = clean(&current_dir.join(path));
             if path == Path::new(STDIN) {
                 paths.push(path.clone());
             } else if absolute.is_dir() {
                 paths.extend(
                     Some(default_files(&absolute))
                         .filter(|found| !found.is_empty())
-                        .or_else(|| missing(&absolute))?,
+                        .or_else(|| report_missing(&absolute))?,
                 );
             } else {
                 paths.push(absolute);
@@ -173,11 +175,12 @@ impl Loader<'_> {
         Some(paths)
     }
 
+    /// The project's name: from `-p` or `COMPOSE_PROJECT_NAME`, else the last `name` in the files, else the directory's name.
     fn name(&mut self, files: &[Vec<Node>], variables: &Variables, directory: &Path) -> String {
         let report = &mut self.source.report;
-        let given =
+        let explicit_name =
             self.source.options.name.as_ref().or(variables.get(PROJECT_NAME)).filter(|name| !name.is_empty());
-        if let Some(name) = given {
+        if let Some(name) = explicit_name {
             // `tepui apply -p shop/blog` puts a stack into the group of a team.
             if name.split('/').any(|part| part.is_empty() || project_name(part) != part) {
                 let rule = "use lower-case letters, digits, dashes and underscores, and start with a letter or digit";
@@ -187,12 +190,12 @@ impl Loader<'_> {
             }
             return name.clone();
         }
-        let mut written =
+        let mut name_node =
             files.iter().flatten().filter_map(|document| document.get("name")).next_back().cloned();
-        if let Some(node) = &mut written {
+        if let Some(node) = &mut name_node {
             interpolate(node, variables, report);
         }
-        let mut name = project_name(&written.and_then(|node| node.scalar()).unwrap_or_default());
+        let mut name = project_name(&name_node.and_then(|node| node.scalar()).unwrap_or_default());
         if name.is_empty() {
             name = project_name(&directory.file_name().unwrap_or_default().to_string_lossy());
         }

@@ -10,8 +10,8 @@ fn is_command(key: &str) -> bool {
     matches!(key, "command" | "entrypoint" | "test")
 }
 
-/// Merges `over` into `base`, the value of `key`. Tags stay, because those of a service apply both to the service that it
-/// extends and to earlier files.
+/// Merges `over` into `base`, the value of `key`. `!reset` and `!override` tags are kept, because a service's tags apply
+/// both to the service that it extends and to earlier files.
 pub(crate) fn merge(key: &str, base: &mut Node, over: Node) {
     let has_other_driver = key == "logging"
         && base.get("options").is_some()
@@ -56,6 +56,7 @@ pub(crate) fn settle(key: &str, node: &mut Node) {
     }
 }
 
+/// What makes two items of the list at `key` duplicates of each other; `None` if the item never replaces another.
 fn identity(key: &str, item: &Node) -> Option<String> {
     let field = |name: &str| item.get(name).and_then(Node::scalar);
     match key {

@@ -56,15 +56,15 @@ fn add_env_files(
     let Some(files) = service.remove(files_key) else { return };
     let text = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
     let inline_variables: Variables = service.map(key).filter_map(text).collect();
-    let mut read = EnvFiles::default();
+    let mut env_files = EnvFiles::default();
     for file in files.items() {
         let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
         if let Some(path) = file.text("path").map(Path::new).filter(|path| !is_optional || path.exists()) {
-            source.env_file(path, file, &[variables, &inline_variables], &mut read);
+            source.env_file(path, file, &[variables, &inline_variables], &mut env_files);
         }
     }
     let entries = service.or_insert(key, Value::Null).make_map();
-    for (name, value) in read.nodes {
+    for (name, value) in env_files.nodes {
         entries.entry(name).or_insert(value);
     }
 }
@@ -123,8 +123,8 @@ fn add_dependencies(service: &mut Node) {
 
 /// The resources of a section that services use, each with its name.
 fn used_resources(project: &Project, section: &str, mut resources: Map) -> Map {
-    let all = project.services.values().flat_map(|service| references(service, section));
-    let used: BTreeSet<&str> = all.map(|(key, _)| key).collect();
+    let all_references = project.services.values().flat_map(|service| references(service, section));
+    let used: BTreeSet<&str> = all_references.map(|(key, _)| key).collect();
     resources.retain(|key, _| used.contains(key.as_str()));
     for (key, resource) in &mut resources {
         let name = if resource.flag("external") { key.clone() } else { format!("{}_{key}", project.name) };

@@ -157,6 +157,7 @@ impl Report {
             return Err(problem.into());
         }
         if !self.errors.is_empty() {
+            // An unset variable on the line of an error is its likely cause.
             let explain = |mut error: Problem| {
                 let unset =
                     self.unset.range(error.at.problem("")..).next().filter(|unset| unset.at == error.at);

@@ -118,7 +118,8 @@ pub(crate) fn names(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
 pub(crate) fn depends_on(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     names(checker, node)?;
     node.for_children(&mut |dependency| {
-        if dependency.is_null() && dependency.tag == Tag::Merge || dependency.as_map().is_some() {
+        let is_name_only = dependency.is_null() && dependency.tag == Tag::Merge;
+        if is_name_only || dependency.as_map().is_some() {
             dependency.or_insert("condition", "service_started".into());
             dependency.or_insert("required", Value::Bool(true));
         }
@@ -256,6 +257,7 @@ pub fn split_command(
             ('"' | '\'', Some(end)) if c == end => closing = None,
             (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
             (';' | '&' | '|' | '<' | '>', None) => {
+                // Drop the file descriptor of a redirection such as `2>`.
                 word.take_if(|word| c == '>' && word.starts_with(|first: char| first.is_ascii_digit()));
                 let advice = "because no shell runs the command; use sh -c '…'";
                 warn(&format!("everything from the unquoted {c} on is ignored, {advice}"));

@@ -17,16 +17,16 @@ fn has_drive(text: &str) -> bool {
 /// Rewrites `[SOURCE:]TARGET[:OPTIONS]`.
 pub(crate) fn volume(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let Some(text) = node.scalar() else { return Ok(()) };
-    let drive = if has_drive(&text) && text[2..].contains(":/") { 2 } else { 0 };
-    let (source, rest) = match text[drive..].split_once(':') {
-        Some((source, rest)) => (Some(&text[..drive + source.len()]), rest),
+    let drive_length = if has_drive(&text) && text[2..].contains(":/") { 2 } else { 0 };
+    let (source, rest) = match text[drive_length..].split_once(':') {
+        Some((source, rest)) => (Some(&text[..drive_length + source.len()]), rest),
         None => (None, text.as_str()),
     };
     let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
     if source == Some("") || target.is_empty() || options.contains(':') {
         return Err(expected("[SOURCE:]TARGET[:OPTIONS]", node));
     }
-    let is_bind = drive > 0 || source.is_some_and(|source| source.starts_with(['.', '/', '~', '\\']));
+    let is_bind = drive_length > 0 || source.is_some_and(|source| source.starts_with(['.', '/', '~', '\\']));
     let kind = if is_bind { "bind" } else { "volume" };
     node.set("type", kind.into());
     node.set(kind, Value::Map(Map::new()));
@@ -61,13 +61,13 @@ pub(crate) fn resolve(checker: &mut Checker<'_>, mount: &mut Node) -> Result<(),
         mount.set(RELATIVE, Value::Bool(!source.starts_with('~')));
     }
     if let Some(bind) = mount.entry_mut("bind").filter(|bind| bind.flag("create_host_path")) {
-        // It is the default.
+        // `true` is the default, so it is left out.
         bind.remove("create_host_path");
     }
     Ok(())
 }
 
-/// Makes the path absolute that a volume of the driver `local` binds.
+/// Makes `driver_opts.device` absolute for a volume of the `local` driver that is a bind mount.
 pub(crate) fn bound_volume(checker: &mut Checker<'_>, volume: &mut Node) -> Result<(), Problem> {
     if volume.text("driver") == Some("local")
         && let Some(options) =

@@ -7,7 +7,7 @@ use crate::check::{Checker, expected};
 use crate::node::NODE_SIZE;
 use crate::{Node, Problem, Value};
 
-/// The values of a port in the long syntax.
+/// What one port in the long syntax counts against the size limit.
 const PORT_SIZE: usize = 6 * NODE_SIZE;
 
 fn parse_range(text: &str) -> Option<RangeInclusive<u16>> {
@@ -64,13 +64,13 @@ pub(crate) fn complete(checker: &mut Checker<'_>, port: &mut Node) -> Result<(),
     if let Some(target) = port.get("target").filter(|target| !matches!(target.as_i64(), Some(1..=65535))) {
         return Err(expected("a port from 1 to 65535", target));
     }
-    let invalid = |key: &str, is_valid: fn(&str) -> bool| {
+    let invalid_entry = |key: &str, is_valid: fn(&str) -> bool| {
         port.get(key).filter(|node| !node.as_str().is_some_and(is_valid))
     };
-    if let Some(published) = invalid("published", |text| parse_range(text).is_some()) {
+    if let Some(published) = invalid_entry("published", |text| parse_range(text).is_some()) {
         return Err(expected("a port or a range of ports up to 65535", published));
     }
-    if let Some(address) = invalid("host_ip", |text| text.parse::<IpAddr>().is_ok()) {
+    if let Some(address) = invalid_entry("host_ip", |text| text.parse::<IpAddr>().is_ok()) {
         return Err(expected("an IP address", address));
     }
     port.or_insert("mode", "ingress".into());

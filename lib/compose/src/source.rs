@@ -24,8 +24,10 @@ impl Source<'_> {
     }
 
     fn read(&mut self, path: &Path, referrer: &Location) -> Option<Vec<u8>> {
+        if self.report.is_stopped() {
+            return None;
+        }
         match &self.options.stdin {
-            _ if self.report.is_stopped() => None,
             Some(bytes) if path == Path::new(STDIN) => Some(bytes.clone()),
             _ => files::read(path)
                 .map_err(|problem| self.report.abandon(referrer.problem(problem.message)))
@@ -57,14 +59,14 @@ impl Source<'_> {
 
     /// Returns `outer` with the variables of env files added. Those of `outer` win.
     pub fn with_env_files(&mut self, outer: &Variables, paths: &[PathBuf], entry: &Node) -> Variables {
-        let mut read = EnvFiles::default();
+        let mut env_files = EnvFiles::default();
         for path in paths {
             self.variable_files.push(files::clean(path));
-            self.env_file(path, entry, &[outer], &mut read);
+            self.env_file(path, entry, &[outer], &mut env_files);
         }
         self.report.spend(&entry.at, outer.iter().map(|(name, value)| name.len() + value.len()).sum());
-        read.values.extend(outer.clone());
-        read.values
+        env_files.values.extend(outer.clone());
+        env_files.values
     }
 
     /// Returns `outer` with the variables of a directory's `.env` added, if it has one.

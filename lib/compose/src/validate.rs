@@ -99,7 +99,8 @@ fn check_references(project: &Project, service: &Node, error: &mut dyn FnMut(&No
 fn resource_error(section: &str, resource: &Node) -> Option<&'static str> {
     let count = |keys: &[&str]| keys.iter().filter(|key| resource.entry(key).is_some()).count();
     let is_external = resource.flag("external");
-    match (section, count(&["file", "environment", "content"])) {
+    let content_sources = count(&["file", "environment", "content"]);
+    match (section, content_sources) {
         _ if resource.entries().any(|(_, value)| value.tag == Tag::Invalid) => None,
         ("volumes", _) if is_external && count(&["driver", "driver_opts", "labels"]) > 0 => {
             Some("an external volume can't have driver, driver_opts or labels")
@@ -111,7 +112,7 @@ fn resource_error(section: &str, resource: &Node) -> Option<&'static str> {
     }
 }
 
-/// A depth-first search with its own stack, because a chain of dependencies has no limit.
+/// Reports dependency cycles. The depth-first search has an explicit stack, because a chain of dependencies has no limit.
 fn check_cycles(services: &Map, report: &mut Report) {
     // The position in `path` of each service that was reached, or None once it is finished.
     let mut positions: BTreeMap<&str, Option<usize>> = BTreeMap::new();

@@ -27,7 +27,9 @@ pub fn parse(name: &str, bytes: &[u8]) -> Result<Vec<Node>, Problems> {
 
 /// Like [`parse`], within the limits of a whole project. None if the file is unusable.
 pub(crate) fn parse_documents(file: &Location, bytes: &[u8], report: &mut Report) -> Option<Vec<Node>> {
-    report.spend(file, bytes.len()).then_some(())?;
+    if !report.spend(file, bytes.len()) {
+        return None;
+    }
     let mut text = files::decode(file, bytes).map_err(|problem| report.abandon(problem)).ok()?;
     let mut repairs = 0;
     loop {
@@ -59,7 +61,7 @@ fn repair(text: &mut String, error: &ScanError) -> Option<()> {
     Some(())
 }
 
-/// Its functions return None after they have reported an error or set `syntax_error`.
+/// Builds nodes from the parser's events. Its methods return None after they have reported an error or set `syntax_error`.
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     file: &'a Location,
@@ -102,6 +104,7 @@ impl<'a> Reader<'a> {
     }
 
     fn node(&mut self, event: Event<'a>, at: &Location, depth: usize) -> Option<Node> {
+        // `Some(None)` is an alias whose anchor isn't complete yet.
         let alias = event.alias_id().map(|id| self.anchors.get(&id));
         if depth + alias.flatten().map_or(0, height) > MAX_DEPTH {
             return self.fail(at, format!("values are nested more than {MAX_DEPTH} levels deep"));
@@ -126,7 +129,9 @@ impl<'a> Reader<'a> {
             _ => {}
         }
         if let Some(id) = event.anchor_id() {
-            self.report.spend(at, node.size()).then_some(())?;
+            if !self.report.spend(at, node.size()) {
+                return None;
+            }
             self.anchors.insert(id, node.clone());
         }
         Some(node)
@@ -201,7 +206,8 @@ fn height(node: &Node) -> usize {
 /// Resolves a scalar's type. Compose: `yes`, `no` and `22:22` are strings, but `022` is octal.
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&YamlTag>) -> Value {
     let core_type = tag.and_then(YamlTag::core_suffix);
-    if core_type == Some("str") || core_type.is_none() && !matches!(style, ScalarStyle::Plain { .. }) {
+    let is_plain = matches!(style, ScalarStyle::Plain { .. });
+    if core_type == Some("str") || (core_type.is_none() && !is_plain) {
         return text.into();
     }
     match text {
@@ -215,7 +221,9 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&YamlTag>) -> Value {
 /// Whole numbers beyond 63 bits stay strings, so that they keep their digits.
 fn number(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
-    unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.').then_some(())?;
+    if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
+        return None;
+    }
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let plain = unsigned.replace('_', "").to_ascii_lowercase();
     let integer = |(prefix, radix): (&str, u32)| {

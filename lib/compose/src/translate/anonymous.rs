@@ -10,9 +10,9 @@ use super::ids;
 use super::mounts::Mounts;
 use super::service::{Service, texts};
 
-/// The mount points of the image's VOLUMEs for which the file has nothing else.
+/// The mount points of the image's VOLUMEs, except those that a mount in the Compose file replaces.
 pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<String> {
-    // The agent keeps those of a job writable.
+    // A job needs no anonymous volumes: the agent keeps the image's VOLUMEs writable.
     if service.is_legacy() || service.is_job {
         return BTreeSet::new();
     }
@@ -27,13 +27,14 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         .list("volumes")
         .iter()
         .filter_map(|mount| Some((mount.text("target")?, !mount.flag("read_only"))));
-    let others: Vec<(&str, bool)> =
+    let other_mounts: Vec<(&str, bool)> =
         volume_targets.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
-    // Docker also puts an anonymous volume inside of a named one, where it hides data and is lost with the project.
+    // A VOLUME below a writable mount counts as replaced. Docker would nest an anonymous volume there, which hides data and is
+    // lost with the project.
     let is_replaced = |path: &Path| {
-        others
+        other_mounts
             .iter()
-            .any(|(other, is_writable)| path == Path::new(other) || *is_writable && path.starts_with(other))
+            .any(|(other, is_writable)| path == Path::new(other) || (*is_writable && path.starts_with(other)))
     };
     declared
         .iter()
@@ -42,6 +43,7 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         .collect()
 }
 
+/// The mount points of the deployed service's anonymous volumes.
 fn deployed(service: &Service<'_>) -> Vec<String> {
     let anonymous_volumes = service
         .deployed_volumes()
@@ -62,10 +64,10 @@ pub(super) fn volumes(service: &Service<'_>, mounts: &Mounts) -> Vec<Volume> {
         );
         service.warn(order, &format!("start-first has no effect: {why}"));
     }
-    let volume = |(target, copies): (&String, &bool)| {
+    let volume = |(target, copies_image_files): (&String, &bool)| {
         let mut external = External::new(&volume_path(&app, target)[1..]);
         external.shared = false.into();
-        if !copies {
+        if !copies_image_files {
             external.set_option("copy", false);
         }
         Volume { external: external.into(), ..Volume::at(target, true) }

@@ -21,15 +21,15 @@ fn read(node: &Node) -> Result<Schedule, String> {
         None => Ok(default),
     };
     let count = |key: &str, default: u32| {
-        let given = node.get(key).and_then(Node::as_i64);
-        given.map_or(Ok(default), u32::try_from).map_err(|_| format!("'{key}' is out of range"))
+        let configured = node.get(key).and_then(Node::as_i64);
+        configured.map_or(Ok(default), u32::try_from).map_err(|_| format!("'{key}' is out of range"))
     };
-    let usual = Schedule::default();
+    let defaults = Schedule::default();
     let schedule = Schedule {
-        every_secs: duration("every", Duration::from_secs(usual.every_secs))?.as_secs(),
-        keep: count("keep", usual.keep)?,
-        keep_daily: count("keep_daily", usual.keep_daily)?,
-        max_pause: duration("max_pause", usual.max_pause)?,
+        every_secs: duration("every", Duration::from_secs(defaults.every_secs))?.as_secs(),
+        keep: count("keep", defaults.keep)?,
+        keep_daily: count("keep_daily", defaults.keep_daily)?,
+        max_pause: duration("max_pause", defaults.max_pause)?,
         is_from_stack: true,
     };
     schedule.check(false)?;

@@ -9,7 +9,7 @@ use super::service::{Context, Service, Services, app_segment, scalar, texts};
 use crate::build::{Build, BuildInputs, is_in};
 use crate::{Node, Project};
 
-/// The other keys, such as `cache_from` and `tags`, don't change the content of a Linux image.
+/// The translated keys of `build`. The others, such as `cache_from` and `tags`, don't change the content of a Linux image.
 const HANDLED: &str = "additional_contexts args context dockerfile dockerfile_inline entitlements extra_hosts labels \
                        network no_cache no_cache_filter platforms privileged pull secrets shm_size ssh target ulimits";
 
@@ -33,6 +33,7 @@ fn pull_failure<'a>(context: &Context<'a>, node: &Node) -> Option<&'a String> {
     missing.find(|(name, _)| without_default_tag(name) == image).map(|(_, why)| why)
 }
 
+/// Whether a service has `build` and runs its result, instead of pulling its `image`.
 fn is_built(context: &Context<'_>, name: &str, node: &Node) -> bool {
     let options = &context.options.build;
     node.get("build").is_some()
@@ -48,10 +49,10 @@ fn maker<'a>(context: &Context<'a>, name: &'a str, node: &'a Node) -> Option<(&'
     if node.get("build").is_some() {
         return Some((name, node));
     }
-    let plain = |node: &'a Node| named_image(node).map(without_default_tag);
-    let image = plain(node)?;
-    let mut all = context.project.services.iter().map(|(name, node)| (name.as_str(), node));
-    all.find(|&(_, other)| other.get("build").is_some() && plain(other) == Some(image))
+    let image_name = |node: &'a Node| named_image(node).map(without_default_tag);
+    let image = image_name(node)?;
+    let mut services = context.project.services.iter().map(|(name, node)| (name.as_str(), node));
+    services.find(|&(_, other)| other.get("build").is_some() && image_name(other) == Some(image))
 }
 
 /// The image with which a service is deployed, or was until its deletion.
@@ -68,25 +69,25 @@ fn last_image(context: &Context<'_>, service: &str) -> Option<String> {
 /// The name of the image that a service runs.
 pub(super) fn image(service: &Service<'_>) -> String {
     let context = service.context;
-    let named = named_image(service.node).unwrap_or_default().to_owned();
-    let Some((name, node)) = maker(context, service.name, service.node) else { return named };
+    let declared_image = named_image(service.node).unwrap_or_default().to_owned();
+    let Some((name, node)) = maker(context, service.name, service.node) else { return declared_image };
     let repository = repository(context, name);
-    let mut earlier = [service.name, name].into_iter().filter_map(|name| last_image(context, name));
+    let mut last_images = [service.name, name].into_iter().filter_map(|name| last_image(context, name));
     if is_built(context, name, node) {
         // The last build may be in another registry.
         let path = format!("/{}/{}@", context.stack, app_segment(name));
-        let made = context.options.build.made.get(&repository).cloned();
-        let deployed = earlier.find(|image| image.contains(&path) || is_in(image, &repository));
-        return made.or(deployed).unwrap_or_else(|| format!("{repository}:latest"));
+        let just_built = context.options.build.made.get(&repository).cloned();
+        let deployed = last_images.find(|image| image.contains(&path) || is_in(image, &repository));
+        return just_built.or(deployed).unwrap_or_else(|| format!("{repository}:latest"));
     }
     if context.options.build.pulls {
-        return named;
+        return declared_image;
     }
     // Docker, too, keeps running what `up --build` has made.
-    let Some(deployed) = earlier.find(|image| is_in(image, &repository)) else { return named };
+    let Some(deployed) = last_images.find(|image| is_in(image, &repository)) else { return declared_image };
     service.note(
         service.node,
-        &format!("it keeps its last build; --build builds it again, and --pull deploys {named}"),
+        &format!("it keeps its last build; --build builds it again, and --pull deploys {declared_image}"),
     );
     deployed
 }
@@ -148,8 +149,8 @@ fn read(service: &Service<'_>) -> Option<Build> {
 fn flags(node: &Node) -> Vec<String> {
     let mut flags = Vec::new();
     for (key, flag) in [("args", "--build-arg"), ("labels", "--label")] {
-        let set = node.map(key).filter(|(_, value)| !value.is_null());
-        flags.extend(set.map(|(name, value)| format!("{flag}={name}={}", scalar(value))));
+        let entries = node.map(key).filter(|(_, value)| !value.is_null());
+        flags.extend(entries.map(|(name, value)| format!("{flag}={name}={}", scalar(value))));
     }
     for key in ["target", "network"] {
         flags.extend(node.text(key).filter(|text| !text.is_empty()).map(|text| format!("--{key}={text}")));

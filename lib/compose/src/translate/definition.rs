@@ -85,17 +85,17 @@ impl<'a> Workload<'a> {
         has_data && self.replicas != Replicas::Global
     }
 
-    /// Whether it is a single instance that relies on its host, and doesn't choose that itself.
+    /// Whether it is a single instance that relies on its host, and has no `deploy.placement` to choose that host.
     pub fn uses_host(&self) -> bool {
         let node = self.service.node;
-        let is_to_host = |parameter: &Parameter| {
+        let is_host_gateway = |parameter: &Parameter| {
             parameter.key.as_str() == "add-host" && parameter.value.as_str().ends_with("host-gateway")
         };
-        let uses = self.network == Network::Host
+        let relies_on_host = self.network == Network::Host
             || self.mounts.has_host_path
             || self.ports.has_loopback()
-            || self.parameters.0.iter().any(is_to_host);
-        uses && self.replicas.is_single() && node.find(&["deploy", "placement"]).is_none()
+            || self.parameters.0.iter().any(is_host_gateway);
+        relies_on_host && self.replicas.is_single() && node.find(&["deploy", "placement"]).is_none()
     }
 
     pub fn definition(&self, id: &str) -> Definition {
@@ -112,7 +112,8 @@ impl<'a> Workload<'a> {
         let node = self.service.node;
         let has_fixed_port = self.network == Network::Host || self.ports.fixed().next().is_some();
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
-        // Scaling must not change the strategy, so Marathon makes the exception for a single instance.
+        // Scaling must not change the update strategy, so it is computed as for several replicas. Marathon itself makes the
+        // exception for a single instance.
         let replicas = if self.service.is_legacy() { self.replicas } else { Replicas::Count(2) };
         let stops_first = !self.mounts.anonymous.is_empty()
             || !self.addresses.is_empty()
@@ -205,8 +206,8 @@ impl<'a> Workload<'a> {
     }
 
     fn environment(&self) -> impl Iterator<Item = (String, Value)> {
-        let set = self.service.node.map("environment").filter(|(_, value)| !value.is_null());
-        set.map(|(name, value)| (name.to_owned(), json!(scalar(value))))
+        let variables = self.service.node.map("environment").filter(|(_, value)| !value.is_null());
+        variables.map(|(name, value)| (name.to_owned(), json!(scalar(value))))
     }
 
     fn labels(&self) -> Scalars {
@@ -227,8 +228,8 @@ impl<'a> Workload<'a> {
     }
 
     fn grace_period(&self) -> u64 {
-        let given = self.service.node.get("stop_grace_period").and_then(Node::duration);
-        given.map_or(DEFAULT_GRACE_PERIOD, health::seconds)
+        let configured = self.service.node.get("stop_grace_period").and_then(Node::duration);
+        configured.map_or(DEFAULT_GRACE_PERIOD, health::seconds)
     }
 }
 

@@ -37,7 +37,7 @@ impl Replicas {
         replicas
     }
 
-    /// The number on one agent, if all are pinned to it.
+    /// The number of instances on one agent, assuming that all are pinned to it.
     pub fn count(self) -> i64 {
         if let Replicas::Count(count) = self { count } else { 1 }
     }
@@ -56,7 +56,7 @@ impl Replicas {
     }
 }
 
-/// Whether the deployed app runs on every agent. Unlike scaling, that doesn't outlast its line in the file.
+/// Whether the deployed app runs on every agent. Unlike a scaled count, this ends when `mode: global` leaves the file.
 fn was_global(service: &Service<'_>) -> bool {
     if service.is_legacy() {
         return false;
@@ -84,9 +84,9 @@ pub(super) fn check_keys(service: &Service<'_>) {
 /// The constraints in Marathon's form.
 pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
     let Some(placement) = service.node.find(&["deploy", "placement"]) else { return Vec::new() };
-    let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+    let to_strings = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let mut constraints = Vec::new();
-    let ignore = |node, text| {
+    let warn_ignored = |node, text| {
         let reason = "agents have only node.hostname, and their attributes as node.labels.NAME";
         service.warn(node, &format!("the placement {} has no effect: {reason}", quoted(text)));
     };
@@ -101,20 +101,21 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
             continue;
         };
         match attribute(name) {
-            Some(attribute) => constraints.push(owned(&[attribute, operator, &value])),
-            None => ignore(item, text),
+            Some(attribute) => constraints.push(to_strings(&[attribute, operator, &value])),
+            None => warn_ignored(item, text),
         }
     }
     for preference in placement.list("preferences") {
         let name = preference.text("spread").unwrap_or_default();
         match attribute(name) {
-            Some(attribute) => constraints.push(owned(&[attribute, "GROUP_BY"])),
-            None => ignore(preference, name),
+            Some(attribute) => constraints.push(to_strings(&[attribute, "GROUP_BY"])),
+            None => warn_ignored(preference, name),
         }
     }
-    if let Some(most) = placement.get("max_replicas_per_node").and_then(Node::as_i64).filter(|most| *most > 0)
+    if let Some(max_per_node) =
+        placement.get("max_replicas_per_node").and_then(Node::as_i64).filter(|max_per_node| *max_per_node > 0)
     {
-        constraints.push(owned(&["hostname", "MAX_PER", &most.to_string()]));
+        constraints.push(to_strings(&["hostname", "MAX_PER", &max_per_node.to_string()]));
     }
     constraints
 }

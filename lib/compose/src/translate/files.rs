@@ -48,7 +48,7 @@ pub(super) struct Content {
 }
 
 pub(super) fn uid_of(path: &Path) -> u32 {
-    fs::metadata(path).map_or(0, |about| about.uid())
+    fs::metadata(path).map_or(0, |metadata| metadata.uid())
 }
 
 /// A mounted file or directory.
@@ -122,15 +122,16 @@ impl Reader {
         }
     }
 
+    /// Reads everything below `source`. On failure, rolls back what it has counted against the limits.
     fn collect(&mut self, root: &Root<'_>, source: &Path, target: &str) -> Result<Vec<Content>, FileError> {
-        let bytes = self.bytes;
-        let entries = self.entries;
+        let bytes_before = self.bytes;
+        let entries_before = self.entries;
         let mut files = Vec::new();
         self.visit(root, source, target, &mut files).inspect_err(|_| {
             self.directories.retain(|path, _| path == target);
             self.skipped_links.clear();
-            self.bytes = bytes;
-            self.entries = entries;
+            self.bytes = bytes_before;
+            self.entries = entries_before;
         })?;
         Ok(files)
     }
@@ -149,11 +150,13 @@ impl Reader {
         }
         let path = path.canonicalize().ok()?;
         let in_container = Path::new(root.target).join(path.strip_prefix(&root.source).ok()?);
-        let mut inner = in_container.ancestors().take_while(|parent| *parent != Path::new(root.target));
-        let is_hidden = inner.any(|parent| self.targets.contains(&*parent.to_string_lossy()));
+        let mut ancestors_in_mount =
+            in_container.ancestors().take_while(|parent| *parent != Path::new(root.target));
+        let is_hidden = ancestors_in_mount.any(|parent| self.targets.contains(&*parent.to_string_lossy()));
         if is_hidden { None } else { Some(path) }
     }
 
+    /// Adds a file, or recursively the files of a directory, to `files`. Skips entries that another mount hides.
     fn visit(
         &mut self,
         root: &Root<'_>,
@@ -186,13 +189,14 @@ impl Reader {
         for entry in entries {
             let entry = entry?;
             let mut path = entry.path();
-            let below = format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());
-            if self.targets.contains(&below) {
+            let entry_target =
+                format!("{}/{}", target.trim_end_matches('/'), entry.file_name().to_string_lossy());
+            if self.targets.contains(&entry_target) {
                 continue;
             }
             if entry.file_type()?.is_symlink() {
                 let Some(content) = self.resolve(root, &path) else {
-                    // The lock files of Emacs are dangling symlinks.
+                    // Don't report Emacs lock files, which are always dangling symlinks.
                     if !entry.file_name().as_encoded_bytes().starts_with(b".#") {
                         self.skipped_links
                             .insert(path.strip_prefix(&root.source).unwrap_or(&path).to_owned());
@@ -203,7 +207,7 @@ impl Reader {
             }
             // Sockets and FIFOs have no content.
             if path.is_file() || path.is_dir() {
-                self.visit(root, &path, &below, files)?;
+                self.visit(root, &path, &entry_target, files)?;
             }
         }
         Ok(())

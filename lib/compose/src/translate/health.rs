@@ -74,7 +74,7 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     let command = test(service)?;
     let image = of_image(service).cloned().unwrap_or_default();
     // Docker: 0 means the default.
-    let time = |key: &str, nanoseconds: u64| {
+    let setting_seconds = |key: &str, nanoseconds: u64| {
         let configured = check.and_then(|check| check.get(key)?.duration());
         configured
             .into_iter()
@@ -82,26 +82,29 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
             .map(seconds)
             .find(|seconds| *seconds > 0)
     };
-    let interval = time("interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
+    let interval = setting_seconds("interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
     let retries = check.and_then(|check| check.get("retries")?.as_i64());
     let retries = retries.into_iter().chain([i64::from(image.retries)]).find(|retries| *retries > 0);
-    // Compose never kills an unhealthy container, but Swarm does.
-    let is_of_swarm =
+    // Compose never kills an unhealthy container, but Swarm does. Swarm-only keys in `deploy` show which one the file is for.
+    let is_swarm_key =
         |key: &str| !matches!(key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-");
     let deploy = service.node.get("deploy");
     let is_swarm = deploy
-        .is_some_and(|deploy| !service.is_current() || deploy.entries().any(|(key, _)| is_of_swarm(key)));
+        .is_some_and(|deploy| !service.is_current() || deploy.entries().any(|(key, _)| is_swarm_key(key)));
     Some(HealthCheck {
         protocol: "COMMAND".into(),
         command: command.into(),
         interval: interval.into(),
-        timeout: time("timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL).into(),
+        timeout: setting_seconds("timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL).into(),
         // The first check is earlier than Docker's to speed up dependents, so its failure must not count.
-        delay: time("start_interval", image.start_interval)
+        delay: setting_seconds("start_interval", image.start_interval)
             .unwrap_or(DEFAULT_START_INTERVAL)
             .min(interval)
             .into(),
-        grace_period: time("start_period", image.start_period).unwrap_or_default().max(interval).into(),
+        grace_period: setting_seconds("start_period", image.start_period)
+            .unwrap_or_default()
+            .max(interval)
+            .into(),
         max_failures: if is_swarm { retries.unwrap_or(DEFAULT_RETRIES) } else { 0 }.into(),
         ..HealthCheck::default()
     })

@@ -42,6 +42,7 @@ pub(super) fn check(service: &Service<'_>) {
             _ => service.warn(value, &format!("{key} has no effect")),
         }
     }
+    // `always` and `missing` have their usual effect, and so does `build` if the service can be built.
     if let Some(policy) = node.get("pull_policy")
         && !matches!(
             (policy.as_str(), has_build),
@@ -79,6 +80,7 @@ pub(super) fn is_set(node: &Node) -> bool {
     }
 }
 
+/// Whether a text contains one of Swarm's templates, such as `{{.Task.Slot}}`.
 pub(super) fn has_template(text: &str) -> bool {
     let mut actions = text.split("{{").skip(1).map(str::trim_start);
     actions.any(|action| [".Service.", ".Node.", ".Task."].iter().any(|object| action.starts_with(object)))

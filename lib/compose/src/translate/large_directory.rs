@@ -15,7 +15,7 @@ fn mount_number(target: &str) -> u32 {
     const_fnv1a_hash::fnv1a_hash_str_32(target.trim_end_matches('/'))
 }
 
-/// `covered` has the other mounts in the directory.
+/// Names the image for a mount and lists the paths to leave out of it. `covered` has the other mounts in the directory.
 pub(super) fn describe(
     service: &Service<'_>,
     object: usize,
@@ -25,15 +25,15 @@ pub(super) fn describe(
     is_copied: bool,
 ) -> LargeDirectory {
     let number = mount_number(mount.target);
-    // No service has an underscore in its id.
+    // This can't collide with a service's repository, because ids of services have no underscores.
     let repository = format!("{HOST}/{}/{}_files{number}", service.context.stack, app_segment(service.name));
     let mut images = service.deployed_volumes().iter().filter_map(|volume| volume.image.get());
     let deployed = images.find(|image| is_in(image, &repository)).cloned();
-    let known = service.context.options.build.made.get(&repository).or(deployed.as_ref());
-    let image = known.cloned().unwrap_or_else(|| format!("{repository}@{UNKNOWN_DIGEST}"));
+    let known_image = service.context.options.build.made.get(&repository).or(deployed.as_ref());
+    let image = known_image.cloned().unwrap_or_else(|| format!("{repository}@{UNKNOWN_DIGEST}"));
     let mut except = secrets_in(service, source);
     except.extend(covered.iter().map(PathBuf::from));
-    // It may have credentials, and changes with each fetch.
+    // `.git` may contain credentials, and changes with each fetch.
     except.insert(".git".into());
     LargeDirectory {
         object,
@@ -62,16 +62,19 @@ pub(super) fn is_possible(service: &Service<'_>, source: &Path) -> bool {
 pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathBuf> {
     let project = service.context.project;
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().collect::<Vec<_>>();
-    let top = list(source);
-    let directories = top.iter().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let inner: Vec<_> = directories.flat_map(|entry| list(&entry.path())).collect();
+    let top_entries = list(source);
+    let directories = top_entries.iter().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let nested_entries: Vec<_> = directories.flat_map(|entry| list(&entry.path())).collect();
     let is_env = |name: &str| name == ".env" || name.starts_with(".env.");
-    let found = top.iter().chain(&inner).filter(|entry| entry.file_name().to_str().is_some_and(is_env));
-    let variables: Vec<PathBuf> =
+    let found = top_entries
+        .iter()
+        .chain(&nested_entries)
+        .filter(|entry| entry.file_name().to_str().is_some_and(is_env));
+    let env_files: Vec<PathBuf> =
         found.map(fs::DirEntry::path).chain([project.directory.join(".env")]).collect();
     let files = project.secret_files.iter().filter(|file| file.exists());
-    // A directory of that name is a virtual environment of Python.
-    let files = files.chain(variables.iter().filter(|file| file.is_file()));
+    // A directory named `.env` is a Python virtual environment, not a secret.
+    let files = files.chain(env_files.iter().filter(|file| file.is_file()));
     files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect()
 }
 

@@ -31,7 +31,9 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
     }
     let order = if must_stop_first { Some(STOP_FIRST) } else { update("order").map(|_| START_FIRST) };
     let parallelism = update("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
-    let started = node.map("depends_on").filter(|(_, how)| how.text("condition") == Some("service_started"));
+    let started = node
+        .map("depends_on")
+        .filter(|(_, dependency)| dependency.text("condition") == Some("service_started"));
     let started: Vec<String> =
         started.map(|(name, _)| super::ids(&service.context.stack, name)).map(|[app, _]| app).collect();
     let labels = [
@@ -72,10 +74,12 @@ fn health_retries(service: &Service<'_>) -> Option<String> {
     })
 }
 
+/// The value of the restart label, from `deploy.restart_policy` or `restart`. `None` leaves the label out, as for an app that
+/// is deployed without it and has no policy in the file.
 fn restart(service: &Service<'_>) -> Option<String> {
     let policy = service.node.find(&["deploy", "restart_policy"]);
-    let given = policy.and_then(|policy| policy.get("condition")).or(service.node.get("restart"));
-    let text = given.map(super::service::scalar).unwrap_or_default().trim().to_ascii_lowercase();
+    let policy_node = policy.and_then(|policy| policy.get("condition")).or(service.node.get("restart"));
+    let text = policy_node.map(super::service::scalar).unwrap_or_default().trim().to_ascii_lowercase();
     let (name, attempts) = text.split_once(':').unwrap_or((&text, "0"));
     let has_always_restarted =
         || service.deployed().is_some_and(|app| app.app().is_some() && app.label(RESTART_LABEL).is_none());
@@ -88,13 +92,15 @@ fn restart(service: &Service<'_>) -> Option<String> {
         "no" | "none" | "false" => return Some("no".to_owned()),
         _ => {
             let expected = "use no, always, unless-stopped, on-failure or on-failure:ATTEMPTS";
-            service.refuse(given?, &format!("{} is not a restart policy; {expected}", quoted(&text)));
+            service.refuse(policy_node?, &format!("{} is not a restart policy; {expected}", quoted(&text)));
             return None;
         }
     };
-    let most = policy.and_then(|policy| policy.get("max_attempts")?.as_i64()).or(attempts.map(i64::from));
+    let max_attempts =
+        policy.and_then(|policy| policy.get("max_attempts")?.as_i64()).or(attempts.map(i64::from));
     Some(
-        most.filter(|most| *most > 0)
-            .map_or_else(|| condition.to_owned(), |most| format!("{condition}:{most}")),
+        max_attempts
+            .filter(|max_attempts| *max_attempts > 0)
+            .map_or_else(|| condition.to_owned(), |max_attempts| format!("{condition}:{max_attempts}")),
     )
 }

@@ -41,9 +41,9 @@ use service::Context;
 /// The rules of an earlier release, oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Earlier {
-    /// Those of ecad3002.
+    /// The rules of commit ecad3002.
     FirstFormat,
-    /// Those of d35e3099: the current format without [`model::services::ONE_HOST_LABEL`] and what comes with it.
+    /// The rules of commit d35e3099: the current format without [`model::services::ONE_HOST_LABEL`] and what comes with it.
     SecondFormat,
 }
 
@@ -119,8 +119,8 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         });
         stack.awaited_health.insert(index, order::awaited_health(service));
         stack.large_directories.extend_from_slice(&workload.mounts.large);
-        let fixed = workload.ports.fixed();
-        stack.fixed_host_ports.extend(fixed.map(|(port, at)| FixedHostPort {
+        let fixed_ports = workload.ports.fixed();
+        stack.fixed_host_ports.extend(fixed_ports.map(|(port, at)| FixedHostPort {
             port,
             object: index,
             location: at.clone(),
@@ -131,8 +131,8 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
     stack.host_users = (0..workloads.len()).filter(|index| workloads[*index].uses_host()).collect();
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
-    let named = workloads.iter().flat_map(|workload| &workload.mounts.named);
-    stack.volumes = named.map(|volume| (volume.path.clone(), volume.clone())).collect();
+    let named_volumes = workloads.iter().flat_map(|workload| &workload.mounts.named);
+    stack.volumes = named_volumes.map(|volume| (volume.path.clone(), volume.clone())).collect();
     stack.unlimited = resources::note(&context, &workloads);
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();

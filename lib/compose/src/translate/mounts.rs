@@ -83,7 +83,7 @@ pub(super) struct Mounts {
     pub volumes: Vec<definition::Volume>,
     /// By path in the container.
     pub files: BTreeMap<String, SecretFile>,
-    /// The owners of those that keep theirs, and of writable directories.
+    /// The owners of the `files` that keep their owner, and of writable directories.
     pub owners: Owners,
     /// Values of the Docker parameter `tmpfs`.
     pub tmpfs: Vec<String>,
@@ -182,8 +182,8 @@ impl Builder<'_> {
             ("bind", Some(source)) => self.add_bind(mount, Path::new(source)),
             ("volume", Some(key)) => self.add_named(mount, key),
             ("volume", None) if !service.is_legacy() => {
-                let copies = node.get("volume").is_none_or(|options| !options.flag("nocopy"));
-                self.mounts.anonymous.extend(mount_point(target).map(|target| (target, copies)));
+                let copies_image_files = node.get("volume").is_none_or(|options| !options.flag("nocopy"));
+                self.mounts.anonymous.extend(mount_point(target).map(|target| (target, copies_image_files)));
             }
             ("volume", None) if service.node.flag("read_only") => {
                 service.warn(node, "with read_only, an anonymous volume is an empty tmpfs");
@@ -221,7 +221,7 @@ impl Builder<'_> {
             self.service
                 .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unknown.join(","))));
         }
-        // It belongs to root, so the intended owner needs the default mode to write to it.
+        // `uid` and `gid` have no effect, so root owns the tmpfs. Drop `mode`: the intended owner needs the default to write.
         if unknown.iter().any(|option| option.starts_with("uid=") || option.starts_with("gid=")) {
             known.retain(|option| !option.starts_with("mode="));
         }
@@ -247,23 +247,25 @@ impl Builder<'_> {
             let advice = "mount the storage on the agents and use its absolute path, or use tmpfs";
             return context.refuse(options, &format!("volume {key}: driver_opts is not supported; {advice}"));
         }
-        // Docker prefixes the project's name, for which the volume's directory stands here.
+        // Docker prefixes a volume's name with the project's. Here the stack's directory in the path does that instead.
         let origin = volume.text("name").unwrap_or(key);
         let name = if origin == format!("{}_{key}", context.project.name) { key } else { origin };
-        let copies = mount.node.get("volume").is_none_or(|options| !options.flag("nocopy"));
+        let copies_image_files = mount.node.get("volume").is_none_or(|options| !options.flag("nocopy"));
         let path = format!("/{}/{name}", context.stack);
         let backup = super::backup::schedule_of(context, volume);
         let volume =
             Volume { path, backup, external: volume.flag("external"), location: mount.node.at.clone() };
-        self.add_volume(mount, volume, origin, copies);
+        self.add_volume(mount, volume, origin, copies_image_files);
     }
 
-    fn add_volume(&mut self, mount: Mount<'_>, volume: Volume, origin: &str, copies: bool) {
+    /// Mounts a named volume, after checking that its name is valid and that no other `origin` maps to the same path.
+    fn add_volume(&mut self, mount: Mount<'_>, volume: Volume, origin: &str, copies_image_files: bool) {
         let name = &volume.path[self.service.context.stack.len() + 2..];
         let is_valid = name.len() <= MAX_VOLUME_NAME
             && name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.chars().all(is_name_char);
-        let first = self.storage.origins.entry(volume.path.clone()).or_insert_with(|| origin.to_owned());
+        let first_origin =
+            self.storage.origins.entry(volume.path.clone()).or_insert_with(|| origin.to_owned());
         if !is_valid {
             let rule = format!(
                 "up to {MAX_VOLUME_NAME} letters, digits, '_', '.' and '-', starting with a letter or \
@@ -271,10 +273,10 @@ impl Builder<'_> {
             );
             self.service
                 .refuse(mount.node, &format!("{} is not a valid volume name: use {rule}", quoted(name)));
-        } else if first != origin {
+        } else if first_origin != origin {
             let message = format!(
                 "{} and {} would both be the volume {}; rename one",
-                quoted(first),
+                quoted(first_origin),
                 quoted(origin),
                 volume.path
             );
@@ -282,21 +284,23 @@ impl Builder<'_> {
         }
         let mut external = External::new(&volume.path[1..]);
         external.set_option("create", false);
-        if !copies {
+        if !copies_image_files {
             external.set_option("copy", false);
         }
         self.mounts.volumes.push(definition::Volume { external: external.into(), ..mount.volume() });
         self.mounts.named.push(volume);
     }
 
+    /// Translates a bind mount. An absolute source is usually a host path. The project's files travel as secret files or as an
+    /// image, and a source that is written to, or missing, also gets a volume.
     fn add_bind(&mut self, mount: Mount<'_>, source: &Path) {
         let service = self.service;
         let directory = &service.context.project.directory;
         let is_written = self.storage.written.contains(source);
-        // Such as ${PWD}/nginx.conf.
+        // An absolute path can name a project file too, such as ${PWD}/nginx.conf.
         let is_project_config = directory.parent().is_some()
             && source.starts_with(directory)
-            && (source.is_file() || source.is_dir() && !is_written);
+            && (source.is_file() || (source.is_dir() && !is_written));
         if !mount.node.flag("relative") && !is_project_config {
             return self.add_host_path(mount, source);
         }
@@ -318,7 +322,7 @@ impl Builder<'_> {
         if is_written && source.is_file() && service.is_current() {
             return self.add_writable_file(mount, source, &relative);
         }
-        let known_files = self.mounts.files.len();
+        let file_count_before = self.mounts.files.len();
         self.reader.directories.clear();
         let is_large = exists && self.add_content(mount, source, &shown, Access::default());
         if exists && !source.is_dir() {
@@ -327,11 +331,11 @@ impl Builder<'_> {
             }
             return;
         }
-        if source
+        let is_below_writable_mount = source
             .ancestors()
             .skip(1)
-            .any(|parent| self.storage.written.contains(parent) && parent.starts_with(directory))
-        {
+            .any(|parent| self.storage.written.contains(parent) && parent.starts_with(directory));
+        if is_below_writable_mount {
             service.warn(
                 mount.node,
                 &format!("{shown} doesn't share new files with the mount of its parent directory"),
@@ -344,9 +348,9 @@ impl Builder<'_> {
             }
             if !service.is_legacy() && !is_large {
                 self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
-                if self.mounts.files.len() == known_files {
+                if self.mounts.files.len() == file_count_before {
                     self.keep_deployed_files(mount.target);
-                    if self.mounts.files.len() > known_files {
+                    if self.mounts.files.len() > file_count_before {
                         let advice = "to remove them, put a file .keep into it and give --overwrite_files";
                         service.note(
                             mount.node,
@@ -356,7 +360,7 @@ impl Builder<'_> {
                 }
             }
         } else if !is_large {
-            // Like a bind mount, it hides the image's files. Agents make it read-only if its mode is.
+            // The tmpfs hides the image's files, as a bind mount would. Agents mount it read-only if its mode is read-only.
             self.add_tmpfs(
                 mount.node,
                 mount.target,
@@ -373,7 +377,7 @@ impl Builder<'_> {
     }
 
     /// A single file is copied into a volume like a directory. Most are never written, so the volume is provisional. A
-    /// database that services share needs them on one agent from the start.
+    /// database that several services share gets a regular volume, which pins them to one agent from the start.
     fn add_writable_file(&mut self, mount: Mount<'_>, source: &Path, relative: &str) {
         let shown = quoted(relative);
         match self.reader.read(source, &format!("{}/{SINGLE_FILE}", mount.target)) {
@@ -384,14 +388,14 @@ impl Builder<'_> {
             Err(_) => drop(self.add_content(mount, source, &shown, Access::default())),
         }
         self.add_project_volume(mount, relative);
-        let is_data = is_made_for_writing(source)
+        let is_shared_database = is_made_for_writing(source)
             && self.storage.shared.contains(source)
             && self.replicas != Replicas::Global;
         if let Some(external) = self.mounts.volumes.last_mut().and_then(|volume| volume.external.get_mut()) {
             external.set_option("file", true);
-            external.set_option("create", !is_data);
+            external.set_option("create", !is_shared_database);
         }
-        if !is_data {
+        if !is_shared_database {
             self.mounts.named.pop();
         }
     }
@@ -454,7 +458,7 @@ impl Builder<'_> {
         deployed
             .secret_files()
             .keys()
-            .any(|path| path == target || is_directory && Path::new(path).starts_with(target))
+            .any(|path| path == target || (is_directory && Path::new(path).starts_with(target)))
     }
 
     /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
@@ -468,8 +472,11 @@ impl Builder<'_> {
         if !deployed.volumes().iter().any(is_same) {
             return;
         }
-        let Some(about) = deployed.copied_directories().remove(target) else { return };
-        let inside = CopiedDirectory { except: &about.except | &below(&self.targets, target), ..about };
+        let Some(deployed_copy) = deployed.copied_directories().remove(target) else { return };
+        let inside = CopiedDirectory {
+            except: &deployed_copy.except | &below(&self.targets, target),
+            ..deployed_copy
+        };
         let is_inside = |path: &str| path == target || inside.path_of(target, Path::new(path)).is_some();
         self.mounts.owners.extend(deployed.file_owners().into_iter().filter(|(path, _)| is_inside(path)));
         self.mounts.files.extend(deployed.secret_files().into_iter().filter(|(path, _)| is_inside(path)));
@@ -478,14 +485,12 @@ impl Builder<'_> {
 
     /// Completes `copied` once all mounts are known, and drops the directories that have nothing to copy.
     fn describe_copies(&mut self) {
-        self.mounts.copied.retain(|target, about| {
-            about.except = below(&self.targets, target);
-            about.empty = below(&self.reader.empty, target)
-                .into_iter()
-                .filter(|path| !about.is_covered(path))
-                .collect();
-            !about.empty.is_empty()
-                || self.mounts.files.keys().any(|file| about.path_of(target, Path::new(file)).is_some())
+        self.mounts.copied.retain(|target, copy| {
+            copy.except = below(&self.targets, target);
+            copy.empty =
+                below(&self.reader.empty, target).into_iter().filter(|path| !copy.is_covered(path)).collect();
+            !copy.empty.is_empty()
+                || self.mounts.files.keys().any(|file| copy.path_of(target, Path::new(file)).is_some())
         });
     }
 
@@ -497,7 +502,7 @@ impl Builder<'_> {
             return self.service.refuse(mount.node, message);
         }
         if TIME_ZONE_FILES.contains(&&*text) {
-            // Only some users can see what agents allow, and the others must not undo their result.
+            // Only some users can see whether agents allow this mount, so an apply by another user keeps a deployed one.
             let is_mounted =
                 self.service.deployed_volumes().iter().any(|volume| volume.host_path.as_str() == text);
             if !self.service.context.options.time_zone_files && !is_mounted {
@@ -505,8 +510,11 @@ impl Builder<'_> {
             }
             mount.is_writable = false;
         } else {
-            let written = source.ancestors().filter(|path| self.storage.written.contains(*path)).last();
-            self.mounts.shared_host_paths.extend(written.map(|path| path.to_string_lossy().into_owned()));
+            let outermost_written =
+                source.ancestors().filter(|path| self.storage.written.contains(*path)).last();
+            self.mounts
+                .shared_host_paths
+                .extend(outermost_written.map(|path| path.to_string_lossy().into_owned()));
             self.mounts.has_host_path = true;
         }
         self.mounts.volumes.push(definition::Volume { host_path: text[..].into(), ..mount.volume() });
@@ -517,7 +525,7 @@ impl Builder<'_> {
 fn is_made_for_writing(file: &Path) -> bool {
     let is_database =
         file.extension().is_some_and(|kind| kind == "db" || kind == "sqlite" || kind == "sqlite3");
-    file.metadata().is_ok_and(|about| about.is_file() && (is_database || about.len() == 0))
+    file.metadata().is_ok_and(|metadata| metadata.is_file() && (is_database || metadata.len() == 0))
 }
 
 /// The paths in a directory, relative to it.

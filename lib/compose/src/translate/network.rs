@@ -101,7 +101,7 @@ impl Network {
         match self {
             Network::Overlay(names) => names.iter().map(overlay).collect(),
             Network::Bridge => vec![definition::Network::bridge()],
-            // The parameter `network` replaces it.
+            // For `None`, the Docker parameter `network` overrides the host network.
             Network::Host | Network::None => vec![definition::Network::host()],
         }
     }
@@ -167,28 +167,29 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
         parameters.add("network", "none");
     }
     // Scaling must not change the definition, so Marathon adapts the names to each replica.
-    let is_named = if service.is_legacy() { replicas.is_single() } else { *replicas != Replicas::Global };
-    add_hostname(service, network, is_named, parameters);
+    let sets_names = if service.is_legacy() { replicas.is_single() } else { *replicas != Replicas::Global };
+    add_hostname(service, network, sets_names, parameters);
     if network.is_overlay() {
         // Agents replace this domain by their resolver at 127.0.0.11.
         parameters.add("dns-search", &stack_domain(&service.context.stack));
         // The cluster's DNS has a name only once the task runs, but servers look up their own at startup.
-        if is_named {
+        if sets_names {
             aliases.iter().for_each(|alias| parameters.add("network-alias", alias));
         }
     }
-    let keeps_root = !network.is_overlay() || !service.is_legacy();
-    let domains = texts(service.node, "dns_search").filter(|(domain, _)| *domain != "." || keeps_root);
+    let keeps_root_domain = !network.is_overlay() || !service.is_legacy();
+    let domains = texts(service.node, "dns_search").filter(|(domain, _)| *domain != "." || keeps_root_domain);
     domains.for_each(|(domain, _)| parameters.add("dns-search", domain));
 
-    // Without the resolver at 127.0.0.11, these servers replace the cluster's.
-    let replaces = network.is_overlay() && (service.is_legacy() || service.context.options.has_old_agents);
+    // Without the resolver at 127.0.0.11, the servers in `dns` replace the cluster's DNS.
+    let replaces_cluster_dns =
+        network.is_overlay() && (service.is_legacy() || service.context.options.has_old_agents);
     let Some(servers) = service.node.get("dns").filter(|servers| !servers.items().is_empty()) else { return };
-    if replaces && service.node.map("depends_on").next().is_some() {
+    if replaces_cluster_dns && service.node.map("depends_on").next().is_some() {
         return service
             .warn(servers, "dns has no effect: it needs the cluster's DNS to find its dependencies");
     }
-    if replaces && service.context.project.services.len() > 1 {
+    if replaces_cluster_dns && service.context.project.services.len() > 1 {
         service.warn(servers, "with its own dns servers it can't resolve the names of other services");
     }
     texts(service.node, "dns").for_each(|(server, _)| parameters.add("dns", server));
@@ -200,12 +201,12 @@ pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> 
     if service.is_legacy() {
         return Vec::new();
     }
-    let Some(first) = workload.network.names().first() else { return Vec::new() };
-    let is_first = |key: &str| {
+    let Some(first_network) = workload.network.names().first() else { return Vec::new() };
+    let is_first_and_external = |key: &str| {
         let network = service.context.project.networks.get(key).filter(|network| network.flag("external"));
-        network.is_some_and(|network| network.text("name").unwrap_or(key) == first)
+        network.is_some_and(|network| network.text("name").unwrap_or(key) == first_network)
     };
-    let is_external = service.node.map("networks").any(|(key, _)| is_first(key));
+    let is_external = service.node.map("networks").any(|(key, _)| is_first_and_external(key));
     let mode = service.node.find(&["deploy", "endpoint_mode"]).and_then(|mode| mode.as_str());
     let mut labels = Vec::new();
     if mode == Some("dnsrr") {
@@ -217,17 +218,17 @@ pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> 
     labels
 }
 
-fn add_hostname(service: &Service<'_>, network: &Network, is_named: bool, parameters: &mut Parameters) {
-    let given = service.node.text("hostname").filter(|name| !name.is_empty() && !has_template(name));
-    let Some(given) = given else {
+fn add_hostname(service: &Service<'_>, network: &Network, sets_names: bool, parameters: &mut Parameters) {
+    let configured = service.node.text("hostname").filter(|name| !name.is_empty() && !has_template(name));
+    let Some(configured) = configured else {
         let default = app_segment(service.name);
-        if network.is_overlay() && is_named && default.len() <= MAX_HOSTNAME {
+        if network.is_overlay() && sets_names && default.len() <= MAX_HOSTNAME {
             parameters.add("hostname", &default);
         }
         return;
     };
-    let name = given.replace('_', "-");
-    if name != given
+    let name = configured.replace('_', "-");
+    if name != configured
         && let Some(node) = service.node.get("hostname")
     {
         service
@@ -236,7 +237,7 @@ fn add_hostname(service: &Service<'_>, network: &Network, is_named: bool, parame
     parameters.add("hostname", &name);
 }
 
-/// The stack's own networks.
+/// The objects for the stack's own networks, without those that no service joins. Also checks isolation and static addresses.
 pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<Object> {
     let members: Vec<&Workload<'_>> =
         workloads.iter().filter(|workload| workload.network.is_overlay()).collect();
@@ -244,13 +245,8 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
     check_addresses(&members);
     let common = NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
     let with_subnets = context.project.networks.keys().filter_map(|key| subnets::network(context, key)?.ok());
-    let all = context
-        .options
-        .network
-        .is_none()
-        .then_some(common)
-        .into_iter()
-        .chain(with_subnets.map(|network| subnets::definition(&network)));
+    let stack_network = context.options.network.is_none().then_some(common);
+    let networks = stack_network.into_iter().chain(with_subnets.map(|network| subnets::definition(&network)));
     let object = |network: NetworkDefinition| {
         let id = network.name.text();
         let user = members.iter().find(|workload| workload.network.names().contains(&id))?;
@@ -265,7 +261,7 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
             location: user.service.node.at.clone(),
         })
     };
-    all.filter_map(object).collect()
+    networks.filter_map(object).collect()
 }
 
 fn check_addresses(members: &[&Workload<'_>]) {
@@ -288,12 +284,13 @@ fn check_isolation(members: &[&Service<'_>]) {
     for service in members {
         let Some(networks) = service.node.get("networks") else { continue };
         let joined: BTreeSet<&str> = networks.entries().map(|(name, _)| name).collect();
-        if let Some((other, _)) = seen.iter().find(|(_, theirs)| theirs.is_disjoint(&joined)) {
+        if let Some((other, _)) = seen.iter().find(|(_, other_networks)| other_networks.is_disjoint(&joined))
+        {
             let message =
                 format!("it is not isolated from {other}, since all services of a stack share one network");
             return service.warn(networks, &message);
         }
-        if seen.len() < MAX_COMPARED && seen.iter().all(|(_, theirs)| *theirs != joined) {
+        if seen.len() < MAX_COMPARED && seen.iter().all(|(_, other_networks)| *other_networks != joined) {
             seen.push((service.name, joined));
         }
     }

@@ -9,25 +9,25 @@ use super::{health, ids};
 use crate::Node;
 
 pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
-    let all = &context.project.services;
-    let targets = |condition: &str| -> BTreeSet<&str> {
-        let dependencies = all.values().flat_map(|node| node.map("depends_on"));
+    let service_nodes = &context.project.services;
+    let awaited_with = |condition: &str| -> BTreeSet<&str> {
+        let dependencies = service_nodes.values().flat_map(|node| node.map("depends_on"));
         dependencies
-            .filter(|(_, how)| how.text("condition") == Some(condition))
+            .filter(|(_, dependency)| dependency.text("condition") == Some(condition))
             .map(|(name, _)| name)
             .collect()
     };
-    let must_complete = targets("service_completed_successfully");
-    let must_be_healthy = targets("service_healthy");
+    let must_complete = awaited_with("service_completed_successfully");
+    let must_be_healthy = awaited_with("service_healthy");
     let mut services = Services::new();
-    for (name, node) in all {
+    for (name, node) in service_nodes {
         let mut service =
             Service { context, name, node, is_job: false, phase: 0, depth: 0, link_aliases: Vec::new() };
         service.is_job = must_complete.contains(name.as_str())
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
         services.insert(name.as_str(), service);
     }
-    let links = all.values().flat_map(|node| texts(node, "links"));
+    let links = service_nodes.values().flat_map(|node| texts(node, "links"));
     for (target, alias) in links.filter_map(|(link, _)| link.split_once(':')) {
         if let Some(service) = services.get_mut(target) {
             service.link_aliases.push(alias);
@@ -47,9 +47,10 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
     let Some(policy) = policy else { return false };
     let text = policy.as_str().unwrap_or_default();
-    let is_never = matches!(text, "no" | "none");
-    // The first format has no restart policies, and takes such a service for a job. One that proved to be a job stays one.
-    let looks_like_job = is_never && !must_be_healthy && node.list("ports").is_empty();
+    let never_restarts = matches!(text, "no" | "none");
+    // The first format has no restart policies, so it treats a service that never restarts as a job. In later formats, such a
+    // service stays a job only if it is deployed as one and has succeeded.
+    let looks_like_job = never_restarts && !must_be_healthy && node.list("ports").is_empty();
     if !service.is_legacy() {
         return looks_like_job
             && service
@@ -57,7 +58,7 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
                 .and_then(api::definition::Definition::job)
                 .is_some_and(|job| !job.last_success.as_str().is_empty());
     }
-    if is_never && !looks_like_job || text.starts_with("on-failure") {
+    if (never_restarts && !looks_like_job) || text.starts_with("on-failure") {
         service.warn(
             policy,
             "it restarts after every exit until its next update, or `tepui compose up -d --force-recreate`",
@@ -79,24 +80,26 @@ fn check_ids(services: &Services<'_>) {
     }
 }
 
-/// Visits the services in topological order. The loader has refused cycles.
+/// Sets each service's phase and depth, in topological order (Kahn's algorithm). The loader has refused cycles.
 fn set_phases(services: &mut Services<'_>) {
     let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let mut waiting = BTreeMap::new();
+    let mut pending_dependencies = BTreeMap::new();
     for service in services.values() {
         let node = service.node;
         let known = node.map("depends_on").filter(|(name, _)| services.contains_key(name));
         let count = known.map(|(name, _)| dependents.entry(name).or_default().push(service.name)).count();
-        waiting.insert(service.name, count);
+        pending_dependencies.insert(service.name, count);
     }
     let mut ready: Vec<&str> =
-        waiting.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
+        pending_dependencies.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
     while let Some(name) = ready.pop() {
-        let earliest = services[name].phase + usize::from(services[name].is_job);
+        let earliest_phase = services[name].phase + usize::from(services[name].is_job);
         let depth = services[name].depth + 1;
         for dependent in dependents.remove(name).unwrap_or_default() {
-            if let Some((service, count)) = services.get_mut(dependent).zip(waiting.get_mut(dependent)) {
-                service.phase = service.phase.max(earliest);
+            if let Some((service, count)) =
+                services.get_mut(dependent).zip(pending_dependencies.get_mut(dependent))
+            {
+                service.phase = service.phase.max(earliest_phase);
                 service.depth = service.depth.max(depth);
                 *count -= 1;
                 if *count == 0 {
@@ -110,13 +113,13 @@ fn set_phases(services: &mut Services<'_>) {
 /// The ids of the apps on which a service depends.
 pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Vec<String> {
     let mut apps = Vec::new();
-    for (name, how) in service.node.map("depends_on") {
+    for (name, dependency) in service.node.map("depends_on") {
         let Some(other) = services.get(name).filter(|other| !other.is_job) else { continue };
-        if how.text("condition") == Some("service_healthy") && health::is_missing(other) {
+        if dependency.text("condition") == Some("service_healthy") && health::is_missing(other) {
             let message = format!(
                 "it waits only until {name} runs, since that has no health check; give {name} a healthcheck.test"
             );
-            service.warn(how, &message);
+            service.warn(dependency, &message);
         }
         let [id, _] = ids(&service.context.stack, name);
         apps.push(id);
@@ -127,8 +130,8 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
 /// The ids of the apps on which a service depends with `service_healthy`.
 pub(super) fn awaited_health(service: &Service<'_>) -> Vec<String> {
     let mut apps = Vec::new();
-    for (name, how) in service.node.map("depends_on") {
-        if how.text("condition") == Some("service_healthy") {
+    for (name, dependency) in service.node.map("depends_on") {
+        if dependency.text("condition") == Some("service_healthy") {
             let [id, _] = ids(&service.context.stack, name);
             apps.push(id);
         }

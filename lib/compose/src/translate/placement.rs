@@ -46,6 +46,7 @@ fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
     data.into_iter()
 }
 
+/// Sums up what the members need on their shared agent, and refuses port conflicts and replica limits that rule it out.
 fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
     let mut set =
         PlacementSet { location: workloads[members[0]].service.node.at.clone(), ..PlacementSet::default() };
@@ -74,11 +75,11 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
                 }
             }
         }
-        if let Some(most) = service.node.find(&["deploy", "placement", "max_replicas_per_node"])
-            && most.as_i64().is_some_and(|most| (1..count).contains(&most))
+        if let Some(max_per_node) = service.node.find(&["deploy", "placement", "max_replicas_per_node"])
+            && max_per_node.as_i64().is_some_and(|max_per_node| (1..count).contains(&max_per_node))
         {
             service.refuse(
-                most,
+                max_per_node,
                 "all its replicas run on the one agent that has its volumes; raise this number",
             );
         }

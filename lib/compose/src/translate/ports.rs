@@ -56,9 +56,9 @@ impl Ports {
                     &format!("it publishes more than {MAX_PORTS} ports; use network_mode: host"),
                 );
             } else {
-                let (read, warnings) = Ports::in_form(service, list, Ports::choose_form(service, list));
+                let (translated, warnings) = Ports::in_form(service, list, Ports::choose_form(service, list));
                 warnings.iter().for_each(|(port, message)| service.warn(port, message));
-                ports = read;
+                ports = translated;
             }
         }
         if !service.is_job && *network != Network::None {
@@ -70,7 +70,7 @@ impl Ports {
         ports
     }
 
-    /// Returns the warnings as well, since a form may only be tried.
+    /// Translates `ports` in one form. The warnings are returned, not reported, since `choose_form` only tries a form out.
     fn in_form<'n>(service: &Service<'_>, list: &'n Node, form: Form) -> (Ports, Vec<(&'n Node, String)>) {
         let mut ports = Ports::default();
         let warnings = list
@@ -89,9 +89,9 @@ impl Ports {
         }
         let mut app = AppDefinition::default();
         Ports::in_form(service, list, Form::HostPort).0.add_to(&mut app, &Network::Bridge);
-        let [before, now] =
-            [deployed, app.port_mappings()].map(|all| BTreeSet::from_iter(published::of_mappings(all)));
-        let is_unchanged = !before.is_empty() && before == now;
+        let [deployed_ports, new_ports] = [deployed, app.port_mappings()]
+            .map(|mappings| BTreeSet::from_iter(published::of_mappings(mappings)));
+        let is_unchanged = !deployed_ports.is_empty() && deployed_ports == new_ports;
         if is_unchanged || service.is_legacy() || service.context.options.has_old_agents {
             Form::HostPort
         } else {
@@ -99,7 +99,7 @@ impl Ports {
         }
     }
 
-    /// Adds an entry of `ports`. Returns a warning.
+    /// Adds an entry of `ports`, merging TCP and UDP entries of the same port. Returns a warning if it can't be followed exactly.
     fn publish(&mut self, service: &Service<'_>, port: &Node, form: Form) -> Option<String> {
         let options = service.context.options;
         let container = target(port).unwrap_or_default();
@@ -127,20 +127,21 @@ impl Ports {
                 ));
             }
         }
-        let given = if options.dynamic_ports { "" } else { port.text("published").unwrap_or_default() };
-        let first = given.split('-').next().and_then(|first| first.parse().ok()).unwrap_or(0);
-        let published = match (form, first) {
+        let requested = if options.dynamic_ports { "" } else { port.text("published").unwrap_or_default() };
+        let first_port =
+            requested.split('-').next().and_then(|first_port| first_port.parse().ok()).unwrap_or(0);
+        let published = match (form, first_port) {
             (Form::HostPort, _) => None,
             // A dynamic host port would be open on all addresses.
             (Form::Published, 0) => {
                 address.map(|_| Publication { port: FIRST_ANY_PORT + container % 10_000, address })
             }
             (Form::Published, _) => {
-                let all = (port.text("mode") == Some("host")).then_some(Ipv4Addr::UNSPECIFIED);
-                Some(Publication { port: first, address: address.or(all) })
+                let all_addresses = (port.text("mode") == Some("host")).then_some(Ipv4Addr::UNSPECIFIED);
+                Some(Publication { port: first_port, address: address.or(all_addresses) })
             }
         };
-        let host = published.is_none().then_some(first);
+        let host = published.is_none().then_some(first_port);
         match self
             .0
             .iter_mut()
@@ -155,11 +156,12 @@ impl Ports {
                 "port {container} is published on all IPv4 addresses instead of [::], since only IPv4 is supported"
             ));
         }
-        given
+        requested
             .contains('-')
-            .then(|| format!("port {container} is published on {first}, the first of its range"))
+            .then(|| format!("port {container} is published on {first_port}, the first of its range"))
     }
 
+    /// Moves the ports to which Traefik's HTTP labels route to the front, and adds mappings for those that have none.
     fn add_ingress(&mut self, service: &Service<'_>, labels: &Labels<'_>) {
         // Traefik ignores the case of keys.
         let lowercased = labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), *value));
@@ -173,13 +175,13 @@ impl Ports {
         if let Some((_, label)) = traefik_labels.iter().find(|(key, _)| is_stream(key)) {
             service.warn(label, "Traefik's TCP and UDP routers have no effect; publish the port instead");
         }
-        let http = || traefik_labels.iter().filter(|(key, _)| !is_stream(key));
-        let Some((_, rule)) = http().find(|(key, _)| key.ends_with(".rule")) else { return };
-        let named = http().filter(|(key, _)| key.ends_with(".port"));
-        let mut wanted: Vec<u16> =
-            named.filter_map(|(_, value)| value.as_str()?.trim().parse().ok()).collect();
-        if wanted.is_empty() {
-            wanted.push(lowest_port(service.node).unwrap_or_else(|| {
+        let http_labels = || traefik_labels.iter().filter(|(key, _)| !is_stream(key));
+        let Some((_, rule)) = http_labels().find(|(key, _)| key.ends_with(".rule")) else { return };
+        let port_labels = http_labels().filter(|(key, _)| key.ends_with(".port"));
+        let mut ingress_ports: Vec<u16> =
+            port_labels.filter_map(|(_, value)| value.as_str()?.trim().parse().ok()).collect();
+        if ingress_ports.is_empty() {
+            ingress_ports.push(lowest_port(service.node).unwrap_or_else(|| {
                 let message = format!(
                     "ingress goes to port {DEFAULT_INGRESS_PORT}, since an image's EXPOSE isn't used; name the port in \
                      expose or in the label traefik.http.services.NAME.loadbalancer.server.port"
@@ -188,10 +190,11 @@ impl Ports {
                 DEFAULT_INGRESS_PORT
             }));
         }
-        for container in wanted.into_iter().take(MAX_PORTS).rev() {
+        for container in ingress_ports.into_iter().take(MAX_PORTS).rev() {
             // Gateways don't reach a port that only its own host publishes.
             let is_usable = |known: &Mapping| {
-                known.protocol != "udp" && known.published.is_none_or(|it| it.address.is_none())
+                known.protocol != "udp"
+                    && known.published.is_none_or(|publication| publication.address.is_none())
             };
             let known = self.0.iter().position(|known| known.container == container && is_usable(known));
             let mapping = match known {
@@ -211,6 +214,7 @@ impl Ports {
 
     /// The distinct fixed host ports.
     pub fn fixed(&self) -> impl Iterator<Item = (u16, &Location)> {
+        // Port 0 means any port, so it is skipped like a duplicate.
         let mut seen = BTreeSet::from([0]);
         let on_host = self.0.iter().filter_map(|mapping| Some((mapping.host?, &mapping.at)));
         on_host.filter(move |(port, _)| seen.insert(*port))

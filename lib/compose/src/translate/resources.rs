@@ -62,6 +62,7 @@ fn megabytes(size: &Node) -> Option<f64> {
     Some((size.bytes()? as f64 / f64::from(1 << 20)).ceil())
 }
 
+/// Derives a request from a reservation and a limit. Without a reservation, it is the default, capped at the limit.
 fn amount(service: &Service<'_>, reserved: Option<f64>, limit: Option<f64>, default: f64) -> Amount {
     if let Some((reserved, limit)) = reserved.zip(limit).filter(|(reserved, limit)| reserved > limit) {
         let node = service.node;
@@ -82,7 +83,7 @@ pub(super) fn reserved_devices(service: &Node) -> &[Node] {
 fn gpus(service: &Service<'_>) -> i64 {
     let node = service.node;
     let mut requests: Vec<&Node> = match node.get("gpus") {
-        Some(all) if all.as_str().is_some() => vec![all],
+        Some(shorthand) if shorthand.as_str().is_some() => vec![shorthand],
         _ => node.list("gpus").iter().collect(),
     };
     for device in reserved_devices(node).iter().filter(|device| device.text("driver") != Some("cdi")) {

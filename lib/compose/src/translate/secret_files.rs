@@ -24,6 +24,7 @@ pub(super) struct Access {
 }
 
 impl Builder<'_> {
+    /// Reads `mode`, `uid` and `gid`. Earlier formats can't set an owner, so they make a non-root file readable by all instead.
     fn read_access(&self, item: &Node) -> Access {
         let service = self.service;
         let mode =
@@ -106,6 +107,7 @@ impl Builder<'_> {
         self.service.warn(node, &message);
     }
 
+    /// Turns files into entries of the secret store and mounts them, or reports why they couldn't be read.
     pub fn add_files(
         &mut self,
         node: &Node,
@@ -137,11 +139,8 @@ impl Builder<'_> {
             });
             let keeps_access = self.service.is_current() && access.mode.is_none();
             let own_access = if keeps_access { own_access } else { None };
-            let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(if is_executable {
-                0o555
-            } else {
-                0o444
-            });
+            let default_mode = if is_executable { 0o555 } else { 0o444 };
+            let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(default_mode);
             let mode = format!("{mode:04o}");
             self.mounts.owners.extend(
                 access.owner.or(own_access.map(|(_, owner)| owner)).map(|owner| (target.clone(), owner)),

@@ -71,7 +71,7 @@ pub(super) fn definition(network: &NewNetwork) -> NetworkDefinition {
     }
 }
 
-/// Reads an `ipv4_address`. `subnet` is that of its network, if the stack has that.
+/// Reads an `ipv4_address`. `subnet` is its network's subnet, if the stack defines that network.
 pub(super) fn address(node: &Node, subnet: Option<Subnet>) -> Result<Ipv4Addr, String> {
     let text = node.as_str().unwrap_or_default().trim();
     match text.parse::<Ipv4Addr>() {
