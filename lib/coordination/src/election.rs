@@ -86,12 +86,13 @@ impl Election {
     ) -> ElectionResult {
         let mut candidates: Vec<Candidate> = nodes.into_iter().filter_map(Candidate::parse).collect();
         candidates.sort_unstable();
-        let is_there = self.own_node.as_ref().is_some_and(|node| candidates.iter().any(|c| c.name == *node));
+        let has_own_node =
+            self.own_node.as_ref().is_some_and(|node| candidates.iter().any(|c| c.name == *node));
         self.first = candidates.into_iter().next();
         if self.leader.as_ref().map(|(node, _)| node) != self.first.as_ref() {
             self.leader = None;
         }
-        if !is_there {
+        if !has_own_node {
             self.own_node = None;
             return ElectionResult::Absent;
         }

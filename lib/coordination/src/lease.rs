@@ -71,11 +71,13 @@ impl Lease {
         }
     }
 
-    /// Extends the lease. Returns `false` if it has already expired: that is final, because the holder may have acted
-    /// on that.
+    /// Extends the lease. Returns `false` if it has already expired: expiry is final, because the holder may
+    /// have stepped down.
     pub fn renew(&self, end: BootInstant) -> bool {
-        let longer = |now: u64| (now > BootInstant::now().nanos()).then(|| now.max(end.nanos()));
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer).is_ok()
+        let extended = |current_end: u64| {
+            (current_end > BootInstant::now().nanos()).then(|| current_end.max(end.nanos()))
+        };
+        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, extended).is_ok()
     }
 
     /// Revokes the lease permanently.

@@ -32,7 +32,7 @@ pub enum MasterLocatorError {
 }
 
 impl MasterLocatorError {
-    /// The reason, for messages that show the text themselves: the error of an address repeats it.
+    /// The reason without the invalid text, for messages that already show it. [`BadAddress`] would repeat the text.
     pub fn reason(&self) -> String {
         match self {
             MasterLocatorError::Url(why) => why.to_string(),

@@ -15,7 +15,7 @@ use crate::election::{Candidate, LABEL, parse_candidate};
 
 /// The Mesos version that all released masters of tepui publish.
 const OWN_VERSION: &str = "1.12.0";
-/// The start of their nodes. tepui writes keys in the order of the schema. Mesos: sorted, so `address` comes first.
+/// The start of a tepui master's node: tepui writes keys in schema order. Mesos: keys are sorted, so `address` comes first.
 const OWN_START: &[u8] = br#"{"id":"#;
 
 /// A master of Mesos that is a candidate.

@@ -157,7 +157,7 @@ fn node(path: &str) -> Result<String, BadUrl> {
         let why = format!("the path must appear once, after the last server, but is '{shown}'");
         return Err(BadUrl(why.into()));
     }
-    let fits = |part: &str| {
+    let is_valid_segment = |part: &str| {
         !part.is_empty()
             && part != "."
             && part != ".."
@@ -166,7 +166,10 @@ fn node(path: &str) -> Result<String, BadUrl> {
                 .chars()
                 .all(|c| !c.is_control() && !('\u{e000}'..='\u{f8ff}').contains(&c) && c < '\u{fff0}')
     };
-    if !path.split('/').skip(1).all(fits) || path.starts_with("/zookeeper/") || path == "/zookeeper" {
+    if !path.split('/').skip(1).all(is_valid_segment)
+        || path.starts_with("/zookeeper/")
+        || path == "/zookeeper"
+    {
         return Err(bad("the path is not a valid ZooKeeper path"));
     }
     Ok(path.to_owned())
@@ -174,13 +177,13 @@ fn node(path: &str) -> Result<String, BadUrl> {
 
 /// Whether more servers follow the path, as in `/mesos,h2:2181/mesos`.
 fn has_servers(path: &str) -> bool {
-    let Some((first, rest)) = path.split_once(',') else { return false };
-    let (servers, behind) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let Some((first_path, rest)) = path.split_once(',') else { return false };
+    let (servers, second_path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let has_port = |text: &str| {
         text.rsplit_once(':')
             .is_some_and(|(_, port)| !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()))
     };
-    behind == first || servers.split(',').any(has_port)
+    second_path == first_path || servers.split(',').any(has_port)
 }
 
 /// Hides the password.

@@ -157,7 +157,7 @@ impl FencedStore for FileStore {
 
     fn write(&mut self, changes: Vec<RecordChange>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            // Without an epoch, the store refuses writes after this future was dropped half-way.
+            // The epoch is put back only on success, so the store refuses further writes if this future is dropped half-way.
             let epoch = self.epoch.take();
             FileStore::on_thread(self.file.clone(), move |file| file.write(epoch, &changes)).await?;
             self.epoch = epoch;
@@ -200,7 +200,7 @@ impl File {
         commit: bool,
     ) -> Result<T, FencedStoreError> {
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
-        let all = || -> Result<T, redb::Error> {
+        let run = || -> Result<T, redb::Error> {
             let open = database.take().map_or_else(|| builder().open(&self.path), Ok)?;
             let transaction = database.insert(open).begin_write()?;
             let done = work(&transaction)?;
@@ -211,15 +211,21 @@ impl File {
             }
             Ok(done)
         };
-        let reserved = (commit && self.has_reserve).then(|| reserved_room::allocated_bytes(&self.path));
-        let outcome = all();
-        if matches!(&outcome, Err(redb::Error::Io(cause)) if matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
-        {
+        let allocated_before =
+            (commit && self.has_reserve).then(|| reserved_room::allocated_bytes(&self.path));
+        let outcome = run();
+        let is_out_of_space = match &outcome {
+            Err(redb::Error::Io(cause)) => {
+                matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+            }
+            _ => false,
+        };
+        if is_out_of_space {
             self.has_run_out_of_space.store(true, Ordering::Relaxed);
             *database = None;
         }
         // A commit may shrink the file, which frees its reserve. Some file systems can't reserve blocks.
-        if let Some(before) = reserved
+        if let Some(before) = allocated_before
             && let Err(error) = reserved_room::reserve(&self.path, before)
         {
             tracing::debug!(path = %self.path.display(), %error, "failed to reserve room");
@@ -243,14 +249,16 @@ impl File {
         }
     }
 
+    /// Raises the epoch and reads all records in one transaction, which also converts a file of the old format.
     fn lead(&self, least_epoch: u64) -> Result<StoreContents, FencedStoreError> {
         let contents = |transaction: &WriteTransaction| {
             let mut found = self.contents(transaction)?;
             found.epoch = next_epoch(found.epoch, least_epoch);
             let mut meta = transaction.open_table(META)?;
-            let old = meta.insert("format", FORMAT)?.is_some_and(|format| format.value() == OLD_FORMAT);
+            let is_old_format =
+                meta.insert("format", FORMAT)?.is_some_and(|format| format.value() == OLD_FORMAT);
             meta.insert("epoch", found.epoch)?;
-            if old {
+            if is_old_format {
                 let mut records = transaction.open_table(RECORDS)?;
                 for (key, value) in &found.records {
                     records.insert(&**key, &**value)?;
@@ -294,8 +302,10 @@ impl File {
         let fenced = |why| FencedStoreError::Fenced { store: self.path.display().to_string(), why };
         let epoch =
             epoch.ok_or_else(|| fenced("this process has not acquired it, or the previous write failed"))?;
-        let leads = |transaction: &WriteTransaction| {
-            if transaction.open_table(META)?.get("epoch")?.map(|now| now.value()) != Some(epoch) {
+        let write_if_leader = |transaction: &WriteTransaction| {
+            if transaction.open_table(META)?.get("epoch")?.map(|stored_epoch| stored_epoch.value())
+                != Some(epoch)
+            {
                 return Ok(false);
             }
             let mut records = transaction.open_table(RECORDS)?;
@@ -307,7 +317,11 @@ impl File {
             }
             Ok(true)
         };
-        if self.transaction(leads, true)? { Ok(()) } else { Err(fenced("another leader has taken over")) }
+        if self.transaction(write_if_leader, true)? {
+            Ok(())
+        } else {
+            Err(fenced("another leader has taken over"))
+        }
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn allocated_bytes(path: &Path) -> u64 {
 }
 
 /// Allocates the file's holes and [`ROOM`] beyond its end, as far as there is space. Its length doesn't change.
-/// It takes back all that it has freed since it had `before` bytes.
+/// `before` is the earlier allocation: blocks that the file has freed since then are always reclaimed.
 pub(super) fn reserve(path: &Path, before: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let metadata = file.metadata()?;

@@ -104,9 +104,9 @@ impl<'a> Group<'a> {
         let Some(lease) = self.lease.clone() else { return self.read_nodes().await };
         let left = lease.left(BootInstant::now());
         let result = tokio::time::timeout(left, self.read_nodes()).await;
-        // A response just after the end may have begun a new lease.
-        let is_own = self.lease.as_ref().is_some_and(|now| now.is(&lease));
-        if is_own && !lease.holds() {
+        // A response just after the lease's expiry may have started a new lease, which must not be given up.
+        let is_same_lease = self.lease.as_ref().is_some_and(|current| current.is(&lease));
+        if is_same_lease && !lease.holds() {
             self.step_down("the ensemble did not confirm it in time");
             return Err(Error::Timeout);
         }
@@ -147,7 +147,7 @@ impl<'a> Group<'a> {
         let result = self.list_candidates().await?;
         match (result, contender) {
             (result, Some(contender)) => self.contend(result, &contender).await?,
-            // It withdrew, but the answer to that was lost.
+            // This process has withdrawn, but its node still exists: the response to the deletion was lost.
             (ElectionResult::Leads { .. } | ElectionResult::Standby, None) => self.leave().await,
             (ElectionResult::Absent, None) => {}
         }
@@ -171,19 +171,20 @@ impl<'a> Group<'a> {
         let mesos = self.mesos_masters.first();
         let is_behind =
             mesos.zip(self.election.own()).is_some_and(|(mesos, own_node)| mesos.is_ahead_of(own_node));
-        self.publisher.eligibility.send_if_modified(|now| {
-            let before = std::mem::replace(now, now.after(mesos));
+        self.publisher.eligibility.send_if_modified(|eligibility| {
+            let before = std::mem::replace(eligibility, eligibility.after(mesos));
             if let (Eligibility::Unknown, Some(mesos)) = (&before, mesos) {
                 tracing::error!(ensemble = %self.session.url, "{mesos} uses this path; not joining its election");
             }
-            before != *now
+            before != *eligibility
         });
         if !self.publisher.is_blocked() {
             self.apply_result(result);
             return Ok(());
         }
         self.step_down("a Mesos master is a candidate");
-        // Both joined at the same time. This node must not become the first when the Mesos master fails over.
+        // A node behind the Mesos master's means that both joined at the same time. Remove it, so that it doesn't become the
+        // first when the Mesos master fails over.
         if is_behind || matches!(*self.publisher.eligibility.borrow(), Eligibility::Refused(_)) {
             self.leave().await;
         }
@@ -224,14 +225,14 @@ impl<'a> Group<'a> {
     async fn list_nodes(&mut self) -> Result<Vec<String>, Error> {
         let (client, path) = (self.session.client.clone(), self.session.path().to_owned());
         // Requested in this order, so that the names are at least as new as the majority's state at the first request.
-        let fresh = self.sync_with_quorum(&client, &path)?;
+        let synced = self.sync_with_quorum(&client, &path)?;
         if self.watch.is_some() {
-            let (fresh, nodes) = tokio::join!(fresh, client.list_children(&path));
-            fresh?;
+            let (synced, nodes) = tokio::join!(synced, client.list_children(&path));
+            synced?;
             return nodes;
         }
-        let (fresh, nodes) = tokio::join!(fresh, client.list_and_watch_children(&path));
-        fresh?;
+        let (synced, nodes) = tokio::join!(synced, client.list_and_watch_children(&path));
+        synced?;
         let (nodes, watcher) = nodes?;
         self.watch = Some(Box::pin(watcher.changed()));
         Ok(nodes)
@@ -254,9 +255,9 @@ impl<'a> Group<'a> {
     /// Watches for the creation of the masters' path. Returns `false` if it exists by now, because then its children
     /// must be watched.
     async fn watch_for_path(&mut self) -> Result<bool, Error> {
-        let (made, watcher) = self.session.client.check_and_watch_stat(self.session.path()).await?;
-        self.watch = made.is_none().then(|| Box::pin(watcher.changed()) as NodeWatch);
-        Ok(made.is_none())
+        let (stat, watcher) = self.session.client.check_and_watch_stat(self.session.path()).await?;
+        self.watch = stat.is_none().then(|| Box::pin(watcher.changed()) as NodeWatch);
+        Ok(stat.is_none())
     }
 
     fn apply_result(&mut self, result: ElectionResult) {
@@ -297,7 +298,7 @@ impl<'a> Group<'a> {
                         tracing::warn!(ensemble = %self.session.url, "{bad}");
                     }
                 }
-                // Removed between the two requests.
+                // The leader's node was removed after the listing, so list the candidates again.
                 Err(Error::NoNode) => {
                     self.list_candidates().await?;
                 }

@@ -29,7 +29,7 @@ pub use status::is_zookeeper_connected;
 
 /// Pause between attempts to open a session; each attempt tries all servers once.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
-/// The same for a command, whose user waits.
+/// Pause between connection attempts of a command. It is shorter, because a user is waiting.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Minimum time after which a silent server is given up, unless a session is short.
 const MIN_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -112,7 +112,7 @@ impl Session {
         self.url.path()
     }
 
-    /// Creates that node if it doesn't exist.
+    /// Creates the node that contains the masters' nodes, if it doesn't exist.
     async fn make_node(&self) -> Result<(), Error> {
         if self.client.check_stat(self.path()).await?.is_some() {
             return Ok(());
@@ -263,15 +263,15 @@ struct LeadershipPublisher {
 
 impl LeadershipPublisher {
     fn leader(&self, leader: Option<&Leader>) {
-        self.leader.send_if_modified(|now| {
-            if now.as_ref() == leader {
+        self.leader.send_if_modified(|current| {
+            if current.as_ref() == leader {
                 return false;
             }
             match leader {
                 Some(leader) => tracing::info!(leader = %leader.address, hostname = leader.hostname, "detected the leading master"),
                 None => tracing::info!("no leading master is known"),
             }
-            *now = leader.cloned();
+            *current = leader.cloned();
             true
         });
     }
@@ -283,11 +283,11 @@ impl LeadershipPublisher {
 
     /// Revokes the lease and publishes that this process doesn't lead.
     fn stand_by(&self) {
-        self.leadership.send_if_modified(|now| match now.term() {
+        self.leadership.send_if_modified(|leadership| match leadership.term() {
             None => false,
             Some(term) => {
                 term.lease.end();
-                *now = Leadership::Standby;
+                *leadership = Leadership::Standby;
                 true
             }
         });

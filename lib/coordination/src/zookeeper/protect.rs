@@ -44,14 +44,16 @@ impl Session {
     /// users. Entries of other users stay.
     pub(super) async fn share_path(&self, candidate: &str) -> Result<(), Error> {
         let session_acls = self.own_rights(candidate).await?;
-        let (before, _) = self.client.get_acl(self.path()).await?;
-        if !before.iter().any(|acl| session_acls.contains(acl)) {
+        let (current_acls, _) = self.client.get_acl(self.path()).await?;
+        let is_listed_in_acl = current_acls.iter().any(|acl| session_acls.contains(acl));
+        if !is_listed_in_acl {
             return Ok(());
         }
         let users: Vec<&str> = session_acls.iter().map(user).collect();
-        let others = before.iter().filter(|acl| acl.scheme() != "digest" || !users.contains(&user(acl)));
-        let wanted: Vec<Acl> = session_acls.iter().chain(others).cloned().collect();
-        if is_same(&wanted, &before) {
+        let other_users_acls =
+            current_acls.iter().filter(|acl| acl.scheme() != "digest" || !users.contains(&user(acl)));
+        let wanted: Vec<Acl> = session_acls.iter().chain(other_users_acls).cloned().collect();
+        if is_same(&wanted, &current_acls) {
             return Ok(());
         }
         tracing::info!(ensemble = %self.url, node = self.path(), "the node belongs to the users in --zk from now on");
@@ -69,27 +71,27 @@ impl Session {
         if !self.has_credentials() {
             return Ok(false);
         }
-        let before = match self.client.get_acl(root).await {
+        let current_acls = match self.client.get_acl(root).await {
             Err(Error::NoNode) => return Ok(true),
             other => other?.0,
         };
         if all_private
             && let Some(candidate) = self.own_node.as_deref()
-            && is_same(&self.own_rights(candidate).await?, &before)
+            && is_same(&self.own_rights(candidate).await?, &current_acls)
         {
             return Ok(true);
         }
-        let mut all = Vec::new();
+        let mut descendants = Vec::new();
         for shard in self.client.list_children(root).await? {
             let shard = format!("{root}/{shard}");
             let records = self.client.list_children(&shard).await?;
-            all.extend(records.into_iter().map(|record| format!("{shard}/{record}")));
-            all.push(shard);
+            descendants.extend(records.into_iter().map(|record| format!("{shard}/{record}")));
+            descendants.push(shard);
         }
-        let nodes = all.len() + 1;
+        let nodes = descendants.len() + 1;
         let protect = |path: String| async move { self.make_private(&path).await };
         let protected =
-            stream::iter(all).map(protect).buffer_unordered(MAX_REQUESTS).try_collect::<Vec<()>>();
+            stream::iter(descendants).map(protect).buffer_unordered(MAX_REQUESTS).try_collect::<Vec<()>>();
         let protected = match protected.await {
             Ok(_) => self.make_private(root).await,
             Err(error) => Err(error),

@@ -75,6 +75,7 @@ pub(crate) fn name_of(key: &str) -> String {
     name
 }
 
+/// The inverse of [`name_of`]; `None` if the name is malformed.
 pub(crate) fn key_of(name: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(name.len());
     let mut rest = name.as_bytes();

@@ -75,20 +75,22 @@ impl ZooKeeperStore {
         &self.root
     }
 
+    /// Raises the epoch in the head, which fences the former leader. Then sets the ACLs, reads all records, and removes the
+    /// nodes that belong to no record.
     async fn take_over(&mut self, least_epoch: u64) -> Result<StoreContents, FencedStoreError> {
         let writer = format!("{}-{:?}", self.session.client.session_id(), BootInstant::now());
         self.head = None;
-        let end = Instant::now() + TAKE_OVER_TIMEOUT;
-        while Instant::now() < end {
+        let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
+        while Instant::now() < deadline {
             let before = self.read_head().await?;
             if before.is_none() {
                 let made = self.session.make_node().await;
                 made.map_err(|source| self.error("write", self.session.path(), source))?;
             }
             let epoch = next_epoch(before.as_ref().map_or(0, |known| known.head.epoch), least_epoch);
-            let private = before.as_ref().is_some_and(|known| known.head.private);
+            let was_private = before.as_ref().is_some_and(|known| known.head.private);
             let mut head = Head::new(epoch, &writer);
-            head.private = private;
+            head.private = was_private;
             // If another process wrote meanwhile, or the response was lost, the next attempt raises the epoch once
             // more.
             let Some(mut version) = self.write_head(&head, before.map(|known| known.version.version)).await?
@@ -96,8 +98,8 @@ impl ZooKeeperStore {
                 continue;
             };
             tracing::info!(epoch, zxid = version.zxid, "{} taken over", self.label);
-            let is_private = self.protect(private).await?;
-            if is_private != private {
+            let is_private = self.protect(was_private).await?;
+            if is_private != was_private {
                 head = head.next();
                 head.private = is_private;
                 match self.write_head(&head, Some(version.version)).await? {
@@ -127,17 +129,18 @@ impl ZooKeeperStore {
         Ok(is_private)
     }
 
+    /// Writes the changes in order, one transaction per batch. The parts of large values are written before their batch.
     async fn write_all(&mut self, changes: &[RecordChange]) -> Result<(), FencedStoreError> {
         changes.iter().try_for_each(RecordChange::check)?;
-        // Without a head, the store refuses writes after an error, or after this future was dropped half-way.
+        // The head is put back only on success, so the store refuses further writes after an error or a dropped future.
         let head = self.head.take();
         let mut head = head
             .ok_or_else(|| self.fenced("this process has not acquired it, or the previous write failed"))?;
         let mut rest = changes;
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(self.batch_len(rest));
-            let mut contents = Vec::with_capacity(now.len());
-            for change in now {
+            let (batch, later) = rest.split_at(self.batch_len(rest));
+            let mut contents = Vec::with_capacity(batch.len());
+            for change in batch {
                 let RecordChange::Put { value, .. } = change else {
                     contents.push(None);
                     continue;
@@ -150,15 +153,15 @@ impl ZooKeeperStore {
                     contents.push(Some((value.clone(), Vec::new())));
                 }
             }
-            let all = |transaction: &mut Transaction<'_>| {
-                for (change, content) in now.iter().zip(contents) {
+            let add_batch = |transaction: &mut Transaction<'_>| {
+                for (change, content) in batch.iter().zip(contents) {
                     match content {
                         Some((content, parts)) => transaction.put(change.key(), content, parts),
                         None => transaction.remove(change.key()),
                     }
                 }
             };
-            head = self.transaction(head, all).await?;
+            head = self.transaction(head, add_batch).await?;
             rest = later;
         }
         self.head = Some(head);
@@ -172,10 +175,10 @@ impl ZooKeeperStore {
         value: &[u8],
     ) -> Result<(KnownHead, PartList), FencedStoreError> {
         // Unique, because epoch and serial only rise.
-        let first = format!("{}-{}", head.head.epoch, head.head.serial);
+        let name_prefix = format!("{}-{}", head.head.epoch, head.head.serial);
         let mut parts = Vec::new();
         for (index, part) in value.chunks(MAX_PART).enumerate() {
-            let name = format!("{first}-{index}");
+            let name = format!("{name_prefix}-{index}");
             head = self.transaction(head, |transaction| transaction.put_part(&name, part)).await?;
             parts.push(name);
         }
@@ -220,8 +223,8 @@ impl ZooKeeperStore {
                 Ok(version) => break version,
                 Err(TransactionError::Fenced(why)) => {
                     // The head may have been changed by our own write, whose response was late.
-                    let now = self.read_head().await?.filter(|now| now.head == head);
-                    break now.ok_or_else(|| self.fenced(why))?.version;
+                    let current = self.read_head().await?.filter(|current| current.head == head);
+                    break current.ok_or_else(|| self.fenced(why))?.version;
                 }
                 Err(TransactionError::Unknown(error)) => {
                     tracing::warn!(%error, "ZooKeeper did not confirm a write of {}; checking whether it was done", self.root);
@@ -249,8 +252,8 @@ impl ZooKeeperStore {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
             match self.read_head().await {
-                Ok(Some(now)) if now.head == *head => return Ok(Some(now.version)),
-                Ok(Some(now)) if now.head == before.head => return Ok(None),
+                Ok(Some(current)) if current.head == *head => return Ok(Some(current.version)),
+                Ok(Some(current)) if current.head == before.head => return Ok(None),
                 Ok(_) => return Err(self.fenced(TAKEN_OVER)),
                 Err(FencedStoreError::ZooKeeper { source, .. }) if is_transient(&source) => {}
                 Err(error) => return Err(error),
@@ -267,7 +270,7 @@ impl ZooKeeperStore {
         let known = KnownNodes::default();
         match Transaction::new(&self.root, &known).commit(&self.session, head, expected).await {
             Ok(version) => Ok(Some(version)),
-            // Retried without a pause, in which the other leader could write again.
+            // The caller retries at once: a pause would let the other leader write again.
             Err(TransactionError::Fenced(TAKEN_OVER)) => Ok(None),
             Err(TransactionError::Unknown(_)) => {
                 tokio::time::sleep(RETRY_PAUSE).await;

@@ -53,23 +53,23 @@ impl ZooKeeperStore {
         let found = self.find_all(paths).await?;
         let mut known = KnownNodes { shards: shards.into_iter().collect(), ..KnownNodes::default() };
         known.has_parts = parts.is_some();
-        let mut unused: BTreeSet<String> = parts.unwrap_or_default().into_iter().collect();
-        let (mut records, mut reserved) = (BTreeMap::new(), Vec::new());
+        let mut unused_parts: BTreeSet<String> = parts.unwrap_or_default().into_iter().collect();
+        let (mut records, mut unused_nodes) = (BTreeMap::new(), Vec::new());
         for node in found {
             match node {
                 FoundNode::Record { key, value, parts } => {
                     for part in &parts {
-                        unused.remove(part);
+                        unused_parts.remove(part);
                     }
                     known.records.insert(key.clone(), parts);
                     records.insert(key, value);
                 }
-                FoundNode::Reserved(path) => reserved.push(path),
+                FoundNode::Reserved(path) => unused_nodes.push(path),
                 FoundNode::Gone => {}
             }
         }
-        reserved.extend(unused.iter().map(|part| part_path(&self.root, part)));
-        Ok((records, known, reserved))
+        unused_nodes.extend(unused_parts.iter().map(|part| part_path(&self.root, part)));
+        Ok((records, known, unused_nodes))
     }
 
     /// Reads the value of one record, without taking the store over.

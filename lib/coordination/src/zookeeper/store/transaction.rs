@@ -175,6 +175,7 @@ impl<'a> Transaction<'a> {
         reserved: bool,
     ) -> Result<HeadVersion, TransactionError> {
         let mut writer = session.client.new_multi_writer();
+        // The operations are: the check of the candidate node, if there is one; the write of the head; then `self.ops`.
         let head_index = usize::from(session.own_node.is_some());
         if let Some(node) = &session.own_node {
             writer.add_check_version(node, -1)?;
