@@ -40,7 +40,7 @@ impl DirectoryWatch {
         let (sender, events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let mut parts = JoinSet::new();
         if let Some(file) = file {
-            // The queue is still empty.
+            // `try_send` can't fail, because the queue is still empty.
             state_file::load(&file).into_iter().for_each(|event| _ = sender.try_send(event));
             parts.spawn(state_file::keep_saved(file, directory.clone(), |tables| tables));
         }
@@ -102,7 +102,7 @@ async fn apply(mut state: State, now: model::Instant, events: Vec<Event>) -> Res
         events.into_iter().for_each(|event| state.step(now, event));
         state
     };
-    // For a large cluster this takes a while, so it runs on a thread of its own.
+    // Applying the whole state of a large cluster takes a while, so it runs on a blocking thread.
     if has_whole_state { background::spawn_blocking(work).await } else { Ok(work()) }
 }
 

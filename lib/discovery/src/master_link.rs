@@ -63,18 +63,18 @@ impl Masters {
                     None => std::future::pending().await,
                 }
             }
-            Masters::Listed(all) => {
-                all.rotate_left(1);
-                all[all.len() - 1].clone()
+            Masters::Listed(addresses) => {
+                addresses.rotate_left(1);
+                addresses[addresses.len() - 1].clone()
             }
         }
     }
 
-    /// Waits until the detector reports a leader other than `than`. Without a detector it never returns.
-    async fn other_leads(&mut self, than: &HostPort) {
+    /// Waits until the detector reports a leader other than `current`. Without a detector it never returns.
+    async fn other_leads(&mut self, current: &HostPort) {
         if let Masters::Detected { leader, .. } = self {
             let is_other =
-                |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.address != *than);
+                |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.address != *current);
             if leader.wait_for(is_other).await.is_ok() {
                 return;
             }
@@ -104,7 +104,7 @@ impl Connection {
         let names = message.task_added.iter().flat_map(|added| self.frameworks.virtual_names(&added.task));
         let names: Vec<String> = names.collect();
         if !names.is_empty() {
-            // The poller receives them as long as there is a connection.
+            // Sending can't fail: the poller lives as long as the connection.
             let _ = self.virtual_names.send(names);
         }
     }
@@ -127,26 +127,26 @@ impl MasterLink {
     /// Reconnects whenever the connection is lost. Never returns.
     pub async fn run(mut self) {
         let mut pause = RECONNECT.first();
-        let mut logged = BTreeSet::new();
-        let mut since = Instant::now();
+        let mut logged_reasons = BTreeSet::new();
+        let mut disconnected_at = Instant::now();
         loop {
             let master = self.masters.next().await;
             let why = match self.connect(&master).await {
                 Err(why) => why,
                 Ok(connection) => {
                     tracing::info!(master = %connection.events.leader(), "following the master's events");
-                    (pause, logged) = (RECONNECT.first(), BTreeSet::new());
+                    (pause, logged_reasons) = (RECONNECT.first(), BTreeSet::new());
                     self.leader.send_replace(Some(connection.events.leader().clone().into()));
                     self.is_connected.store(true, Ordering::Relaxed);
                     let why = self.follow(&master, connection).await;
                     self.is_connected.store(false, Ordering::Relaxed);
-                    since = Instant::now();
+                    disconnected_at = Instant::now();
                     why
                 }
             };
-            if since.elapsed() > LOG_DELAY && !logged.contains(&why) {
+            if disconnected_at.elapsed() > LOG_DELAY && !logged_reasons.contains(&why) {
                 tracing::warn!(%master, why, "no connection to the master; serving the last known state");
-                logged.insert(why);
+                logged_reasons.insert(why);
             }
             sleep(pause).await;
             pause = RECONNECT.after(pause);
@@ -158,33 +158,33 @@ impl MasterLink {
         let client = OperatorClient::new(self.client.clone());
         let work = async {
             let mut events = client.subscribe_to_endpoints(master).await?;
-            let first = events.next().await?.and_then(|event| event.subscribed);
+            let subscribed = events.next().await?.and_then(|event| event.subscribed);
             let answer = client.call(events.leader(), Type::GetMaster).await?;
-            Ok::<_, ClientError>((events, first, answer.get_master))
+            Ok::<_, ClientError>((events, subscribed, answer.get_master))
         };
-        let late = |_| format!("no state within {} seconds", SUBSCRIBE_TIMEOUT.as_secs());
-        let found = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(late)?;
-        let (events, first, info) = found.map_err(|error| error_chain(&error))?;
-        let first = first.ok_or("the master's event stream did not start with its state")?;
+        let timed_out = |_| format!("no state within {} seconds", SUBSCRIBE_TIMEOUT.as_secs());
+        let found = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(timed_out)?;
+        let (events, subscribed, info) = found.map_err(|error| error_chain(&error))?;
+        let subscribed = subscribed.ok_or("the master's event stream did not start with its state")?;
         let leader =
             info.as_ref().and_then(messages::leader).ok_or("the master did not report its address")?;
-        let state = first.get_state.unwrap_or_default();
+        let state = subscribed.get_state.unwrap_or_default();
         let read = move || {
             let snapshot = messages::snapshot(&state);
             let frameworks = FrameworkNames::new(&snapshot);
-            let tasks = state.get_tasks.iter().flat_map(|all| &all.tasks);
+            let tasks = state.get_tasks.iter().flat_map(|task_list| &task_list.tasks);
             let names: BTreeSet<String> = tasks.flat_map(|task| frameworks.virtual_names(task)).collect();
             (Box::new(snapshot), frameworks, names)
         };
         let read = background::spawn_blocking(read).await;
         let (state, frameworks, names) = read.map_err(|error| error.to_string())?;
-        let between = first.heartbeat_interval_seconds.unwrap_or(DEFAULT_HEARTBEAT).max(1.0);
-        let event_timeout =
-            Duration::try_from_secs_f64(between * MAX_MISSED_HEARTBEATS).unwrap_or(SUBSCRIBE_TIMEOUT);
+        let heartbeat_seconds = subscribed.heartbeat_interval_seconds.unwrap_or(DEFAULT_HEARTBEAT).max(1.0);
+        let event_timeout = Duration::try_from_secs_f64(heartbeat_seconds * MAX_MISSED_HEARTBEATS)
+            .unwrap_or(SUBSCRIBE_TIMEOUT);
         let is_waiting = !state.recovered.is_empty();
         self.send(Event::Subscribed { leader, state }).await;
         let (virtual_names, poller) = self.poll_virtual_addresses(events.leader());
-        // The poller receives them as long as there is a connection.
+        // Sending can't fail: the poller lives as long as the connection.
         let _ = virtual_names.send(names.into_iter().collect());
         Ok(Connection { events, event_timeout, is_waiting, frameworks, virtual_names, _poller: poller })
     }

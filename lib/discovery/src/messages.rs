@@ -38,11 +38,12 @@ fn address_in(pid: &str) -> Option<SocketAddr> {
 /// Converts a master's whole state.
 pub fn snapshot(state: &GetState) -> Snapshot {
     let agents = state.get_agents.as_ref();
-    let frameworks = state.get_frameworks.iter().flat_map(|all| &all.frameworks);
+    let frameworks = state.get_frameworks.iter().flat_map(|listing| &listing.frameworks);
     // Unreachable tasks are included: the master doesn't describe them again when they come back.
-    let tasks = state.get_tasks.iter().flat_map(|all| all.tasks.iter().chain(&all.unreachable_tasks));
+    let tasks =
+        state.get_tasks.iter().flat_map(|listing| listing.tasks.iter().chain(&listing.unreachable_tasks));
     Snapshot {
-        agents: agents.iter().flat_map(|all| &all.agents).filter_map(agent).collect(),
+        agents: agents.iter().flat_map(|listing| &listing.agents).filter_map(agent).collect(),
         frameworks: frameworks.filter_map(|entry| framework(&entry.framework_info)).collect(),
         tasks: tasks.map(task).collect(),
         recovered: agents.map(recovered).unwrap_or_default(),
@@ -117,8 +118,9 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
     let ports = ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range);
     let state = TaskState::from(task.state());
     let mut labels = labels(task.labels.as_ref());
-    // Of several paths, the master has checked only the first.
-    let path = task.labels.iter().flat_map(|all| &all.labels).find(|label| label.key == PATH_LABEL);
+    // If the path label is repeated, the first one must win: the master has checked only that one.
+    let path =
+        task.labels.iter().flat_map(|label_list| &label_list.labels).find(|label| label.key == PATH_LABEL);
     labels.extend(path.map(|label| (label.key.clone(), label.value().to_owned())));
     let published = labels.remove(ENDPOINT_LABEL).as_deref().and_then(Endpoint::from_label);
     let row = Task {
@@ -138,7 +140,8 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
     (((&task.framework_id).into(), (&task.task_id).into()), row)
 }
 
-/// A task with an executor has the network of that executor, which is unknown here.
+/// Whether the task's own definition selects the host network. False for a task with an executor: it has the executor's
+/// network, which is unknown here.
 fn requests_host_network(task: &v1::Task) -> bool {
     use v1::container_info::docker_info::Network;
     let has_own_network = task.container.as_ref().is_some_and(|container| {

@@ -68,23 +68,23 @@ impl VirtualAddressPoller {
     /// Never returns.
     pub(crate) async fn run(mut self) {
         let mut schedule = Schedule::new(self.refresh);
-        let mut next = Instant::now();
-        let mut logged = None;
+        let mut next_poll = Instant::now();
+        let mut last_warning = None;
         loop {
             tokio::select! {
-                () = sleep_until(next) => {
+                () = sleep_until(next_poll) => {
                     let pause = self.update(&mut schedule).await.unwrap_or_else(|why| {
-                        if logged.as_ref() != Some(&why) {
+                        if last_warning.as_ref() != Some(&why) {
                             tracing::warn!(master = %self.leader, why, "failed to fetch the VIPs; keeping the known ones");
-                            logged = Some(why);
+                            last_warning = Some(why);
                         }
                         schedule.next_pause()
                     });
-                    next = Instant::now() + pause;
+                    next_poll = Instant::now() + pause;
                 }
                 Some(names) = self.names.recv() => {
                     if let Some(pause) = schedule.add(names) {
-                        next = next.min(Instant::now() + pause);
+                        next_poll = next_poll.min(Instant::now() + pause);
                     }
                 }
             }
@@ -128,7 +128,7 @@ fn named(answer: VirtualAddresses) -> Option<BTreeMap<String, IpAddr>> {
 #[derive(Debug)]
 struct Schedule {
     refresh: Duration,
-    /// Before the next request for the missing names.
+    /// Pause before the next request for the missing names.
     pause: Duration,
     /// Names of tasks without an address.
     missing: BTreeSet<String>,
@@ -176,7 +176,7 @@ impl Schedule {
     fn next_pause(&mut self) -> Duration {
         let pause = self.pause.min(self.refresh);
         if pause == self.refresh {
-            // These names will have no address soon. Requests go on at the usual interval.
+            // The backoff has reached the refresh interval, so stop waiting for the missing names. Regular polling continues.
             self.missing.clear();
         }
         self.pause = Backoff::new(MIN_PAUSE, self.refresh).after(pause);

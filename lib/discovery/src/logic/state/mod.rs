@@ -84,7 +84,7 @@ impl Changes {
 #[derive(Clone, Debug, Default)]
 struct FormerTasks {
     tasks: BTreeSet<TaskKey>,
-    /// It has reregistered with the present leader.
+    /// Whether the agent has reregistered with the present leader.
     is_back: bool,
     /// When the tasks are removed unless the present leader reports them; none while the leader waits for the agent.
     until: Option<Instant>,
@@ -134,11 +134,13 @@ impl State {
         }
     }
 
+    /// Replaces the tables with a new leader's state. Agents that the leader still waits for are carried over from the former
+    /// tables, together with their tasks and those tasks' frameworks.
     fn subscribed(&mut self, now: Instant, leader: SocketAddr, state: Snapshot) {
         let former = &self.directory;
         let mut kept = BTreeMap::<AgentId, FormerTasks>::new();
         let mut kept_frameworks = BTreeSet::new();
-        let mut next = Directory {
+        let mut new_tables = Directory {
             leader: Some(leader),
             agents: state.agents.into_iter().map(|(id, agent)| (id, Arc::new(agent))).collect(),
             frameworks: state
@@ -149,29 +151,29 @@ impl State {
             virtual_addresses: former.virtual_addresses.clone(),
             ..Directory::default()
         };
-        state.tasks.into_iter().for_each(|(key, task)| next.put_task(key, Arc::new(task)));
+        state.tasks.into_iter().for_each(|(key, task)| new_tables.put_task(key, Arc::new(task)));
         for (id, agent) in former.agents.iter().filter(|(id, _)| state.recovered.contains(*id)) {
-            next.agents.insert_arc(id.clone(), agent.clone());
+            new_tables.agents.insert_arc(id.clone(), agent.clone());
             kept.insert(id.clone(), FormerTasks::default());
         }
         let mut grace_end = None;
         for (key, task) in former.tasks.iter() {
             let Some(agent_tasks) = kept.get_mut(&task.agent) else { continue };
-            if next.tasks.contains(key) {
+            if new_tables.tasks.contains(key) {
                 continue;
             }
             agent_tasks.tasks.insert(key.clone());
             grace_end = grace_end.or(task.published.map(|_| now + REREGISTRATION_GRACE));
-            next.put_task(key.clone(), task.clone());
-            if !next.frameworks.contains(&key.0)
+            new_tables.put_task(key.clone(), task.clone());
+            if !new_tables.frameworks.contains(&key.0)
                 && let Some(framework) = former.frameworks.get(&key.0)
             {
-                next.frameworks.insert_arc(key.0.clone(), framework.clone());
+                new_tables.frameworks.insert_arc(key.0.clone(), framework.clone());
                 kept_frameworks.insert(key.0.clone());
             }
         }
         let changes = Changes { is_everything: true, ..Changes::default() };
-        *self = State { directory: next, changes, kept, kept_frameworks, grace_end };
+        *self = State { directory: new_tables, changes, kept, kept_frameworks, grace_end };
     }
 
     fn add_agent(&mut self, now: Instant, id: AgentId, agent: Agent) {
@@ -198,8 +200,9 @@ impl State {
     /// The tasks of an agent that only a former leader has reported. By now another agent may run a new task with the
     /// same id.
     fn unreported_tasks(&self, id: &AgentId, kept: &FormerTasks) -> Vec<TaskKey> {
-        let is_there = |key: &&TaskKey| self.directory.tasks.get(*key).is_some_and(|task| task.agent == *id);
-        kept.tasks.iter().filter(is_there).cloned().collect()
+        let is_on_agent =
+            |key: &&TaskKey| self.directory.tasks.get(*key).is_some_and(|task| task.agent == *id);
+        kept.tasks.iter().filter(is_on_agent).cloned().collect()
     }
 
     fn add_framework(&mut self, id: FrameworkId, framework: Framework) {
