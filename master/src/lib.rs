@@ -172,6 +172,7 @@ impl Drop for RunningMaster {
     }
 }
 
+/// Runs a single master until it fails or `shutdown` completes.
 pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), MasterError> {
     let mut running = Master::start(config).await?;
     tokio::select! {

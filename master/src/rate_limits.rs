@@ -58,7 +58,7 @@ impl RateLimits {
         })
     }
 
-    /// The limit for the frameworks of a principal.
+    /// The limit for the frameworks of a principal: its own if it is listed, or else the shared one. None means no limit.
     pub fn of(&self, principal: Option<&str>) -> Option<&Throttle> {
         principal.and_then(|principal| self.listed.get(principal)).unwrap_or(&self.others).as_deref()
     }
@@ -77,6 +77,7 @@ impl Throttle {
     /// Returns the turn of a call that arrives now; none if too many wait already.
     pub fn reserve(&self, now: Instant) -> Option<Instant> {
         let mut last = lock(&self.last);
+        // Turns are one interval apart, so the time until the last one tells how many calls wait.
         let backlog = last.map_or(Duration::ZERO, |last| last.saturating_duration_since(now));
         let waiting = backlog.as_nanos().div_ceil(self.interval.as_nanos());
         if self.capacity.is_some_and(|capacity| waiting >= u128::from(capacity)) {

@@ -35,9 +35,9 @@ async fn toward_others(config: &Config, ip: IpAddr) -> IpAddr {
         return ip;
     };
     for server in ensemble.servers().split(',') {
-        let Ok(found) = tokio::net::lookup_host(server).await else { continue };
+        let Ok(resolved) = tokio::net::lookup_host(server).await else { continue };
         let local_address =
-            found.filter_map(|server| source_for(server.ip())).find(|source| !source.is_loopback());
+            resolved.filter_map(|server| source_for(server.ip())).find(|source| !source.is_loopback());
         if let Some(local_address) = local_address {
             tracing::warn!(
                 "this master listens on {ip} only, so no other host reaches it at {local_address}; give it an --ip"

@@ -21,6 +21,7 @@ const LIFETIME: Duration = Duration::from_secs(300);
 /// Maximum number of combinations of address and port of one gateway.
 const MAX_ENTRIES: usize = 100_000;
 
+/// Announces a gateway's ports and holds the request open until [`LIFETIME`] is over, or this master stops leading or serving.
 pub async fn handle(
     api: &Api,
     request: HttpRequest,
@@ -50,6 +51,7 @@ pub async fn handle(
              choose one address with --ingress_address"
         )));
     }
+    // The ports stay open until this guard is dropped.
     let _announced = api.gateways.announce(GatewayPorts { ingress, sender });
     let mut leading = api.leading.clone();
     tokio::select! {

@@ -80,6 +80,7 @@ fn describe(error: &JsonError, body: &[u8]) -> String {
         }
         JsonError::Type { path, .. } if path.is_empty() => "Unexpected JSON type parsed".to_owned(),
         JsonError::Type { path, found, .. } => {
+            // The last field of the path without its index: `b` of `a.b[2]`.
             let name = path.rsplit('.').next().and_then(|last| last.split('[').next());
             match name.filter(|name| !name.is_empty()) {
                 Some(name) => format!("Not expecting a JSON {found} for field '{name}'"),
@@ -99,6 +100,7 @@ pub fn action(kind: Type, call: &Call, query: &Query) -> Result<Option<Maintenan
         Some("true") => true,
         Some(_) => return Err(bad_request("Expecting 'move_tasks' to be true or false")),
     };
+    // A closure, so that `?` yields `None` if the call lacks the field of its type.
     let action = || {
         Some(match kind {
             Type::UpdateMaintenanceSchedule => {
@@ -113,8 +115,8 @@ pub fn action(kind: Type, call: &Call, query: &Query) -> Result<Option<Maintenan
             Type::DrainAgent => {
                 let drain = call.drain_agent.as_ref()?;
                 let max_grace_period = drain.max_grace_period.map(|period| {
-                    let whole = period.seconds.saturating_mul(1_000_000_000);
-                    v1::DurationInfo { nanoseconds: whole.saturating_add(period.nanos.into()) }
+                    let seconds_as_nanos = period.seconds.saturating_mul(1_000_000_000);
+                    v1::DurationInfo { nanoseconds: seconds_as_nanos.saturating_add(period.nanos.into()) }
                 });
                 let config = v1::DrainConfig { max_grace_period, mark_gone: Some(drain.mark_gone()) };
                 MaintenanceAction::Drain { agent: (&drain.agent_id).into(), config, moves_first }
@@ -145,7 +147,7 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
         return ClusterStatus::default();
     }
     let schedule = &view.schedule;
-    let name = |id: &v1::MachineId| (id.hostname.clone(), id.ip.clone());
+    let machine_key = |id: &v1::MachineId| (id.hostname.clone(), id.ip.clone());
     let mut answers: BTreeMap<_, BTreeMap<&FrameworkId, (Status, Timestamp)>> = BTreeMap::new();
     for ((framework, agent), row) in view.inverse_offers.iter() {
         let machine = view.agents.get(agent).and_then(|agent| schedule.machine_of(&agent.facts));
@@ -153,12 +155,14 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
             && let Some(answer) = row.answer
             && view.frameworks.contains(framework)
         {
-            let last = answers.entry(name(&machine.id)).or_default().entry(framework).or_insert(answer);
-            *last = if answer.1 > last.1 { answer } else { *last };
+            let latest =
+                answers.entry(machine_key(&machine.id)).or_default().entry(framework).or_insert(answer);
+            // An answer is (status, time). The latest one among the machine's agents counts.
+            *latest = if answer.1 > latest.1 { answer } else { *latest };
         }
     }
     let draining = schedule.machines().filter(|machine| !machine.is_down).map(|machine| {
-        let answers = answers.remove(&name(&machine.id)).unwrap_or_default();
+        let answers = answers.remove(&machine_key(&machine.id)).unwrap_or_default();
         let statuses = answers.into_iter().map(|(framework, (status, at))| InverseOfferStatus {
             status: status.into(),
             framework_id: framework.into(),
@@ -181,7 +185,9 @@ pub fn inverse_offer(offer: &InverseOffer) -> v1::InverseOffer {
     }
 }
 
+/// The inverse offers that a framework currently holds.
 pub fn inverse_offers_of(framework: &Framework, view: &View) -> Vec<v1::InverseOffer> {
+    // Keys are (framework, agent), and the empty agent id sorts first.
     let rows_from_framework = view.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
     let framework_rows = rows_from_framework.take_while(|(key, _)| key.0 == framework.id);
     framework_rows.filter_map(|(_, row)| row.held_by(framework)).map(inverse_offer).collect()

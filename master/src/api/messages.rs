@@ -119,6 +119,7 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
         let agent = view.agents.get(&out.agent)?.facts.clone();
         let executors = executor_ids(&view.executors, &out.framework, &out.agent);
         let unavailability = view.schedule.machine_of(&agent).map(|machine| machine.unavailability);
+        // Operators get the newest format, whatever the framework's capabilities.
         let row = (*out).clone();
         let out =
             OfferOut { offer: row, agent, unavailability, executors, multi_role: true, refinement: true };

@@ -177,10 +177,10 @@ impl Api {
 
     /// Authenticates the client, counts the request against its limit, and dispatches it.
     async fn respond(&self, mut request: HttpRequest, connection: &ConnectionHandle) -> HttpResult {
-        let found = routes::find(request.uri().path());
+        let route = routes::find(request.uri().path());
         let peer = connection.peer().ip();
-        audit::describe_route(found.ok(), request.uri());
-        let principal = self.admit(&request, found.ok())?;
+        audit::describe_route(route.ok(), request.uri());
+        let principal = self.admit(&request, route.ok())?;
         let revocation = match principal {
             Some(_) => serving::Revocation::of_credentials(self.guard.authenticator(), request.headers()),
             None => serving::Revocation::default(),
@@ -191,26 +191,26 @@ impl Api {
         }
         let caller = Caller::of(principal, peer);
         serving::audit::set_caller(&caller);
-        if matches!(found, Ok(Route::Scheduler)) {
+        if matches!(route, Ok(Route::Scheduler)) {
             serving::audit::admit_change(|| self.policy().rights(caller.subject()))?;
         }
         // Exempt from rate limits: schedulers, which can't retry calls, and the console, whose API requests are counted.
-        if !matches!(found, Ok(Route::Scheduler | Route::Health | Route::Console)) {
+        if !matches!(route, Ok(Route::Scheduler | Route::Health | Route::Console)) {
             self.limits.admit(caller.principal.as_deref(), peer)?;
             // Agents count their own requests, since only they can tell which ones read logs.
-            if !matches!(found, Ok(Route::Agent { .. })) {
+            if !matches!(route, Ok(Route::Agent { .. })) {
                 self.limits.admit_restricted(|| self.policy().rights(caller.subject()))?;
             }
         }
         let response = std::pin::pin!(async {
-            self.dispatch(found, request, caller, connection.clone()).await.unwrap_or_else(Into::into)
+            self.dispatch(route, request, caller, connection.clone()).await.unwrap_or_else(Into::into)
         });
         Ok(revocation.guard(response).await)
     }
 
     async fn dispatch(
         &self,
-        found: Result<Route, NoRoute>,
+        lookup: Result<Route, NoRoute>,
         mut request: HttpRequest,
         caller: Caller,
         connection: ConnectionHandle,
@@ -221,10 +221,10 @@ impl Api {
             request.extensions_mut().insert(caller);
             return Ok(Box::pin(serving::answer_by(registry, &self.guard, request, &connection)).await);
         }
-        let route = found.map_err(|none| match none {
+        let route = lookup.map_err(|no_route| match no_route {
             // Mesos: same message.
             NoRoute::Unknown => ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found."),
-            none => none.into(),
+            no_route => no_route.into(),
         })?;
         self.check_route(route, request.method(), request.uri(), request.headers(), &caller).await?;
         if route.adds_records(request.method()) {
@@ -281,9 +281,9 @@ impl Api {
 
     /// Authenticates the client where its route requires that. Mesos: clients that change something need a principal
     /// with a name.
-    fn admit(&self, request: &HttpRequest, found: Option<Route>) -> Result<Option<Principal>, ErrorResponse> {
+    fn admit(&self, request: &HttpRequest, route: Option<Route>) -> Result<Option<Principal>, ErrorResponse> {
         let is_open = self.handle.policy().borrow().grants.is_open();
-        let realm = match found {
+        let realm = match route {
             // Files of tasks and the audit log are more sensitive than this master's own pages. So if only the realm
             // for changes requires authentication, its credentials are required here too.
             Some(Route::Agent { .. } | Route::Audit) if !self.guard.protects(READONLY) => Some(READWRITE),
@@ -301,13 +301,14 @@ impl Api {
                 | Route::Networks
                 | Route::Access(_),
             ) if !is_read(request.method()) => Some(READWRITE),
-            found => found.and_then(Route::realm),
+            route => route.and_then(Route::realm),
         };
-        let is_same_route = |listed: &str| found.is_some() && routes::find(listed).ok() == found;
+        let is_same_route = |listed_path: &str| route.is_some() && routes::find(listed_path).ok() == route;
         // A standby master doesn't know yet whether the grants are open.
-        let needs_principal = matches!(found, Some(Route::Access(_))) || !*self.leading.borrow();
+        let needs_principal = matches!(route, Some(Route::Access(_))) || !*self.leading.borrow();
         match self.guard.admit(request, realm, is_same_route).map_err(refusals::unauthenticated)? {
             Some(principal) if realm != Some(READONLY) => {
+                // Only a check: fails if the principal has no name.
                 principal.clone().named()?;
                 Ok(Some(principal))
             }
@@ -328,8 +329,8 @@ impl Api {
         Err(self.redirect(uri.path_and_query().map_or("", |path| path.as_str())).into())
     }
 
-    /// Redirects to the leader. Mesos: 307 with a location that keeps the client's protocol; 503 without a leader.
-    fn redirect(&self, to: &str) -> Response<Body> {
+    /// Redirects to `path` at the leader. Mesos: 307 with a location that keeps the client's protocol; 503 without a leader.
+    fn redirect(&self, path: &str) -> Response<Body> {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
             return match crate::service::mesos_masters::problem() {
@@ -337,10 +338,11 @@ impl Api {
                 None => unavailable("No leader elected"),
             };
         };
-        if self.about.is(&leader.address) && !to.is_empty() {
+        // A redirect to this master would loop. `/redirect` passes an empty path, since it only asks who leads.
+        if self.about.is(&leader.address) && !path.is_empty() {
             return unavailable("This master is the leader but has not yet recovered");
         }
-        let Ok(location) = HeaderValue::try_from(format!("//{}{to}", leader.shown())) else {
+        let Ok(location) = HeaderValue::try_from(format!("//{}{path}", leader.shown())) else {
             return text(StatusCode::INTERNAL_SERVER_ERROR, "The leader's address is not valid in a URL");
         };
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
@@ -427,6 +429,7 @@ fn query_of(uri: &Uri) -> Query {
     Query::parse(uri.query().unwrap_or_default())
 }
 
+/// 503 for a request that the event loop no longer answers.
 fn stopped(_: Stopped) -> ErrorResponse {
     unavailable("This master is shutting down, or is no longer the leader").into()
 }

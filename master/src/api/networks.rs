@@ -38,12 +38,12 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 /// Creates a network. The request has the fields of the response; omitted ones get defaults.
 async fn create(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     let body = api.bodies.read(request).await?;
-    let wanted: OverlayNetwork = serde_json::from_slice(&body)
+    let requested: OverlayNetwork = serde_json::from_slice(&body)
         .map_err(|why| bad_request(format!("Expecting a network in JSON, such as {EXAMPLE}: {why}")))?;
-    let new = NewNetwork::parse(&wanted).map_err(|error| bad_request(error.to_string()))?;
-    let name = new.name.clone();
+    let network = NewNetwork::parse(&requested).map_err(|error| bad_request(error.to_string()))?;
+    let name = network.name.clone();
     serving::audit::set_target([&name]);
-    let action = OperatorAction::Network(NetworkAction::Create(new.into()));
+    let action = OperatorAction::Network(NetworkAction::Create(network.into()));
     operator::operate(api, action, caller.clone()).await?;
     api.encode(&api.small_encoders, caller, move |_, view| match view.networks.get(&name) {
         Some(network) => json_response(&json!(describe(&name, network, view))),

@@ -35,20 +35,21 @@ pub async fn handle(
     need_post(request.method())?;
     let headers = request.headers().clone();
     let query = query_of(request.uri());
-    let form = media::content_type(&headers)?;
+    let request_type = media::content_type(&headers)?;
     let body = api.bodies.read(request).await?;
-    if let Some(range) = clusterd::parse(clusterd::READ_LOG, form, &body)? {
+    // Clusterd's READ_LOG is not among Mesos' calls, so it is recognized before the body is decoded as one.
+    if let Some(range) = clusterd::parse(clusterd::READ_LOG, request_type, &body)? {
         api.check_call(Type::ReadFile, &caller)?;
         return Ok(clusterd::log_response(&clusterd::read_log(api, "/master/log".to_owned(), range).await?));
     }
-    let call: Call = wire::calls::decode(form, &body).map_err(bad_request)?;
+    let call: Call = wire::calls::decode(request_type, &body).map_err(bad_request)?;
     drop(body);
     let invalid = |why: String| bad_request(format!("Failed to validate master::Call: {why}"));
     let kind = checked(&call).map_err(invalid)?;
     super::audit::describe_call(kind, &call);
-    let media = media::accept(&headers)?;
+    let response_type = media::accept(&headers)?;
     api.check_call(kind, &caller)?;
-    if let Some(response) = process_api::master_call(api, &call, media).await? {
+    if let Some(response) = process_api::master_call(api, &call, response_type).await? {
         return Ok(response);
     }
     if let Some(action) = maintenance::action(kind, &call, &query)? {
@@ -65,17 +66,17 @@ pub async fn handle(
         Type::UpdateQuota | Type::SetQuota | Type::RemoveQuota | Type::UpdateWeights => {
             operate(api, super::quota::action(kind, call), caller).await
         }
-        Type::Subscribe => subscribe(api, media, &query, caller, connection).await,
+        Type::Subscribe => subscribe(api, response_type, &query, caller, connection).await,
         Type::Unknown => Err(not_implemented()),
         Type::GetState | Type::GetAgents | Type::GetFrameworks | Type::GetTasks | Type::GetRoles => {
             let work = move |about: &ServerInfo, view: &ClientView<'_>, out| {
-                (media.content_type(), large_response(kind, media, about, view, out))
+                (response_type.content_type(), large_response(kind, response_type, about, view, out))
             };
-            api.respond_cached(CachedRequest::Call(kind, media), &headers, caller, work).await
+            api.respond_cached(CachedRequest::Call(kind, response_type), &headers, caller, work).await
         }
         kind => {
             let work = move |about: &ServerInfo, view: &ClientView<'_>| match response_to(kind, about, view) {
-                Some(message) => encoded(media, &message),
+                Some(message) => encoded(response_type, &message),
                 None => text(StatusCode::NOT_IMPLEMENTED, &unsupported(kind)),
             };
             api.encode(&api.small_encoders, caller, work).await
@@ -134,6 +135,7 @@ fn checked(call: &Call) -> Result<Type, String> {
         Type::RemoveQuota => (call.remove_quota.is_some(), "remove_quota"),
         Type::Teardown => (call.teardown.is_some(), "teardown"),
         Type::MarkAgentGone => (call.mark_agent_gone.is_some(), "mark_agent_gone"),
+        // The other calls require no field.
         _ => (true, ""),
     };
     if is_present { Ok(kind) } else { Err(format!("Expecting '{field}' to be present")) }

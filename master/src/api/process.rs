@@ -37,6 +37,7 @@ impl MesosProcess for Api {
             return Ok(metrics::snapshot(&self.about, &inputs, None));
         }
         let work = move |about: &ServerInfo, view: &View| metrics::snapshot(about, &inputs, Some(view));
+        // Keeps the snapshot and drops the encoder's permit.
         Ok(self.read_view(&self.small_encoders, work).await?.1)
     }
 

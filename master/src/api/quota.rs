@@ -24,9 +24,9 @@ pub async fn quota(api: &Api, request: HttpRequest, caller: Caller) -> HttpResul
         Method::POST => {
             let body = api.bodies.read(request).await?;
             let request = wire::json::from_slice::<QuotaRequest>(&body);
-            let converting = "Failed to validate set quota request JSON";
+            let field_prefix = "Failed to validate set quota request JSON";
             RoleAction::SetQuota(
-                request.map_err(|error| invalid_body("set quota", converting, &body, &error))?,
+                request.map_err(|error| invalid_body("set quota", field_prefix, &body, &error))?,
             )
         }
         Method::DELETE => removal(request.uri().path())?,
@@ -57,9 +57,9 @@ pub async fn weights(api: &Api, request: HttpRequest, caller: Caller) -> HttpRes
         return api.encode_jsonp(request.uri(), caller, weights_json).await;
     }
     let body = api.bodies.read(request).await?;
-    let converting = "Failed to convert weights JSON array to protobuf";
+    let field_prefix = "Failed to convert weights JSON array to protobuf";
     let weights = wire::json::list_from_slice(&body);
-    let weights = weights.map_err(|error| invalid_body("update weights", converting, &body, &error))?;
+    let weights = weights.map_err(|error| invalid_body("update weights", field_prefix, &body, &error))?;
     change(api, RoleAction::UpdateWeights(weights), caller).await
 }
 
@@ -83,12 +83,13 @@ fn weights_json(view: &ClientView<'_>) -> Vec<u8> {
     json
 }
 
-/// 400 for the body of a request. Mesos: one message for a body that is not JSON of the right type, and `converting`
+/// 400 for the body of a request. Mesos: one message for a body that is not JSON of the right type, and `field_prefix`
 /// for one whose fields don't fit.
-fn invalid_body(request: &str, converting: &str, body: &[u8], error: &JsonError) -> ErrorResponse {
+fn invalid_body(request_name: &str, field_prefix: &str, body: &[u8], error: &JsonError) -> ErrorResponse {
     let shown: String = String::from_utf8_lossy(body).chars().take(MAX_SHOWN).collect();
-    let parse_failure = format!("Failed to parse {request} request JSON '{shown}'");
+    let parse_failure = format!("Failed to parse {request_name} request JSON '{shown}'");
     if serde_json::from_slice::<serde_json::Value>(body).is_err() {
+        // Parsed again only to locate the syntax error, whatever the type of the request.
         let why = match wire::json::from_slice::<QuotaRequest>(body) {
             Err(JsonError::Syntax { at, what }) => wire::calls::describe_syntax_error(body, at, what),
             _ => format!("syntax error at line 1 near: {shown}"),
@@ -101,7 +102,7 @@ fn invalid_body(request: &str, converting: &str, body: &[u8], error: &JsonError)
         }
         error => field_error(body, error),
     };
-    bad_request(format!("{converting} '{shown}': {why}"))
+    bad_request(format!("{field_prefix} '{shown}': {why}"))
 }
 
 /// Describes an invalid field. Mesos: the message omits the field's parents or, for a missing field, the index in the
@@ -110,6 +111,7 @@ fn field_error(body: &[u8], error: &JsonError) -> String {
     let path = match error {
         JsonError::Type { path, .. } | JsonError::Field { path, .. } => path,
         JsonError::Missing(paths) => {
+            // Strips a leading index: `[0].role` becomes `role`.
             let inner = |path: &String| match path.split_once("].") {
                 Some((_, inner)) if path.starts_with('[') => inner.to_owned(),
                 _ => path.clone(),
@@ -118,6 +120,7 @@ fn field_error(body: &[u8], error: &JsonError) -> String {
         }
         _ => return error.to_string(),
     };
+    // Matches on the last segment of the path, the string at that path if there is one, and the error.
     match (path.rsplit('.').next().unwrap_or_default(), text_at(body, path), error) {
         (field @ ("weight" | "value"), Some(text), _) => {
             format!(

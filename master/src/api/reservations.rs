@@ -21,6 +21,7 @@ pub async fn call(api: &Api, call: Call, caller: Caller) -> HttpResult {
     operate(api, AgentId::from(&agent), operation, caller).await
 }
 
+/// Converts a call into its agent and the equivalent offer operation. The last arm is SHRINK_VOLUME.
 fn parse_call(call: Call) -> Result<(v1::AgentId, Operation), String> {
     let check = |resources: &[v1::Resource]| {
         resources.iter().try_for_each(|message| valid_resource(message).map(drop))
@@ -106,6 +107,7 @@ fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, E
         }
         _ => Err("Expecting a JSON object".to_owned()),
     };
+    // A leading byte order mark is ignored.
     let list = match serde_json::from_str(text.trim_start_matches('\u{feff}')) {
         Ok(Value::Array(list)) => list.into_iter().map(parse_resource).collect(),
         Ok(_) => Err("Unexpected JSON type parsed".to_owned()),

@@ -184,6 +184,7 @@ pub fn need_exact_path(path: &str) -> Result<(), NoRoute> {
     if subpath(path)?.is_empty() { Ok(()) } else { Err(NoRoute::Unknown) }
 }
 
+/// Whether a path belongs to the image registry: its distribution API or its list of images.
 pub fn is_of_image_registry(path: &str) -> bool {
     model::cluster_images::is_distribution_path(path) || path.starts_with(model::cluster_images::LIST_PATH)
 }

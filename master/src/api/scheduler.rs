@@ -78,12 +78,12 @@ pub(super) async fn act(
     stream_token: Option<String>,
     action: SchedulerAction,
 ) -> Result<(), ErrorResponse> {
-    let entry = begin_scheduler_call(&api.audit, &caller, &framework, &action);
+    let audit_entry = begin_scheduler_call(&api.audit, &caller, &framework, &action);
     let caller = Box::new(caller);
     let event = |call| Event::Scheduler { call, framework, caller, stream_token, action };
     let outcome = api.handle.call(event).await.map_err(stopped)?.map_err(|why| call_error(&why));
-    if let Some(mut entry) = entry {
-        entry.finish(outcome.as_ref().map_or_else(ErrorResponse::status, |()| StatusCode::ACCEPTED));
+    if let Some(mut audit_entry) = audit_entry {
+        audit_entry.finish(outcome.as_ref().map_or_else(ErrorResponse::status, |()| StatusCode::ACCEPTED));
     }
     outcome
 }
@@ -136,6 +136,7 @@ fn stream_id(headers: &HeaderMap) -> Option<String> {
     headers.get(STREAM_ID).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
 }
 
+/// Handles SUBSCRIBE: responds with the event stream, whose id is in the `Mesos-Stream-Id` header.
 async fn subscribe(
     api: &Api,
     headers: &HeaderMap,
@@ -152,7 +153,7 @@ async fn subscribe(
     let audit = SubscriptionAudit::new(&api.audit, &caller, &subscription.info);
     let (token, mut events) = open_stream(api, caller, connection, subscription).await?;
     events.revocation = revocation;
-    let header = HeaderValue::try_from(token).expect("a UUID is a header value");
+    let stream_id_header = HeaderValue::try_from(token).expect("a UUID is a header value");
     let about = api.about.clone();
     // Events are encoded only when the connection can take them.
     let stream = events.map(move |event| {
@@ -162,6 +163,6 @@ async fn subscribe(
     let mut response = Response::new(Body::records(stream));
     // Mesos: the Content-Type of the records, although the body is in recordio format.
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));
-    response.headers_mut().insert(STREAM_ID, header);
+    response.headers_mut().insert(STREAM_ID, stream_id_header);
     Ok(response)
 }

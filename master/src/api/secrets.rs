@@ -37,9 +37,9 @@ struct DigestRequest {
 /// Handles a request for all secrets, or for the one in its path.
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
-    let names = routes::subpath(request.uri().path())?;
+    let segments = routes::subpath(request.uri().path())?;
     let method = request.method().clone();
-    if names.is_empty() {
+    if segments.is_empty() {
         return if is_read(&method) {
             let grants = api.policy().grants;
             api.encode(&api.encoders, caller, move |_, view| list(view, &grants)).await
@@ -49,7 +49,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
             Err(not_allowed(&method, "GET, POST"))
         };
     }
-    let path: SecretPath = names.join("/").parse().map_err(bad_request)?;
+    let path: SecretPath = segments.join("/").parse().map_err(bad_request)?;
     match method {
         Method::PUT => {
             let secret = seal(api, &path, request, &caller).await?;
@@ -160,6 +160,7 @@ async fn digests(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult 
     api.encode(&api.encoders, caller, move |_, view| respond(view).unwrap_or_else(Into::into)).await
 }
 
+/// Lists the metadata of the secrets that the client may see.
 fn list(view: &ClientView<'_>, grants: &AccessRecord) -> Response<Body> {
     let is_shown =
         |path: &SecretPath| view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.folder())));

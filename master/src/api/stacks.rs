@@ -23,23 +23,25 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         return Err(not_allowed(request.method(), "GET, POST"));
     }
     let example = r#"{"name": "shop", "lease": "ID", "change": "acquire"}"#;
-    let change: StackRequest = api.read_json(request, example).await?;
-    serving::audit::set_target([format!("/{}", change.name)]);
-    let verb = match change.change {
+    let stack_request: StackRequest = api.read_json(request, example).await?;
+    serving::audit::set_target([format!("/{}", stack_request.name)]);
+    let verb = match stack_request.change {
         StackChange::Begin { .. } => "apply",
         StackChange::Finish { .. } => "record the result of",
         StackChange::Delete(_) => "delete",
         StackChange::Seize => "take the lease of",
         _ => "update the record of",
     };
-    serving::audit::set_summary(format!("{verb} the stack /{}", change.name));
+    serving::audit::set_summary(format!("{verb} the stack /{}", stack_request.name));
     let is_routine =
-        matches!(change.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
-    let response = operator::operate(api, OperatorAction::Stack(change.into()), caller).await?;
+        matches!(stack_request.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
+    let response = operator::operate(api, OperatorAction::Stack(stack_request.into()), caller).await?;
+    // Acquiring, renewing or releasing a lease is audited as a change only if it fails.
     serving::audit::set_is_change(!(is_routine && response.status().is_success()));
     Ok(response)
 }
 
+/// Lists the stack `name`, or all visible stacks if `name` is empty. Expired leases are left out.
 fn list(view: &ClientView<'_>, name: &str) -> Response<Body> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
     let matches = view.whole.stacks.values().filter(|record| name.is_empty() || record.name == name);

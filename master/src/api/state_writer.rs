@@ -56,6 +56,7 @@ pub fn subscribed_to_endpoints(out: &mut MessageWriter<'_>, view: &View, heartbe
     });
 }
 
+/// Writes the fields of `GetState`. Each pair is a field's protobuf number and its JSON name.
 fn state(out: &mut MessageWriter<'_>, view: &View) {
     out.nested((1, "get_tasks"), |out| tasks(out, view));
     out.message((2, "get_executors"), Some(&executors(view)));
@@ -96,6 +97,7 @@ pub(super) fn task(out: &mut MessageWriter<'_>, task: &Task) {
     labelled_task(out, task, task.info.labels.as_ref());
 }
 
+/// Writes a `v1::Task` with `labels` instead of the task's own. Each pair is a field's protobuf number and its JSON name.
 fn labelled_task(out: &mut MessageWriter<'_>, task: &Task, labels: Option<&v1::Labels>) {
     // All fields are named, so that a new one in the schema fails the build. Fields bound to `_` are written from
     // the task's row or from `labels` instead.

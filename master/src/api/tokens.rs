@@ -98,8 +98,8 @@ pub(super) async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> 
         let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
         // Earlier masters refuse unknown fields of the body, but ignore the query.
         let may_shorten = query_of(request.uri()).get("shorten") == Some("true");
-        let new = api.read_json(request, example).await?;
-        Call { policy: api.policy(), ..call }.create(new, may_shorten).await
+        let new_token = api.read_json(request, example).await?;
+        Call { policy: api.policy(), ..call }.create(new_token, may_shorten).await
     } else if method == Method::PATCH {
         let update = api.read_json(request, r#"{"revoke": {"id": "0123456789"}}"#).await?;
         Call { policy: api.policy(), ..call }.update(update).await
@@ -131,6 +131,7 @@ impl Call<'_> {
         Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers redeem invitations and rotate keys"))
     }
 
+    /// The client, as it is recorded in the tokens that it creates or adopts.
     fn maker(&self) -> Option<Maker> {
         self.policy.grants.maker(&self.subject, self.own_id.clone())
     }
@@ -140,16 +141,18 @@ impl Call<'_> {
         self.api.guard.authenticator().token_key().ok_or_else(missing)
     }
 
+    /// Lists the tokens that the client manages, each with its state.
     fn list(&self) -> Value {
         let record = &self.policy.grants;
-        let keys = self.key().map(|key| key.accepted_ids()).unwrap_or_default();
+        let accepted_keys = self.key().map(|key| key.accepted_ids()).unwrap_or_default();
         let mut tokens: Vec<_> =
             record.tokens.listed(self.now).filter(|(id, token)| self.manages(id, token)).collect();
         tokens.sort_by_key(|(_, token)| token.serial);
         let rows = tokens.into_iter().map(|(id, token)| {
+            // The first condition that applies names the state.
             let state = if token.until <= self.now {
                 "expired"
-            } else if record.tokens.has_retired_key(token, &keys) {
+            } else if record.tokens.has_retired_key(token, &accepted_keys) {
                 "retired-key"
             } else if record.limits_of(token, self.now).is_some_and(|limits| limits.is_empty()) {
                 "suspended"
@@ -157,7 +160,7 @@ impl Call<'_> {
                 "no-role"
             } else if record.tokens.is_restored(token) {
                 "restored"
-            } else if token.kind == IssuedKind::Ci && token.key.as_ref() != keys.first() {
+            } else if token.kind == IssuedKind::Ci && token.key.as_ref() != accepted_keys.first() {
                 "old-key"
             } else {
                 "valid"
@@ -185,6 +188,7 @@ impl Call<'_> {
         token.ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, why))
     }
 
+    /// Passes a change of tokens to the event loop, and waits for the result.
     async fn apply(&self, change: TokenChange) -> Result<(), ErrorResponse> {
         let logins = self.api.guard.authenticator().principals();
         // Revoking a token also removes its grant. That is forced, so that a framework that uses the token can't block it.
@@ -261,6 +265,7 @@ impl Call<'_> {
         self.sign(&id, &key)
     }
 
+    /// Whether the ACL file names this principal.
     fn has_acls(&self, name: &str) -> bool {
         self.policy.acls.as_ref().is_some_and(|acls| acls.has_principal(name))
     }
@@ -292,8 +297,10 @@ impl Call<'_> {
         }
         let key = self.key()?;
         self.check_name(name)?;
-        let caller_seconds_left = self.own_expiry.map(|end| {
-            Duration::try_from_secs_f64(end).map_or(u64::MAX, |end| end.as_secs()).saturating_sub(self.now)
+        let caller_seconds_left = self.own_expiry.map(|expiry| {
+            Duration::try_from_secs_f64(expiry)
+                .map_or(u64::MAX, |expiry| expiry.as_secs())
+                .saturating_sub(self.now)
         });
         if let Some(left) = caller_seconds_left.filter(|left| valid_seconds > *left) {
             if !may_shorten || left == 0 {
@@ -321,8 +328,10 @@ impl Call<'_> {
         let is_global = record.teams.values().any(|members| members.contains(name))
             || self.has_acls(name)
             || name.contains('@');
+        // The client must be admin of every path at which the name already has rights.
         let mut paths = record.paths_of_name(name, self.now).into_iter().chain(is_global.then(Path::root));
-        let has_password = self.api.guard.authenticator().principals().iter().any(|known| known == name);
+        let has_password =
+            self.api.guard.authenticator().principals().iter().any(|principal| principal == name);
         if has_password || !paths.all(|path| self.is_admin(path)) {
             return Err(conflict(&format!(
                 "The name '{name}' is in use by others; give the token a name of its own"

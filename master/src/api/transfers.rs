@@ -109,6 +109,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         Step::Forget { id, .. } if !is_admin => return delay_purge(&service, volume, id, caller.name).await,
         _ => {}
     }
+    // A backup includes only those members that the caller may edit.
     let mut members = Vec::new();
     if transfer.step == Step::Backup {
         members = service.members(&transfer).await.map_err(refusal)?;
@@ -189,6 +190,7 @@ fn require_plan(api: &Api, caller: &Caller, plan: &Plan) -> Result<(), ErrorResp
     Ok(())
 }
 
+/// Authorizes and records the plan of a new operation, and wakes the task that runs operations.
 pub(super) async fn begin(api: &Api, plan: Plan, caller: Caller) -> HttpResult {
     let names = plan.parts.iter().take(MAX_PARTS).map(|part| format!("{} {}", plan.noun(), part.volume));
     audit::set_target(names);
@@ -198,6 +200,7 @@ pub(super) async fn begin(api: &Api, plan: Plan, caller: Caller) -> HttpResult {
     response
 }
 
+/// Cancels the operation `id`, which needs the same permissions as beginning it.
 pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult {
     let view = api.handle.view().await.map_err(|stopped| refusal(stopped.into()))?;
     let unknown = || ErrorResponse::new(StatusCode::NOT_FOUND, "There is no such operation");
@@ -238,7 +241,7 @@ pub(super) struct NewTarget {
     cluster_passphrase: Option<String>,
 }
 
-/// Only for admins, since restic runs as root on every agent.
+/// Tests and sets the backup target; `None` removes it. Only for admins, since restic runs as root on every agent.
 pub(super) async fn set_target(api: &Api, target: Option<NewTarget>, caller: Caller) -> HttpResult {
     audit::set_target([format!(
         "backup target {}",
@@ -268,11 +271,12 @@ pub(super) async fn set_schedule(api: &Api, path: &str, coverage: Coverage, call
         .await
 }
 
+/// The backup settings and statuses of the roles that the client may see. Settings for `/` are shown to everyone.
 pub(super) fn overview(view: &ClientView<'_>, grants: &AccessRecord) -> BackupOverview {
     let may_view_role = |role: &str| view.rights.may(Action::ViewRole, &Object::role(role));
     let mut overview = BackupOverview::default();
-    for entry in view.whole.volumes.backups.values() {
-        match &**entry {
+    for backup_entry in view.whole.volumes.backups.values() {
+        match &**backup_entry {
             BackupEntry::Target(target) => overview.target = Some(target.url.clone()),
             BackupEntry::FormerSchedule { path, due, .. }
                 if path == "/" || may_view_role(path.trim_start_matches('/')) =>

@@ -27,10 +27,10 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 
 /// All ports whose address the registry has, and then the names that no task uses.
 fn list(view: &View, range: Option<Subnet>) -> VirtualAddresses {
-    let find = |name: &VirtualName| address_in(&view.virtual_addresses, range, name);
+    let assignment_of = |name: &VirtualName| address_in(&view.virtual_addresses, range, name);
     let mut addresses: Vec<VirtualAddress> = Vec::new();
     for (port, instances) in view.virtual_ports.iter() {
-        let Some(assignment) = find(&port.name) else { continue };
+        let Some(assignment) = assignment_of(&port.name) else { continue };
         let (backends, draining) = instances.backends(port, assignment);
         addresses.push(VirtualAddress {
             name: name_text(&port.name),
@@ -45,12 +45,13 @@ fn list(view: &View, range: Option<Subnet>) -> VirtualAddresses {
     let unused = view.virtual_addresses.keys().filter(|name| !used.contains(name));
     let unused_names = unused.filter(|name| matches!(name, VirtualName::Named(_)));
     addresses.extend(unused_names.filter_map(|name| {
-        let address = find(name)?.address.to_string();
+        let address = assignment_of(name)?.address.to_string();
         Some(VirtualAddress { name: name_text(name), address, ..VirtualAddress::default() })
     }));
     VirtualAddresses { range: range.map(|range| range.to_string()).unwrap_or_default(), addresses }
 }
 
+/// The name for the response; empty for a VIP that is given as an address.
 fn name_text(name: &VirtualName) -> String {
     match name {
         VirtualName::Named(name) => name.clone(),

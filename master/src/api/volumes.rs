@@ -113,10 +113,12 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     }
 }
 
+/// Passes a change to the event loop with its caller. Permissions are not checked here.
 async fn change_as_admin(api: &Api, change: BackupChange, caller: Caller) -> HttpResult {
     operator::operate(api, OperatorAction::Backups(change.into()), caller).await
 }
 
+/// Whether the client may view the roles of all volumes of an operation.
 fn is_visible(view: &ClientView<'_>, operation: &Operation) -> bool {
     operation
         .plan
@@ -125,13 +127,13 @@ fn is_visible(view: &ClientView<'_>, operation: &Operation) -> bool {
         .all(|part| view.rights.may(Action::ViewRole, &Object::role(&part.volume.role)))
 }
 
-/// Handles the polled queries: `?operation=ID`, or `?fence` if `operation` is none.
-async fn read_part(api: &Api, operation: Option<String>, caller: Caller) -> HttpResult {
+/// Handles the polled queries: `?operation=ID`, or `?fence` if `operation_id` is none.
+async fn read_part(api: &Api, operation_id: Option<String>, caller: Caller) -> HttpResult {
     let board = api.operations.clone();
     let open_ports = api.about.config.settings.server_ports.clone().unwrap_or_default();
     api.encode(&api.encoders, caller, move |_, view| {
         let table = &view.whole.volumes;
-        let found = match &operation {
+        let found = match &operation_id {
             Some(id) => table.operation(id).filter(|found| is_visible(view, found)).map(|found| {
                 let (bytes, total) = board.progress(id);
                 json!(OperationStatus { operation: found.clone(), bytes, total })
@@ -141,6 +143,7 @@ async fn read_part(api: &Api, operation: Option<String>, caller: Caller) -> Http
                 .may(Action::ViewServers, &Object::cluster())
                 .then(|| json!(table.fence(&open_ports))),
         };
+        // What the client may not see is a 404, too. Its body is `null`.
         let status = if found.is_some() { StatusCode::OK } else { StatusCode::NOT_FOUND };
         with_type(status, wire::media::JSON, found.unwrap_or_default().to_string().into())
     })
@@ -162,6 +165,7 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
     };
     let silent = view.agents.iter().filter(|(_, row)| row.link.is_none() || row.silent_since.is_some());
     let down = silent.map(|(id, _)| id).chain(view.recovered.keys()).chain(view.unreachable.keys());
+    // Agents whose first inventory is still awaited count as unlisted.
     let new_agents = table.awaited.keys().filter(|id| !table.inventories.contains(*id));
     let new_agents =
         new_agents.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));

@@ -195,6 +195,7 @@ impl Config {
     }
 }
 
+/// Parses the settings of the decision logic. `master` and `epoch` are placeholders until this master is elected.
 fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
     Ok(Settings {
         master: MasterId::from(""),
@@ -272,11 +273,11 @@ fn warn_of_gaps(flags: &Flags) -> Result<(), BadFlag> {
 }
 
 /// Parses the ZooKeeper URL. Refuses a loopback address of this master if other hosts would get it from there.
-fn zookeeper_url(flags: &Flags, published: IpAddr) -> Result<Option<ZooKeeperUrl>, BadFlag> {
+fn zookeeper_url(flags: &Flags, published_ip: IpAddr) -> Result<Option<ZooKeeperUrl>, BadFlag> {
     let Some(text) = flags.zk.non_empty() else { return Ok(None) };
     // The text may contain a password, so errors don't show it.
     let url: ZooKeeperUrl = text.parse().map_err(|why: BadUrl| flags.zk.invalid_value("zk://…", why))?;
-    let checked = url.check_published(published, "master", "--ip or --advertise_ip");
+    let checked = url.check_published(published_ip, "master", "--ip or --advertise_ip");
     checked.map_err(|why| flags.zk.invalid_value(&url.to_string(), why))?;
     Ok(Some(url))
 }
@@ -316,6 +317,7 @@ fn libmesos(flags: &Flags) -> Result<Libmesos, BadFlag> {
     Ok(Libmesos { is_enabled, needs_login, credentials })
 }
 
+/// Reads `--authenticate_agents`, and refuses it if there are no credentials that an agent could use.
 fn authenticate_agents(flags: &Flags, guard: &GuardSettings) -> Result<bool, BadFlag> {
     let is_required = flags.authenticate_agents.get()?;
     let has_agent_credentials = flags.agent_credentials.non_empty().is_some();
@@ -348,13 +350,13 @@ fn registry(flags: &Flags, has_ensemble: bool) -> Result<RegistryBackend, BadFla
     }
 }
 
-/// Reads a duration that must be in a range of seconds.
+/// Reads a duration that must be in a range of seconds. An end of `u64::MAX` means no upper limit.
 fn between(flag: &Setting<Duration>, seconds: RangeInclusive<u64>) -> Result<Duration, BadFlag> {
     let value = flag.get()?;
-    let (least, most) = seconds.into_inner();
-    if value < Duration::from_secs(least) || value > Duration::from_secs(most) {
-        let most = if most == u64::MAX { String::new() } else { format!(" and at most {most}secs") };
-        return Err(flag.invalid(format!("expected at least {least}secs{most}")));
+    let (min, max) = seconds.into_inner();
+    if value < Duration::from_secs(min) || value > Duration::from_secs(max) {
+        let max = if max == u64::MAX { String::new() } else { format!(" and at most {max}secs") };
+        return Err(flag.invalid(format!("expected at least {min}secs{max}")));
     }
     Ok(value)
 }

@@ -18,13 +18,13 @@ use super::{launch, offers, operations};
 pub(super) fn accept(
     state: &mut State,
     call: SchedulerCall<'_>,
-    ids: &[OfferId],
+    offer_ids: &[OfferId],
     operations: Vec<Operation>,
     refuse_seconds: Option<f64>,
 ) {
     let framework = call.framework;
-    let common = common_agent_and_role(state, framework, ids);
-    let taken: Vec<Offer> = ids.iter().filter_map(|id| offers::take(state, framework, id)).collect();
+    let common = common_agent_and_role(state, framework, offer_ids);
+    let taken: Vec<Offer> = offer_ids.iter().filter_map(|id| offers::take(state, framework, id)).collect();
     let offer_count = u64::try_from(taken.len()).unwrap_or(u64::MAX);
     state.counters.framework(framework, |counters| counters.offers_accepted += offer_count);
     let (agent, role) = match common {
@@ -36,16 +36,16 @@ pub(super) fn accept(
     taken.iter().for_each(|offer| resources.add(&offer.resources));
     let offered = resources.clone();
     // Contains the resources of all offers that no operation has used yet, and the results of operations.
-    let mut rest =
+    let mut remaining =
         Offer { id: OfferId::from(""), framework: framework.clone(), agent, role, resources, lease: None };
     for operation in operations {
-        execute(state, call, &mut rest, operation);
+        execute(state, call, &mut remaining, operation);
     }
     // Mesos: the decline filter covers only resources that were offered, not those that operations have produced.
-    let mut results = rest.resources.clone();
-    results.subtract_up_to(&offered);
-    rest.resources.subtract_up_to(&results);
-    offers::refuse(state, rest, refuse_seconds);
+    let mut produced = remaining.resources.clone();
+    produced.subtract_up_to(&offered);
+    remaining.resources.subtract_up_to(&produced);
+    offers::refuse(state, remaining, refuse_seconds);
 }
 
 /// Returns the agent and role that all offers of an ACCEPT must have in common.
@@ -55,35 +55,35 @@ fn common_agent_and_role(
     ids: &[OfferId],
 ) -> Result<(AgentId, Role), String> {
     let mut seen = BTreeSet::new();
-    let mut found: Option<(AgentId, Role)> = None;
+    let mut common: Option<(AgentId, Role)> = None;
     for id in ids {
-        let shown = id.as_str().escape_default();
+        let escaped_id = id.as_str().escape_default();
         if !seen.insert(id) {
-            return Err(format!("Duplicate offer {shown} in offer list"));
+            return Err(format!("Duplicate offer {escaped_id} in offer list"));
         }
         let Some(offer) = state.offers.get(id) else {
-            return Err(format!("Offer {shown} is no longer valid"));
+            return Err(format!("Offer {escaped_id} is no longer valid"));
         };
         if offer.framework != *framework {
-            return Err(format!("Offer {shown} does not belong to framework {framework}"));
+            return Err(format!("Offer {escaped_id} does not belong to framework {framework}"));
         }
-        let (agent, role) = found.get_or_insert_with(|| (offer.agent.clone(), offer.role.clone()));
+        let (agent, role) = common.get_or_insert_with(|| (offer.agent.clone(), offer.role.clone()));
         if offer.role != *role {
             // Mesos: without closing quotes.
             return Err(format!(
-                "Aggregated offers must be allocated to the same role. Offer {shown} uses role '{} but another is using \
+                "Aggregated offers must be allocated to the same role. Offer {escaped_id} uses role '{} but another is using \
                  role '{role}",
                 offer.role
             ));
         }
         if offer.agent != *agent {
             return Err(format!(
-                "Aggregated offers must belong to one single agent. Offer {shown} uses agent {} and agent {agent}",
+                "Aggregated offers must belong to one single agent. Offer {escaped_id} uses agent {} and agent {agent}",
                 offer.agent
             ));
         }
     }
-    found.ok_or_else(|| "No offers specified".to_owned())
+    common.ok_or_else(|| "No offers specified".to_owned())
 }
 
 /// Drops all operations of an ACCEPT with invalid offers, and sends a status for each of its tasks.
@@ -99,6 +99,7 @@ fn drop_all(state: &mut State, framework: &FrameworkId, operations: &[Operation]
     }
 }
 
+/// Executes one operation of an ACCEPT. `offer` holds what the earlier operations have left, and is updated.
 fn execute(state: &mut State, call: SchedulerCall<'_>, offer: &mut Offer, operation: Operation) {
     let framework = call.framework;
     let kind = operation.r#type();
@@ -136,6 +137,7 @@ fn execute(state: &mut State, call: SchedulerCall<'_>, offer: &mut Offer, operat
     }
 }
 
+/// Sends `update` for each task of a LAUNCH or LAUNCH_GROUP. Other operations have no tasks.
 fn fail_tasks(state: &mut State, framework: &FrameworkId, operation: &Operation, update: &StatusUpdate) {
     let single = operation.launch.iter().flat_map(|launch| &launch.task_infos);
     let grouped = operation.launch_group.iter().flat_map(|group| &group.task_group.tasks);

@@ -41,6 +41,7 @@ impl State {
         let is_exclusive = |resource: &model::Resource| !resource.kind.shared;
         let mut free = agent.total.filter(is_exclusive);
         for taken in agent.used.values().chain(agent.offers.values()) {
+            // The agent's total has no allocation role, so the role is removed before subtracting.
             let mut taken = taken.allocated_to(None);
             if !taken.iter().all(is_exclusive) {
                 taken = taken.filter(is_exclusive);
@@ -106,6 +107,7 @@ impl State {
         self.tasks.insert_at(vacant, task);
     }
 
+    /// Counts the resources that [`State::add_task_at`] has collected as used on the agent, and empties `uncounted`.
     pub(super) fn count_resources(&mut self, agent: &AgentId, uncounted: &mut UncountedResources) {
         for (framework, resources) in std::mem::take(&mut uncounted.0) {
             self.use_resources(agent, &framework, &resources);
@@ -197,6 +199,7 @@ impl State {
         Some(offer)
     }
 
+    /// Counts resources as used by a framework, in the agent's row and in the allocator. Ignores an unknown agent.
     pub(super) fn use_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
         let add = |row: &mut Agent| row.used.entry(framework.clone()).or_default().add(resources);
         if !resources.is_empty() && self.agents.update(agent, add) {
@@ -205,6 +208,7 @@ impl State {
         }
     }
 
+    /// Reverses [`State::use_resources`], and plans an early allocation round for the agent.
     pub(super) fn free_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
         let subtract = |row: &mut Agent| {
             let Some(used) = row.used.get_mut(framework) else { return };

@@ -24,11 +24,11 @@ pub(super) type HostProblems = BTreeMap<LinkId, Vec<Problem>>;
 /// Agents that are down, or can't run new tasks.
 pub(super) fn of_agents(state: &State) -> Vec<Problem> {
     let registered = state.agents.values().filter_map(|agent| {
-        let why = agent.problem()?;
+        let problem = agent.problem()?;
         let id = &agent.facts.id;
         let host = &agent.facts.info.hostname;
         if agent.link.is_none() || agent.silent_since.is_some() {
-            return Some(agent_down(state, id, host, &why));
+            return Some(agent_down(state, id, host, &problem));
         }
         let remedy = if state.is_low_on_disk(id) {
             "it gets no new tasks until that is fixed, except those whose volumes it has"
@@ -36,7 +36,7 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
             "it gets no new tasks until that is fixed"
         };
         Some(
-            Problem::critical(ProblemKind::AgentNotReady, Subject::new("agent", host), why.text, remedy)
+            Problem::critical(ProblemKind::AgentNotReady, Subject::new("agent", host), problem.text, remedy)
                 .on_agent(id),
         )
     });
@@ -48,12 +48,13 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
     registered.chain(recovered).chain(lost).take(MAX_PROBLEMS).collect()
 }
 
-fn agent_down(state: &State, id: &AgentId, host: &str, why: &AgentProblem) -> Problem {
+/// The problem of an agent that is down. Its cause also mentions a successor at the same address, and named volumes.
+fn agent_down(state: &State, id: &AgentId, host: &str, problem: &AgentProblem) -> Problem {
     let subject = Subject::new("agent", if host.is_empty() { id.as_str() } else { host });
     let remedy = format!(
         "start it (with a new join token if its own or the server's address has changed), check that no firewall keeps it from the master, or if it is lost, run `tepui agents remove {id}`"
     );
-    let mut cause = why.text.clone();
+    let mut cause = problem.text.clone();
     let port = state.agents.recovered().get(id).map(|info| info.port());
     if port.is_some_and(|port| state.agents.at_address(&format!("{host}:{port}")).is_some()) {
         cause += ", and a new agent has its address, as after a reinstallation";
@@ -84,6 +85,7 @@ pub(super) fn of_drains(state: &State) -> Vec<Problem> {
     agents.filter_map(|agent| stuck_drain(state, agent)).take(MAX_PROBLEMS).collect()
 }
 
+/// The warning about a drain that is unfinished after [`DRAIN_TIME`]; none for any other agent.
 fn stuck_drain(state: &State, agent: &Agent) -> Option<Problem> {
     let drain = agent.drain().filter(|drain| state.age_of(drain.since) > DRAIN_TIME)?;
     let id = &agent.facts.id;

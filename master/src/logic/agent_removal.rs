@@ -58,6 +58,7 @@ pub(super) fn unregister(state: &mut State, link: LinkId) {
     let Some(agent) = state.agents.on_link(link).or_else(|| state.writes.on_link(link)).cloned() else {
         return;
     };
+    // If another change of the agent is being written, `resume_unregistration` removes the agent afterwards.
     if !state.writes.mark_leaving(&agent) {
         persist_removal(state, &agent, RemovalReason::Unregistered);
     }
@@ -136,6 +137,7 @@ pub(super) fn finish_removal(state: &mut State, agent: &AgentId, cause: RemovalR
             }
         }
     }
+    // Only an agent that was unreachable has unreachable tasks.
     if state.agents.forget(agent) {
         let message = format!("Agent removed: {}", cause.text());
         let update = StatusUpdate::new(TaskState::Gone, Reason::AgentRemoved, message);
@@ -213,8 +215,8 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
         AgentRemoval::Removed(cause) => {
             let message = format!("Agent {hostname} removed: {}", cause.text());
             // Mesos: LOST unless the agent was replaced, even for frameworks with PARTITION_AWARE.
-            let lost = if cause == RemovalReason::Replaced { TaskState::Gone } else { TaskState::Lost };
-            StatusUpdate::new(terminal_state.unwrap_or(lost), default_reason, message)
+            let lost_state = if cause == RemovalReason::Replaced { TaskState::Gone } else { TaskState::Lost };
+            StatusUpdate::new(terminal_state.unwrap_or(lost_state), default_reason, message)
         }
         AgentRemoval::Gone => {
             // Mesos: this reason only for frameworks with PARTITION_AWARE.
@@ -228,6 +230,7 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
     if task.unreachable_since.is_some() { state.add_unreachable_task(task) } else { state.complete(task) }
 }
 
+/// Moves an agent's unreachable tasks to the completed ones, and sends `update` for those that are not terminal.
 fn complete_unreachable_tasks(state: &mut State, agent: &AgentId, update: &StatusUpdate) {
     for key in state.tasks.unreachable_keys_on(agent) {
         let Some(mut task) = state.drop_unreachable_task(&key) else { continue };

@@ -19,7 +19,8 @@ impl PeerAuthentication {
         if grants.is_open() || self.has_agent_credentials {
             return Ok(());
         }
-        let who = match (&self.identity.principal, &self.identity.names[..]) {
+        // Decides the clear cases at once. Otherwise yields the peer's description for the refusal below.
+        let peer_name = match (&self.identity.principal, &self.identity.names[..]) {
             // This master doesn't authenticate agents: it listens on loopback, or has --insecure.
             (None, []) => return Ok(()),
             (None, names) => format!("the certificate for {}", names.join(", ")),
@@ -40,7 +41,7 @@ impl PeerAuthentication {
         if self.has_host_certificate || is_registered() {
             return Ok(());
         }
-        Err(format!("{who} may not register agents. {REMEDY}"))
+        Err(format!("{peer_name} may not register agents. {REMEDY}"))
     }
 
     /// Whether this peer has the principal, or else a certificate name, with which an agent was registered.

@@ -39,39 +39,40 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     if state.is_machine_down(&registration.info.hostname, &registration.address) {
         return shut_down(state, link, MACHINE_DOWN.to_owned());
     }
-    if let Some(changing) = state.writes.at_address(&registration.address).cloned() {
-        return join_registration(state, &changing, link, registration);
+    if let Some(pending_agent) = state.writes.at_address(&registration.address).cloned() {
+        return join_registration(state, &pending_agent, link, registration);
     }
-    let Some(known) = state.agents.at_address(&registration.address).cloned() else {
+    let Some(occupant) = state.agents.at_address(&registration.address).cloned() else {
         return admit(state, link, registration);
     };
     if let Some(why) = address_conflict(state, None, &registration) {
         return refuse(state, link, why);
     }
     let is_same_process =
-        state.agents.get(&known).is_some_and(|agent| agent.incarnation == registration.incarnation);
-    if state.writes.is_changing(&known) {
-        refuse(state, link, format!("agent '{known}' at this address is being updated; try again"));
+        state.agents.get(&occupant).is_some_and(|agent| agent.incarnation == registration.incarnation);
+    if state.writes.is_changing(&occupant) {
+        refuse(state, link, format!("agent '{occupant}' at this address is being updated; try again"));
     } else if is_same_process {
         // This process is registered already, but the response was lost.
-        reregistration::reconnect_agent(state, &known, link, AgentReport::new(registration));
+        reregistration::reconnect_agent(state, &occupant, link, AgentReport::new(registration));
     } else {
         // Mesos: the agent that was at this address is removed, then the new one is admitted.
         let address = Some(registration.address.clone());
         let change =
             AgentChange::Remove { cause: RemovalReason::Replaced, successor: Some(registration.into()) };
-        let write = AgentWrite { link: Some(link), address, ..AgentWrite::new(&known, change) };
-        state.persist_agent(RegistryOperation::Remove(known), write);
+        let write = AgentWrite { link: Some(link), address, ..AgentWrite::new(&occupant, change) };
+        state.persist_agent(RegistryOperation::Remove(occupant), write);
     }
 }
 
 /// Whether this link belongs to another agent already.
 fn link_conflict(state: &State, link: LinkId, registration: &AgentRegistration) -> bool {
-    let changing = state.writes.at_address(&registration.address);
-    state.writes.on_link(link).is_some_and(|owner| changing != Some(owner))
+    // The link is free if its owner, registered or with a pending write, is the agent at the registration's address.
+    let pending_agent = state.writes.at_address(&registration.address);
+    state.writes.on_link(link).is_some_and(|owner| pending_agent != Some(owner))
         || state.agents.on_link(link).is_some_and(|owner| {
             state.agents.at_address(&registration.address) != Some(owner)
-                || changing.is_some_and(|agent| agent != owner)
+                || pending_agent.is_some_and(|agent| agent != owner)
         })
 }
 
@@ -110,19 +111,20 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     }
     let info = registered_info(&report.registration, &agent);
     let is_info_stored = match state.agents.get(&agent) {
-        Some(known) if is_duplicate(known, &report.registration) => {
+        Some(registered) if is_duplicate(registered, &report.registration) => {
             let why = format!(
                 "agent '{agent}' is still connected from {}. If this host has a copy of that agent's --work_dir, \
                  remove meta/slaves/latest from the copy",
-                known.facts.address
+                registered.facts.address
             );
             return refuse(state, link, why);
         }
-        Some(known) => known.facts.info == info,
+        Some(registered) => registered.facts.info == info,
         None => state.agents.recovered().get(&agent).is_some_and(|recovered| **recovered == info),
     };
     let owner =
         report.registration.proof.changed_identity(state.agents.owners().get(&agent).map(|owner| &**owner));
+    // The registry is written only if the agent's description or owner has changed.
     if is_info_stored && owner.is_none() {
         reregistration::readmit(state, &agent, Some(link), report);
     } else {
@@ -160,10 +162,11 @@ fn address_conflict(
     agent: Option<&AgentId>,
     registration: &AgentRegistration,
 ) -> Option<String> {
-    let other = state.agents.at_address(&registration.address).filter(|other| agent != Some(*other))?;
-    let why = identity_conflict(state, other, registration)?;
+    let occupant =
+        state.agents.at_address(&registration.address).filter(|occupant| agent != Some(*occupant))?;
+    let why = identity_conflict(state, occupant, registration)?;
     Some(format!(
-        "this address belongs to agent '{other}': {why}. Use the old credentials or certificate of this \
+        "this address belongs to agent '{occupant}': {why}. Use the old credentials or certificate of this \
          host, or another address. Mark that agent gone only if its tasks and volumes are lost for good"
     ))
 }
@@ -179,6 +182,7 @@ pub(super) fn record_owner(state: &mut State, agent: &AgentId, proof: &PeerAuthe
     }
 }
 
+/// Gives a new agent an id, and starts the registry write that admits it.
 fn admit(state: &mut State, link: LinkId, registration: AgentRegistration) {
     let agent = state.next_agent_id();
     let change =
@@ -192,8 +196,8 @@ fn admit(state: &mut State, link: LinkId, registration: AgentRegistration) {
 fn join_registration(state: &mut State, agent: &AgentId, link: LinkId, registration: AgentRegistration) {
     match state.writes.change_mut(agent) {
         // A retry of the pending registration only replaces the link.
-        Some(AgentChange::Register(first))
-            if first.incarnation == registration.incarnation && first.proof == registration.proof => {}
+        Some(AgentChange::Register(pending))
+            if pending.incarnation == registration.incarnation && pending.proof == registration.proof => {}
         Some(AgentChange::Remove { successor, .. }) => *successor = Some(registration.into()),
         _ => return refuse(state, link, "another agent at this address is being registered; try again"),
     }
@@ -215,6 +219,7 @@ fn join_reregistration(state: &mut State, agent: &AgentId, link: LinkId, new_rep
     }
 }
 
+/// Attaches a link to the agent's pending write, and closes the link that it had before.
 fn replace_link(state: &mut State, agent: &AgentId, link: LinkId) {
     state.effects.extend(state.writes.attach(agent, link).map(|link| Effect::CloseLink { link }));
 }
@@ -336,6 +341,7 @@ fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistratio
     check_right(state, agent, registration)
 }
 
+/// Whether a version is three numbers, optionally followed by a suffix that starts with `-` or `+`.
 fn is_semver(version: &str) -> bool {
     let core = version.split(['-', '+']).next().unwrap_or("");
     let parts: Vec<&str> = core.split('.').collect();
@@ -346,21 +352,21 @@ fn is_semver(version: &str) -> bool {
 ///
 /// Mesos shuts down every agent that comes back with another IP address or hostname. Here it keeps its id, since its
 /// tasks and volumes would be lost otherwise.
-fn is_duplicate(known: &Agent, registration: &AgentRegistration) -> bool {
-    let responds = known.link.is_some() && known.silent_since.is_none();
-    responds && known.incarnation != registration.incarnation && has_moved(known, registration)
+fn is_duplicate(registered: &Agent, registration: &AgentRegistration) -> bool {
+    let responds = registered.link.is_some() && registered.silent_since.is_none();
+    responds && registered.incarnation != registration.incarnation && has_moved(registered, registration)
 }
 
 /// Whether an agent came back with another IP address or hostname. These don't count: another port, an address in place
 /// of a loopback address, an address that the master determined from the connection, and a hostname in place of an
 /// address.
-fn has_moved(known: &Agent, registration: &AgentRegistration) -> bool {
+fn has_moved(registered: &Agent, registration: &AgentRegistration) -> bool {
     let ip = |address: &str| {
         address.rsplit_once(':').map_or(address, |(ip, _)| ip).trim_matches(['[', ']']).to_owned()
     };
-    let old_ip = ip(&known.facts.address);
+    let old_ip = ip(&registered.facts.address);
     let new_ip = ip(&registration.address);
-    let old_hostname = &known.facts.info.hostname;
+    let old_hostname = &registered.facts.info.hostname;
     let was_loopback = old_ip == "::1" || old_ip.starts_with("127.");
     let is_renamed = *old_hostname != registration.info.hostname && *old_hostname != old_ip;
     !was_loopback && !registration.is_located && (old_ip != new_ip || is_renamed)
@@ -384,6 +390,7 @@ fn facts(registration: &AgentRegistration, agent: &AgentId) -> AgentFacts {
     }
 }
 
+/// Refuses a registration and closes the link. Unlike [`shut_down`], this doesn't tell the agent to shut down.
 fn refuse(state: &mut State, link: LinkId, message: impl Into<String>) {
     let message = message.into();
     tracing::warn!(link = link.0, "registration refused: {message}");

@@ -62,6 +62,7 @@ pub(super) fn scheduler(
     }
 }
 
+/// Counts a call in the metrics of its framework and of the master.
 fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
     if matches!(action, SchedulerAction::Deactivate) {
         return state.counters.increment(CounterName::DeactivateFramework);
@@ -96,13 +97,15 @@ fn may_call(state: &State, call: SchedulerCall<'_>, stream_token: Option<String>
         let owner = row.info.principal.clone().unwrap_or_default();
         return Err(CallError::OtherPrincipal { caller: principal, owner });
     }
-    let current = match &row.stream_token {
+    let current_token = match &row.stream_token {
         Some(token) if row.stream.is_some() => token,
         _ => return Err(CallError::NotSubscribed),
     };
     match stream_token {
         None => Err(CallError::NoStreamId),
-        Some(other) if *other != **current => Err(CallError::OtherStreamId(other, row.id.clone())),
+        Some(sent_token) if *sent_token != **current_token => {
+            Err(CallError::OtherStreamId(sent_token, row.id.clone()))
+        }
         Some(_) => Ok(()),
     }
 }

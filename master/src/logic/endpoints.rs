@@ -24,6 +24,7 @@ impl Task {
         self.facts(agents, lost).map_or(Endpoint::DOWN, |facts| Endpoint::of(&facts))
     }
 
+    /// The facts that decide the endpoint. None if the task has statuses but no RUNNING yet, or its agent's address is unknown.
     fn facts(&self, agents: &CowMap<AgentId, Agent>, lost: &CowMap<AgentId, LostAgent>) -> Option<TaskFacts> {
         let running = self.statuses.iter().rfind(|status| status.state() == v1::TaskState::TaskRunning);
         // The container's address comes with TASK_RUNNING, which may wait behind an unacknowledged update.
@@ -106,6 +107,7 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
     let key = TaskKey::new(framework, report.task_id);
     let task = state.tasks.get(&key);
     let is_service = state.networks.services.contains(&key);
+    // `is_withheld` is the opposite of ready, so equal values mean a change.
     let changes_readiness = task.is_some_and(|task| {
         task.is_withheld == report.ready && (is_service || has_readiness_gate(&task.info))
     });

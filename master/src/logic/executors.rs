@@ -22,11 +22,12 @@ pub(super) fn update_reported(state: &mut State, agent: &AgentId, reported: Vec<
     for ReportedExecutor { framework, id, info, resources } in reported {
         let key = ExecutorKey { framework, agent: agent.clone(), id };
         unreported.remove(&key);
+        // A known executor is now confirmed by its agent, so the link of its launch no longer matters.
         if state.executors.update(&key, |row| row.launched_over = None) {
             continue;
         }
         if state.frameworks.is_completed(&key.framework) {
-            // The agent has got a request to shut the framework down.
+            // The agent has already been told to shut the framework down.
             continue;
         }
         if state.frameworks.contains(&key.framework) {

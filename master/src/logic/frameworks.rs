@@ -233,6 +233,7 @@ fn complete_tasks(state: &mut State, id: &FrameworkId) {
 pub(super) fn recover_framework(state: &mut State, agent: &AgentId, info: &v1::FrameworkInfo) {
     let Some(id) = info.id.as_ref().map(FrameworkId::from).filter(|id| id.check().is_ok()) else { return };
     if let Some(row) = state.frameworks.get(&id) {
+        // The scheduler's own description wins over the agent's copy.
         if *row.info != *info && !row.recovered {
             let info = row.info.clone();
             state.update_framework_on(agent, &info);

@@ -47,6 +47,7 @@ pub(super) struct AccessState {
     deferred: Vec<(CallId, Caller, OperatorAction)>,
 }
 
+/// Validates a change of the grants and starts its write. A change that creates a network waits for pending network writes.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<GrantsRequest>) {
     let (grants, new_networks) = match changed(state, &call.caller.subject(), &request) {
         Ok(changes) => changes,
@@ -84,6 +85,7 @@ pub(super) fn resume_deferred(state: &mut State) {
 
 /// Continues when the registry has stored the grants.
 pub(super) fn on_written(state: &mut State, grants: Arc<AccessRecord>, call: Option<CallId>) {
+    // `unwritten` stays if a later version is still being written.
     state.access.unwritten.take_if(|newest| newest.version == grants.version);
     // An agent's copy may have overtaken the write.
     if grants.version > state.policy.grants.version {
@@ -142,6 +144,7 @@ fn loses_rights(state: &State, framework: &Framework, before: &AccessPolicy, aft
     framework.stream.is_some() && loses_control(state, framework, before, after)
 }
 
+/// Whether the framework's client may control it under `before`, but not under `after`.
 fn loses_control(state: &State, framework: &Framework, before: &AccessPolicy, after: &AccessPolicy) -> bool {
     let subject = state.subject_of(framework);
     let has_rights =
@@ -185,7 +188,7 @@ fn changed(
     if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
         policy.role.iter().try_for_each(|role| check_role(state, role))?;
     }
-    // Only a grant that adds a row can't take rights away.
+    // Any change may take rights away, except a grant that adds a row.
     let may_remove_rights = request.change.grant().is_none() || before.grants.rows.len() == after.rows.len();
     if may_remove_rights && !request.force {
         check_frameworks(state, &before, &after)?;

@@ -42,6 +42,7 @@ impl HistoryRequests {
     }
 }
 
+/// Queues a request for an agent's history. The first one in the queue starts the timer.
 pub(super) fn request_history(state: &mut State, agent: &AgentId) {
     let history_requests = &mut state.history_requests;
     if history_requests.waiting.is_empty() {
@@ -132,14 +133,14 @@ impl<'a> ReportedEnds<'a> {
     /// are identified by the UUIDs of their statuses.
     pub(super) fn of_launch(&self, key: &TaskKey, task: &Task) -> Option<StatusUpdate> {
         let is_uuid_of_task = |uuid: &Bytes| uuids(&task.statuses).any(|other| other == uuid);
-        let is_same_launch = |ended: &&&ReportedTask| match (task.launch, ended.launch) {
+        let is_same_launch = |report: &&&ReportedTask| match (task.launch, report.launch) {
             (Some(launch), Some(other)) => launch == other,
-            _ => uuids(&ended.statuses).any(is_uuid_of_task),
+            _ => uuids(&report.statuses).any(is_uuid_of_task),
         };
-        let ended = self.0.get(key)?.iter().find(is_same_launch)?;
-        let message = ended.statuses.last().and_then(|status| status.message.clone());
+        let report = self.0.get(key)?.iter().find(is_same_launch)?;
+        let message = report.statuses.last().and_then(|status| status.message.clone());
         let message = message
             .unwrap_or_else(|| "The task ended while its agent was connected to another master".to_owned());
-        Some(StatusUpdate::new(ended.latest_state, Reason::Reconciliation, message))
+        Some(StatusUpdate::new(report.latest_state, Reason::Reconciliation, message))
     }
 }

@@ -34,60 +34,69 @@ pub struct PeerAuthentication {
 
 impl PeerAuthentication {
     /// The addresses under which an agent was known, as far as this peer's certificate is valid for them.
-    fn earlier_addresses<'a>(&'a self, known: &'a Identity) -> impl Iterator<Item = &'a String> {
-        known.names.iter().filter(|name| {
+    fn earlier_addresses<'a>(&'a self, stored: &'a Identity) -> impl Iterator<Item = &'a String> {
+        stored.names.iter().filter(|name| {
             let mut certificate = self.certificate.iter();
             name.parse().is_ok_and(|address| certificate.any(|certificate| certificate.is_for(address)))
         })
     }
 
     /// Whether this peer has moved from the address of an agent that was registered before hosts had ids.
-    fn has_moved_from(&self, known: &Identity) -> bool {
-        let first = self.certificate.as_ref().and_then(Certificate::first_address);
-        first.is_some_and(|address| known.names.contains(&address))
-            && !known.names.iter().any(|name| name.starts_with(HOST_URI))
+    fn has_moved_from(&self, stored: &Identity) -> bool {
+        let first_address = self.certificate.as_ref().and_then(Certificate::first_address);
+        first_address.is_some_and(|address| stored.names.contains(&address))
+            && !stored.names.iter().any(|name| name.starts_with(HOST_URI))
     }
 
     /// Explains why this peer is not the one that registered an agent; none if it is. A renewed certificate may have
     /// other names than the old one: one common name is enough.
-    pub(super) fn contradicts(&self, known: &Identity) -> Option<String> {
+    pub(super) fn contradicts(&self, stored: &Identity) -> Option<String> {
         let identity = &self.identity;
         if self.by_credentials
-            && let Some(principal) = &known.principal
+            && let Some(principal) = &stored.principal
             && identity.principal.as_ref() != Some(principal)
         {
-            let other = identity
+            let this_link = identity
                 .principal
                 .as_ref()
                 .map_or("is unauthenticated".to_owned(), |name| format!("is '{name}'"));
-            return Some(format!("it was registered by principal '{principal}', this link {other}"));
+            return Some(format!("it was registered by principal '{principal}', this link {this_link}"));
         }
-        let has_common_name =
-            identity.names.iter().chain(self.earlier_addresses(known)).any(|name| known.names.contains(name));
-        if self.by_certificate && !known.names.is_empty() && !has_common_name && !self.has_moved_from(known) {
-            let names = known.names.join(", ");
-            let other = match &identity.names[..] {
+        let has_common_name = identity
+            .names
+            .iter()
+            .chain(self.earlier_addresses(stored))
+            .any(|name| stored.names.contains(name));
+        if self.by_certificate && !stored.names.is_empty() && !has_common_name && !self.has_moved_from(stored)
+        {
+            let names = stored.names.join(", ");
+            let this_link = match &identity.names[..] {
                 [] => "none".to_owned(),
                 presented => format!("one for {}", presented.join(", ")),
             };
-            return Some(format!("it was registered with a certificate for {names}, this link has {other}"));
+            return Some(format!(
+                "it was registered with a certificate for {names}, this link has {this_link}"
+            ));
         }
         None
     }
 
     /// The identity to store, if it differs from the known one.
-    pub(super) fn changed_identity(&self, known: Option<&Identity>) -> Option<Identity> {
-        let mut updated = known.cloned().unwrap_or_default();
+    /// What this peer has not proven, a principal or certificate names, is kept from the known identity.
+    pub(super) fn changed_identity(&self, stored: Option<&Identity>) -> Option<Identity> {
+        let mut updated = stored.cloned().unwrap_or_default();
         if self.identity.principal.is_some() {
             updated.principal.clone_from(&self.identity.principal);
         }
         if !self.identity.names.is_empty() {
             updated.names.clone_from(&self.identity.names);
-            updated.names.extend(known.into_iter().flat_map(|known| self.earlier_addresses(known)).cloned());
+            updated
+                .names
+                .extend(stored.into_iter().flat_map(|stored| self.earlier_addresses(stored)).cloned());
             updated.names.sort_unstable();
             updated.names.dedup();
         }
-        (updated != known.cloned().unwrap_or_default()).then_some(updated)
+        (updated != stored.cloned().unwrap_or_default()).then_some(updated)
     }
 }
 

@@ -31,49 +31,52 @@ impl State {
 
     /// Like [`State::check_invariants`], but checks only what has changed since `checked`.
     pub fn check_invariants_since(&self, checked: &mut CheckedTables) -> Result<(), String> {
-        let agents = !self.agents.is_same(&checked.agents);
-        let frameworks = !self.frameworks.is_same(&checked.frameworks);
-        let tasks = !self.tasks.is_same(&checked.tasks);
+        // Each flag tells whether that table has changed. A check runs only if one of its inputs has.
+        let agents_changed = !self.agents.is_same(&checked.agents);
+        let frameworks_changed = !self.frameworks.is_same(&checked.frameworks);
+        let tasks_changed = !self.tasks.is_same(&checked.tasks);
         let unreachable_changed = !self.tasks.unreachable().is_same(&checked.unreachable_tasks);
-        let executors = !self.executors.is_same(&checked.executors);
-        let offers = !self.offers.is_same(&checked.offers);
-        if agents || tasks || executors {
+        let executors_changed = !self.executors.is_same(&checked.executors);
+        let offers_changed = !self.offers.is_same(&checked.offers);
+        if agents_changed || tasks_changed || executors_changed {
             for (id, agent) in self.agents.iter() {
                 let is_row_changed = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
                 let sum_check = if is_row_changed { self.check_resource_sum(id, agent) } else { Ok(()) };
-                let is_checked = is_row_changed || tasks || executors;
+                let is_checked = is_row_changed || tasks_changed || executors_changed;
                 let check_used = || if is_checked { self.check_used_resources(id, agent) } else { Ok(()) };
                 sum_check.and_then(|()| check_used()).map_err(|why| format!("agent {id}: {why}"))?;
             }
         }
-        if tasks || unreachable_changed {
+        if tasks_changed || unreachable_changed {
             self.tasks.check()?;
         }
-        if agents || frameworks || tasks || unreachable_changed {
+        if agents_changed || frameworks_changed || tasks_changed || unreachable_changed {
             self.check_task_owners()?;
         }
-        if agents || frameworks || executors {
+        if agents_changed || frameworks_changed || executors_changed {
             self.check_executors()?;
         }
-        if agents || frameworks || offers {
+        if agents_changed || frameworks_changed || offers_changed {
             self.check_offers()?;
         }
-        if agents || frameworks {
+        if agents_changed || frameworks_changed {
             self.agents.check()?;
             self.frameworks.check()?;
         }
         self.writes.check()?;
         if !self.has_stepped_down() {
-            self.check_maintenance(agents)?;
+            self.check_maintenance(agents_changed)?;
         }
-        if agents || offers {
+        if agents_changed || offers_changed {
             self.check_allocations()?;
             self.check_accounts()?;
         }
-        if agents || !Arc::ptr_eq(&self.networks.table, &checked.networks) {
+        if agents_changed || !Arc::ptr_eq(&self.networks.table, &checked.networks) {
             self.check_networks()?;
         }
-        if (tasks || agents || frameworks || executors) && !self.has_stepped_down() {
+        if (tasks_changed || agents_changed || frameworks_changed || executors_changed)
+            && !self.has_stepped_down()
+        {
             self.check_virtual_ports()?;
         }
         *checked = CheckedTables {
@@ -123,6 +126,7 @@ impl State {
         let keys = self.executors.keys_on(id);
         let executors =
             keys.iter().filter_map(|key| Some((&key.framework, &self.executors.get(key)?.resources)));
+        // Resources that a framework's operations hold count as used, too.
         for (_, row) in super::operations_on(&self.operations, id).filter(|(_, row)| !row.held.is_empty()) {
             row.framework()
                 .into_iter()
@@ -134,9 +138,9 @@ impl State {
             }
         }
         let is_consistent = used.len() == agent.used.len()
-            && used
-                .iter()
-                .all(|(id, sum)| agent.used.get(id).is_some_and(|u| u.contains(sum) && sum.contains(u)));
+            && used.iter().all(|(id, sum)| {
+                agent.used.get(id).is_some_and(|recorded| recorded.contains(sum) && sum.contains(recorded))
+            });
         if is_consistent {
             Ok(())
         } else {
@@ -150,12 +154,12 @@ impl State {
             return Err(format!("tasks are on {agent}, which is not registered"));
         }
         // Keys begin with the framework id, so tasks of one framework follow each other.
-        let mut last = None;
+        let mut checked_framework = None;
         for key in self.tasks.keys().chain(self.tasks.unreachable().keys()) {
-            if last != Some(&key.framework) && !self.frameworks.contains(&key.framework) {
+            if checked_framework != Some(&key.framework) && !self.frameworks.contains(&key.framework) {
                 return Err(format!("task {key:?} has no framework"));
             }
-            last = Some(&key.framework);
+            checked_framework = Some(&key.framework);
         }
         Ok(())
     }
@@ -171,6 +175,7 @@ impl State {
         }
     }
 
+    /// Checks that each offer agrees with its agent, which is active, and that its framework is connected.
     fn check_offers(&self) -> Result<(), String> {
         for (id, offer) in self.offers.iter() {
             let agent = self.agents.get(&offer.agent).ok_or_else(|| format!("offer {id} has no agent"))?;
@@ -205,16 +210,16 @@ impl State {
         }
         for id in self.agents.keys() {
             let free = self.available_on(id).unwrap_or_default();
-            let believed = self.allocator.free_on(id);
-            if believed != Some(&free) {
-                return Err(format!("agent {id}: {free} is free, the allocator has {believed:?}"));
+            let recorded = self.allocator.free_on(id);
+            if recorded != Some(&free) {
+                return Err(format!("agent {id}: {free} is free, the allocator has {recorded:?}"));
             }
         }
         for role in self.roles.stored.keys() {
             let consumed = self.consumed_by(role);
-            let believed = self.allocator.consumed(role);
-            if consumed != believed {
-                return Err(format!("role {role} consumes {consumed}, the allocator has {believed}"));
+            let recorded = self.allocator.consumed(role);
+            if consumed != recorded {
+                return Err(format!("role {role} consumes {consumed}, the allocator has {recorded}"));
             }
         }
         Ok(())
@@ -251,15 +256,15 @@ impl State {
         }
         self.offers.values().for_each(|offer| count(&offer.framework, &offer.resources));
         held.retain(|_, sum| !sum.is_zero());
-        let believed: BTreeMap<_, _> = self
+        let recorded: BTreeMap<_, _> = self
             .allocator
             .allocations()
             .map(|(role, framework, sum)| ((role.clone(), framework.clone()), sum.clone()))
             .collect();
-        if held == believed {
+        if held == recorded {
             Ok(())
         } else {
-            Err(format!("{held:?} is held, the allocator has {believed:?}"))
+            Err(format!("{held:?} is held, the allocator has {recorded:?}"))
         }
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
         return into_executor(state, &row, offer, launch);
     }
-    // An older agent chooses the id itself.
+    // A task without an executor is sent by itself. An older agent chooses the launch id on its own.
     let launch = has_launch_ids.then(|| LaunchId::random(&mut state.generators.uuids));
     take(offer, &resources);
     complete(&mut info, &resources);
@@ -178,6 +178,7 @@ fn check_images(workload: &Workload<'_>) -> Result<(), String> {
     Ok(())
 }
 
+/// Resolves the tasks' references to secrets in place, each at its task's path. The error is the status of a refusal.
 fn resolve_secrets(context: LaunchContext<'_>, tasks: &mut [v1::TaskInfo]) -> Result<(), StatusUpdate> {
     let mut resolver = Resolver::new(&context.state.secrets, &context.state.policy.grants);
     let resolved = tasks.iter_mut().try_for_each(|task| resolver.resolve(task, context.path_of(task)));
@@ -193,6 +194,7 @@ fn into_executor(state: &mut State, framework: &Framework, offer: &mut Offer, la
         let key = ExecutorKey::new(&framework.id, &offer.agent, &info.executor_id);
         let launched_over = state.agents.link_of(&offer.agent);
         let labels = tasks.first().and_then(|(task, _)| task.labels.as_ref());
+        // The executor belongs to the path of its first task.
         let path = Some(Path::of_task(labels, offer.role.as_str(), framework.info.principal.as_deref()));
         state.add_executor(key, Executor { launched_over, path, ..Executor::new(info.clone(), resources) });
     }
@@ -257,6 +259,7 @@ struct NewTask {
     names_user: bool,
 }
 
+/// Builds the master's row of a launched task, with its secrets redacted.
 fn new_task(
     framework: &Framework,
     info: &v1::TaskInfo,

@@ -35,6 +35,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     problems
 }
 
+/// Warns if the number of overlay networks, the addresses of one, or the VIPs are nearly used up.
 fn network_problems(state: &State) -> Vec<Problem> {
     let networks = &state.networks.table;
     let remedy = "delete unused ones with `tepui network delete` or `tepui compose down`";
@@ -70,6 +71,7 @@ fn disk_quota_problems(state: &State) -> Vec<Problem> {
         let remedy =
             format!("delete data, or raise the disk quota with `tepui team update {team} --quota=disk:SIZE`");
         let path = Path::of(team);
+        // Skips top-level paths that are not teams.
         state.policy.grants.team_id(&path)?;
         Usage::bytes("named volumes", used, limit_of(&state.roles.stored, team)?).problem_at(path, remedy)
     });
@@ -92,6 +94,7 @@ fn framework_problems(state: &State) -> Vec<Problem> {
     let problems = by_team.into_iter().filter_map(|(team, mut frameworks)| {
         let remedy = "stop detached tasks, or tear down some of those that `tepui frameworks` lists";
         let problem = |count| Usage::count("frameworks", count, MAX_FRAMEWORKS).problem_at(&team, remedy);
+        // Skips the team if even the unfiltered count is no problem.
         problem(frameworks.len())?;
         frameworks.retain(|framework| state.is_team_framework(framework));
         problem(frameworks.len())
@@ -99,6 +102,7 @@ fn framework_problems(state: &State) -> Vec<Problem> {
     problems.collect()
 }
 
+/// Warns if one agent nearly has the maximum number of named volumes, or of reservations, per team or in total.
 fn agent_problems(state: &State, agent: &Agent) -> Vec<Problem> {
     let host = &agent.facts.info.hostname;
     let mut problems = Vec::new();

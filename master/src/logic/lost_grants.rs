@@ -31,6 +31,7 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
     }
     let Some(agent) = state.agents.on_link(link) else { return };
     let current = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);
+    // The version differs if the grants were changed after the adoption.
     let adopted = state.access.adopted.filter(|adopted| adopted.version == current.version);
     let is_replaceable = adopted.is_some_and(|adopted| state.now < adopted.replaceable_until);
     let should_adopt = copy.overrides(current) || (is_replaceable && copy.is_ahead_of(current));

@@ -275,7 +275,7 @@ impl State {
     /// Second half of a step: updates VIPs with the tasks that changed, and the allocator with the agents whose free
     /// resources changed, and sends urgent offers.
     pub(crate) fn finish_step(&mut self) {
-        let before = self.effects.len();
+        let first_new_effect = self.effects.len();
         maintenance::finish_step(self);
         claims::finish_step(self);
         volumes::finish_step(self);
@@ -290,7 +290,7 @@ impl State {
             offers::run_early_round(self);
         }
         self.allocator.plan_batch(self.now.instant);
-        self.count_events(before);
+        self.count_events(first_new_effect);
     }
 
     /// Counts the events for schedulers among the effects from position `first`.

@@ -53,6 +53,7 @@ fn send_offers(state: &mut State, grants: Vec<Grant>) {
     }
 }
 
+/// Turns a grant of the allocator into an offer: stores it and sets its expiry. None if its agent or framework is gone.
 fn offer(state: &mut State, grant: Grant) -> Option<OfferOut> {
     let agent = state.agents.get(&grant.agent)?.facts.clone();
     let framework = state.frameworks.get(&grant.framework)?;
@@ -96,9 +97,9 @@ pub(super) fn take(state: &mut State, framework: &FrameworkId, id: &OfferId) -> 
 
 /// Adds a filter for resources that a framework refused and that were returned already.
 pub(super) fn refuse(state: &mut State, offer: Offer, refuse_seconds: Option<f64>) {
-    let Some(length) = refusal(refuse_seconds) else { return };
+    let Some(duration) = refusal(refuse_seconds) else { return };
     // Mesos: a filter lasts at least until after the next batch.
-    let until = state.now + length.max(state.settings.allocation_interval);
+    let until = state.now + duration.max(state.settings.allocation_interval);
     let Offer { framework, role, agent, resources, .. } = offer;
     if !resources.is_empty() {
         state.allocator.refuse(&Grant { agent, framework, role, resources }, until);
@@ -141,6 +142,7 @@ pub(super) fn suppress(state: &mut State, framework: &FrameworkId, names: &[Stri
     });
 }
 
+/// The framework's roles with these names, or all of them for an empty list. None if it lacks any of the named ones.
 fn named_roles(state: &State, framework: &FrameworkId, names: &[String]) -> Option<Vec<Role>> {
     let roles = &state.frameworks.get(framework)?.roles;
     if names.is_empty() {

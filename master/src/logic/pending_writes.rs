@@ -171,6 +171,7 @@ impl PendingWrites {
         previous.inspect(|previous| drop(self.by_link.remove(previous)))
     }
 
+    /// Forgets a lost link. The write that it was waiting for continues without one.
     pub(super) fn detach(&mut self, link: LinkId) {
         if let Some(agent) = self.by_link.remove(&link)
             && let Some(write) = self.of_agent(&agent)

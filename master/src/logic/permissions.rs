@@ -24,11 +24,13 @@ impl Task {
 impl Framework {
     /// The paths of the framework: one for each role, or that of its principal.
     pub fn paths(&self) -> impl Iterator<Item = Path> {
+        // A framework without roles counts as having `*`.
         let roles = self.roles.iter().map(Role::as_str).chain(self.roles.is_empty().then_some("*"));
         roles.map(|role| Path::of_role(role, self.info.principal.as_deref()))
     }
 }
 
+/// The caller as a subject, with the principal that its FrameworkInfo claims.
 fn scheduler_subject(caller: &Caller, info: &v1::FrameworkInfo) -> Subject {
     Subject { claimed: info.principal.clone(), ..caller.subject() }
 }
@@ -66,16 +68,18 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
         .map_err(|denied| denied.attempting("control this framework").without_path())
 }
 
-/// Checks a SUBSCRIBE.
+/// Checks a SUBSCRIBE: the caller may use the roles, may control the framework if it exists, and is within its team's limit.
 pub(super) fn check_subscription(
     state: &State,
     caller: &Caller,
     spec: FrameworkSpec,
 ) -> Result<FrameworkSpec, SubscriptionError> {
     let subject = scheduler_subject(caller, &spec.info);
-    let known = state.frameworks.named_in(&spec.info);
+    let existing = state.frameworks.named_in(&spec.info);
     let checked = require_roles(state, &subject, &spec).and_then(|()| {
-        known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject.clone()), known))
+        existing.map_or(Ok(()), |existing| {
+            require_control(state, &state.policy.rights(subject.clone()), existing)
+        })
     });
     let Err(denied) = checked else {
         return super::team_limits::check_frameworks(state, &subject, &spec)

@@ -50,6 +50,7 @@ pub(super) fn start_pings(state: &mut State, agent: &AgentId) {
     send_ping(state, agent);
 }
 
+/// Sends the next ping, and sets the timer for its timeout. That happens even if the agent has no link.
 fn send_ping(state: &mut State, agent: &AgentId) {
     let Some(pings) = state.liveness.pings.get_mut(agent) else { return };
     pings.sequence += 1;
@@ -113,6 +114,7 @@ pub(super) fn on_link_lost(state: &mut State, link: LinkId) {
     complete_unrecoverable_tasks(state, &agent);
 }
 
+/// Removes an agent's link, and sets the timers that take its tasks out of rotation and mark it unreachable.
 pub(super) fn mark_disconnected(state: &mut State, agent: &AgentId) {
     let due = state.now + state.settings.agent_reregister_timeout;
     state.agents.disconnect(agent, state.now);

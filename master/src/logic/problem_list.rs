@@ -5,7 +5,7 @@ use model::problems::Problem;
 use super::state::State;
 
 impl State {
-    /// Runs on the event loop, so no source may visit all tasks.
+    /// Collects the problems from all sources. Runs on the event loop, so no source may visit all tasks.
     pub fn problems(&self) -> Vec<Problem> {
         let sources: &[fn(&State) -> Vec<Problem>] = &[
             super::tokens::restored,

@@ -29,16 +29,16 @@ pub(super) fn on_host_problems(state: &mut State, link: LinkId, problems: Vec<Pr
 /// [low on disk](State::is_low_on_disk).
 pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>) {
     let Some(row) = state.agents.get(agent) else { return };
-    let before = row.reported_problem.as_ref();
+    let previous = row.reported_problem.as_ref();
     let address = &row.facts.address;
-    if before.map(|before| &before.text) == problem.as_ref() {
+    if previous.map(|previous| &previous.text) == problem.as_ref() {
         return;
     }
     match &problem {
         Some(problem) => tracing::warn!(agent_id = %agent, %address, "agent gets no new tasks: {problem}"),
         None => tracing::info!(agent_id = %agent, %address, "agent gets new tasks again"),
     }
-    let since = before.map_or(state.now.wall, |before| before.since);
+    let since = previous.map_or(state.now.wall, |previous| previous.since);
     if problem.is_some() {
         offers::rescind_of_agent(state, agent);
     }

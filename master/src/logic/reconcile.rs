@@ -85,6 +85,7 @@ fn current_status(
 /// forgets it.
 fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option<TaskState> {
     let row = framework.completed.iter().rev().find(|row| row.id == *task && row.agent == *agent)?;
+    // Only statuses from agents have a UUID.
     let is_from_master = row.statuses.last().is_some_and(|status| status.uuid.is_none());
     Some(row.latest_state).filter(|end| is_from_master && !matches!(end, TaskState::Gone | TaskState::Lost))
 }

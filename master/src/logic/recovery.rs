@@ -78,6 +78,7 @@ pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
     if batch.len() == MAX_TIMERS_PER_STEP
         && let Some(last) = batch.last()
     {
+        // Slightly in the future, so that the timer doesn't fire within this step.
         let next = state.now + Duration::from_micros(1);
         state.timers.set(next, Timer::Missing(last.clone()));
     }
@@ -113,6 +114,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
     }
 }
 
+/// Continues an agent's change that the registry has stored, and then its unregistration if that came meanwhile.
 fn on_agent_written(state: &mut State, write: AgentWrite) {
     let AgentWrite { agent, change, link, is_leaving, .. } = write;
     state.changed_agents.insert(agent.clone());

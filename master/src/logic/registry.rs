@@ -130,6 +130,7 @@ impl RegistryState {
             RegistryOperation::SetStack(name, None) => drop(self.stacks.remove(name)),
             RegistryOperation::ChangeVolumes(changes) => self.volumes.apply(changes),
             RegistryOperation::ChangeClaims(changes) => {
+                // A change without a row only removes the record.
                 for (number, row) in changes {
                     self.claims.remove(number);
                     self.claims.extend(row.clone().map(|row| (*number, row)));

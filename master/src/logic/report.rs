@@ -107,6 +107,7 @@ impl ReportedTask {
         let statuses = fitted(take(&mut task.statuses).into_iter().map(Arc::new));
         let update_uuid = task.status_update_uuid.take();
         let uuid = if unacknowledged.is_some() { update_uuid.map(|uuid| uuid.to_vec()) } else { None };
+        // Cleared to save memory: the agent and the parsed resources are kept elsewhere.
         (task.agent_id, task.resources) = Default::default();
         if let Some(labels) = &mut task.labels {
             labels.labels = fitted(take(&mut labels.labels).into_iter());

@@ -83,6 +83,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent reregistered");
     state.counters.increment(CounterName::Reregistrations);
     unreachable_queue::cancel(state, agent);
+    // A recovered agent has not registered with this leader before. Both flags are read before the agent is added.
     let may_be_known = !state.agents.recovered().contains(agent);
     let was_unreachable = state.agents.unreachable().contains(agent);
     agents::add_registered_agent(state, agent, link, &report.registration);
@@ -182,14 +183,14 @@ fn add_reported_task(
     let key = &report.key;
     let latest_state = report.latest_state;
     if state.frameworks.is_completed(&key.framework) {
-        // The framework was removed, and the agent has got a request to shut it down.
+        // The framework was removed, and the agent has been told to shut it down.
         return None;
     }
     // If the task id is in use, the report is about the same launch, a later one that replaces it, or a stale one.
     let vacant = match state.tasks.look_up(key) {
         Err(vacant) => vacant,
         Ok(row) if row.is_launch(agent, report.launch) => {
-            let before = row.latest_state;
+            let old_state = row.latest_state;
             let is_new_id = row.launch.is_none() && report.launch.is_some();
             // The same report may contain the task twice, the second time with its terminal state.
             state.count_resources(agent, uncounted);
@@ -198,12 +199,13 @@ fn add_reported_task(
                 state.tasks.update(key, |row| row.launch = report.launch);
             }
             state.set_latest_state(key, latest_state);
-            publish(state, key, before);
+            publish(state, key, old_state);
             return None;
         }
         Ok(row) if is_later_launch(row, &report) => {
             state.count_resources(agent, uncounted);
             retire_launch(state, key);
+            // The id is free now, so the lookup fails and returns the vacant position.
             state.tasks.look_up(key).err()?
         }
         Ok(_) => {
@@ -217,9 +219,9 @@ fn add_reported_task(
         kill_stale_task(state, agent, report);
         return None;
     }
-    let lost = state.drop_unreachable_task(key);
+    let unreachable_row = state.drop_unreachable_task(key);
     // Before an agent's first report, none of its tasks is among the completed ones, so the slow search is skipped.
-    if lost.is_none()
+    if unreachable_row.is_none()
         && absence != Absence::Failover
         && let Some(ended) = ended_here(state, agent, &report.launch_key())
     {
@@ -241,9 +243,9 @@ fn add_reported_task(
         }
         return None;
     }
-    let was_unreachable = lost.as_ref().is_some_and(|task| task.unreachable_since.is_some());
+    let was_unreachable = unreachable_row.as_ref().is_some_and(|task| task.unreachable_since.is_some());
     let key = key.clone();
-    state.add_task_at(vacant, reported_task(agent, report, lost), uncounted);
+    state.add_task_at(vacant, reported_task(agent, report, unreachable_row), uncounted);
     if was_unreachable {
         publish(state, &key, TaskState::Unreachable);
     } else {
@@ -270,19 +272,19 @@ fn retire_launch(state: &mut State, key: &TaskKey) {
     state.complete(Task { is_end_acknowledged: true, ..task });
 }
 
-/// Sends operators an event if a task's state differs from `before`.
-fn publish(state: &mut State, key: &TaskKey, before: TaskState) {
+/// Sends operators an event if a task's state differs from `old_state`.
+fn publish(state: &mut State, key: &TaskKey, old_state: TaskState) {
     let Some(latest_state) = state.tasks.get(key).map(|task| task.latest_state) else { return };
     if let Some(status) = returned_status(state, key, latest_state) {
-        state.publish_task(&key.framework, before, latest_state, &status);
+        state.publish_task(&key.framework, old_state, latest_state, &status);
     }
 }
 
 /// Builds the status of a task that came back. Mesos: with reason AGENT_REREGISTERED.
-fn returned_status(state: &State, key: &TaskKey, shown: TaskState) -> Option<v1::TaskStatus> {
+fn returned_status(state: &State, key: &TaskKey, task_state: TaskState) -> Option<v1::TaskStatus> {
     let task = state.tasks.get(key)?;
     let framework = state.frameworks.get(&key.framework)?;
-    let update = StatusUpdate::new(shown, Reason::AgentReregistered, "The task's agent reregistered");
+    let update = StatusUpdate::new(task_state, Reason::AgentReregistered, "The task's agent reregistered");
     Some(task_status(state.now.wall, framework, task, update))
 }
 
@@ -352,6 +354,7 @@ fn complete_missing_tasks(
     drops_missing: bool,
     ends: &ReportedEnds<'_>,
 ) {
+    // The tasks to reconcile, by framework: their task ids, and their launch ids in the same order.
     let mut missing: BTreeMap<FrameworkId, (Vec<String>, Vec<String>)> = BTreeMap::new();
     for key in state.tasks.keys_on(agent) {
         let Some(task) = state.tasks.get(&key) else { continue };

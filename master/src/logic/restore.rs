@@ -23,6 +23,7 @@ impl RegistryState {
     pub(crate) fn prepare_restore(&mut self, now: Timestamp) {
         // Maintenance that had begun may be over, and would now kill newer tasks.
         self.maintenance.deactivated.values_mut().for_each(|deactivation| *deactivation = Arc::default());
+        // Only windows that start in the future stay, and no machine is down.
         let mut windows = self.maintenance.schedule.to_wire().windows;
         windows.retain(|window| window.unavailability.start.nanoseconds / 1000 > now.micros());
         self.maintenance.schedule = Schedule::new(windows, &[]).unwrap_or_default().into();
@@ -47,6 +48,7 @@ impl State {
 }
 
 impl Framework {
+    /// Whether the framework has asked, by a label, to be told about running tasks that it may have no record of.
     pub(super) fn adopts_tasks(&self) -> bool {
         self.info.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == ADOPTS_TASKS_LABEL)
     }

@@ -39,17 +39,18 @@ pub(super) fn on_elected(state: &mut State, records: BTreeMap<String, StackRecor
     }
 }
 
-/// Clients read the end of a lease as a date, so it moves with the wall clock. `before` is the last time before the jump.
-pub(super) fn on_clock_jump(state: &mut State, before: Moment) {
+/// Clients read the end of a lease as a date, so it moves with the wall clock. `before_jump` is the last reading.
+pub(super) fn on_clock_jump(state: &mut State, before_jump: Moment) {
     for name in state.stacks.clone().iter().filter(|(_, record)| record.lease.is_some()).map(|(name, _)| name)
     {
         if let Some(lease) = state.stacks.get_mut(name).and_then(|record| record.lease.as_mut()) {
-            let end = before.instant_of(Timestamp::from_secs_f64(lease.expires));
+            let end = before_jump.instant_of(Timestamp::from_secs_f64(lease.expires));
             lease.expires = state.now.wall_of(end).as_secs_f64();
         }
     }
 }
 
+/// Handles a request for a stack. A renewal is answered at once and not stored; other changes are answered when stored.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackRequest) {
     let name = request.name.clone();
     let is_renewal = matches!(request.change, StackChange::Renew);
@@ -83,8 +84,9 @@ fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
     if table.get(name).is_some() {
         return None;
     }
+    // '0' follows '/' in ASCII, so the range has exactly the names that start with `{top}/`.
     let siblings = || table.range(format!("{top}/")..format!("{top}0")).map(|(_, record)| record);
-    // Nothing is evicted below the limit.
+    // Returns unless the top-level path has at least `MAX_NESTED_STACKS` stacks.
     siblings().nth(MAX_NESTED_STACKS - 1)?;
     siblings()
         .filter(|record| is_evictable(record))
@@ -93,6 +95,7 @@ fn find_evicted(table: &StackTable, name: &str) -> Option<String> {
         .map(|record| record.name.clone())
 }
 
+/// Whether a record is that of a deleted stack, without a lease, volumes or hosts to keep.
 fn is_evictable(record: &StackRecord) -> bool {
     record.lease.is_none()
         && record.last_result.is_none()
@@ -114,6 +117,7 @@ pub(super) fn limit_problems(table: &StackTable) -> Vec<Problem> {
     counts.into_iter().filter_map(problem).collect()
 }
 
+/// Time of the newest result, which for a deleted stack is its deletion; 0 if there is none.
 fn deletion_time(record: &StackRecord) -> f64 {
     record.history().next().map_or(0.0, |last| last.time)
 }
@@ -123,6 +127,7 @@ pub(super) fn replace(state: &mut State, record: StackRecord) {
     write(state, record.name.clone(), is_needed(&record).then_some(record), None);
 }
 
+/// Whether a record has anything worth storing.
 fn is_needed(record: &StackRecord) -> bool {
     record.lease.is_some()
         || record.last_result.is_some()
@@ -149,6 +154,7 @@ pub(super) fn remove_below(state: &mut State, path: &Path) {
     }
 }
 
+/// Sets or, with `None`, removes a record at once, and starts its registry write. The call is answered when that is done.
 fn write(state: &mut State, name: String, record: Option<StackRecord>, call: Option<CallId>) {
     match &record {
         Some(record) => state.stacks.insert(name.clone(), record.clone()),
@@ -166,7 +172,7 @@ fn decide(
 ) -> Result<Option<StackRecord>, CallError> {
     let StackRequest { name, lease: id, change } = request;
     let mut record = match table.get(&name) {
-        Some(known) => StackRecord::clone(known),
+        Some(existing) => StackRecord::clone(existing),
         None => new_record(table, &name)?,
     };
     let time = now.as_secs_f64();
@@ -174,8 +180,8 @@ fn decide(
     // Every request first renews or takes the lease. Only `Seize` takes an unexpired lease from another client.
     record.lease = Some(match (record.lease.take(), &change) {
         (Some(lease), _) if lease.id == id => Lease { expires, ..lease },
-        (Some(other), StackChange::Acquire) if other.expires > time => {
-            return Err(CallError::Conflict(format!("{} is changing the stack {name}", other.user)));
+        (Some(holder), StackChange::Acquire) if holder.expires > time => {
+            return Err(CallError::Conflict(format!("{} is changing the stack {name}", holder.user)));
         }
         (_, StackChange::Acquire | StackChange::Seize) => {
             Lease { id, user: user.clone(), since: time, expires, has_begun: false }
@@ -185,6 +191,7 @@ fn decide(
     let has_begun = record.lease.as_ref().is_some_and(|lease| lease.has_begun);
     let sets_result =
         matches!(change, StackChange::Begin { .. } | StackChange::Finish { .. } | StackChange::Delete(_));
+    // After `Begin`, the last result is this command's provisional one, which is replaced and not archived.
     if !has_begun && sets_result {
         archive_result(&mut record);
     }
@@ -210,6 +217,7 @@ fn decide(
         StackChange::KeepImages(images) => record.settings.images = images,
         StackChange::KeepHosts(hosts) => record.settings.hosts.extend(hosts),
         StackChange::Delete(volumes) => {
+            // The record keeps what outlives the stack: the given volumes, its images and hosts, and what belongs to those.
             if volumes.is_empty() {
                 record.origin = Origin::default();
             }
@@ -240,6 +248,7 @@ fn decide(
     Ok(Some(record))
 }
 
+/// An empty record for a new stack, if its name is valid and its top-level path has room.
 fn new_record(table: &StackTable, name: &str) -> Result<StackRecord, CallError> {
     let is_segment = |segment: &str| {
         segment.starts_with(|first: char| first.is_ascii_alphanumeric())

@@ -96,13 +96,13 @@ impl State {
         let mut status = task_status(self.now.wall, framework, task, update);
         status.unreachable_time =
             if state == TaskState::Unreachable { task.unreachable_since.map(time_info) } else { None };
-        let before = task.latest_state;
+        let old_state = task.latest_state;
         let was_terminal_sent = task.sent_state.is_terminal();
         task.latest_state = state.seen_by(framework.partition_aware());
         task.sent_state = task.latest_state;
         task.unacknowledged = None;
         record_status(task, &status);
-        self.publish_task(&task.framework, before, task.latest_state, &status);
+        self.publish_task(&task.framework, old_state, task.latest_state, &status);
         self.send_status(&task.framework, status.clone());
         if !was_terminal_sent {
             self.counters.status(&task.framework, &status);

@@ -24,8 +24,9 @@ pub(super) fn with_constraints(
     constraints: Option<Box<OfferConstraints>>,
 ) -> Result<FrameworkSpec, String> {
     let Some(message) = constraints.map(|message| *message) else { return Ok(spec) };
+    // Unchanged constraints are not parsed again.
     let constraints = match state.frameworks.named_in(&spec.info).and_then(|row| row.constraints.as_ref()) {
-        Some(known) if known.message == message => known.clone(),
+        Some(parsed) if parsed.message == message => parsed.clone(),
         _ => {
             let by_role = parse_constraints(&message, state.settings.sharing.max_regex_size)?;
             Arc::new(FrameworkConstraints { message, by_role })
@@ -62,9 +63,9 @@ pub(super) fn check(
         // After `tepui adopt`, agents report the principal that a server's scheduler had as a separate daemon.
         let is_server = info.principal.as_deref() == Some(security::access::SERVER_PRINCIPAL);
         // Only such a recovered framework may change its principal.
-        if let Some(known) = state.frameworks.get(&id)
-            && known.info.principal != info.principal
-            && !(is_server && known.recovered)
+        if let Some(existing) = state.frameworks.get(&id)
+            && existing.info.principal != info.principal
+            && !(is_server && existing.recovered)
         {
             return Err("Changing framework's principal is not allowed".to_owned());
         }
@@ -73,6 +74,7 @@ pub(super) fn check(
     Ok(FrameworkSpec { info, roles, suppressed, constraints: None })
 }
 
+/// Validates and returns a framework's roles: `roles`, sorted, with MULTI_ROLE, or else `role`, which defaults to `*`.
 pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     if !info.capabilities.iter().any(|c| c.r#type() == Capability::MultiRole) {
         if !info.roles.is_empty() {
@@ -89,6 +91,7 @@ pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     let roles = info.roles.iter().map(|name| Role::new(name)).collect::<Result<Vec<_>, _>>();
     let mut roles = roles.map_err(|bad| format!("'FrameworkInfo.roles' contains invalid role: {bad}"))?;
     roles.sort();
+    // After sorting, a run with a second element is a duplicate.
     let duplicates: Vec<&str> =
         roles.chunk_by(|a, b| a == b).filter_map(|run| run.get(1)).map(Role::as_str).collect();
     if !duplicates.is_empty() {

@@ -83,7 +83,7 @@ fn record_update(state: &mut State, update: &AgentUpdate) {
     let status = &update.status;
     let reported = TaskState::from(status.state());
     let Some(task) = state.tasks.get(key) else { return };
-    let before = task.latest_state;
+    let old_state = task.latest_state;
     let is_first_terminal = !task.sent_state.is_terminal() && reported.is_terminal();
     state.set_latest_state(key, update.latest_state);
     state.tasks.update(key, |task| {
@@ -97,11 +97,12 @@ fn record_update(state: &mut State, update: &AgentUpdate) {
     if is_complete {
         state.set_latest_state(key, reported);
     }
-    let after = state.tasks.get(key).map_or(before, |task| task.latest_state);
-    if after != before && after.is_terminal() && !reported.is_terminal() {
-        state.publish_early_end(&key.framework, before, after, status, update.end_reason.as_deref());
+    let new_state = state.tasks.get(key).map_or(old_state, |task| task.latest_state);
+    // The agent knows that the task has terminated, but this status is an earlier one.
+    if new_state != old_state && new_state.is_terminal() && !reported.is_terminal() {
+        state.publish_early_end(&key.framework, old_state, new_state, status, update.end_reason.as_deref());
     } else {
-        state.publish_task(&key.framework, before, after, status);
+        state.publish_task(&key.framework, old_state, new_state, status);
     }
     if is_first_terminal {
         state.counters.status(&key.framework, status);
@@ -117,10 +118,12 @@ fn on_stale_update(state: &mut State, agent: &AgentId, update: &AgentUpdate) {
     if TaskState::from(update.status.state()).is_terminal() {
         state.drop_stale_task(agent, &update.launch);
     } else if update.latest_state.is_terminal() {
+        // The task has exited, so its resources are free. It stays stale until its terminal update arrives.
         state.add_stale_task(agent, update.launch.clone(), Resources::none());
     }
 }
 
+/// Acknowledges an update in the framework's place, which doesn't get to see it.
 fn acknowledge_for_framework(state: &mut State, agent: &AgentId, update: &AgentUpdate) {
     if let Some(uuid) = update.status.uuid.clone() {
         send_acknowledgement(state, agent, &update.launch, uuid);
@@ -143,6 +146,7 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
     if !state.agents.is_connected(agent) {
         return state.counters.increment(CounterName::InvalidAcknowledgements);
     }
+    // If this is the awaited acknowledgement: whether its update was terminal, and the task's launch id.
     let acknowledged = state
         .tasks
         .get(&key)

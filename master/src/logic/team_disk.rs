@@ -24,6 +24,7 @@ pub(super) struct TeamDisk {
 }
 
 impl TeamDisk {
+    /// Drops an agent's report, and subtracts it from the totals.
     fn remove(&mut self, agent: &AgentId) {
         for (team, bytes) in self.reports.remove(agent).unwrap_or_default() {
             let rest = self.totals.remove(&team).unwrap_or(0).saturating_sub(bytes);

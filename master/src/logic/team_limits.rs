@@ -61,14 +61,14 @@ pub(super) fn check_frameworks(state: &State, subject: &Subject, spec: &Framewor
     for role in roles {
         *added.entry(Path::of_role(role, spec.info.principal.as_deref()).top_level()).or_default() += 1;
     }
-    for (team, wanted) in added {
+    for (team, requested) in added {
         let roles_in_team = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
         let existing = state.frameworks.named_in(&spec.info).map_or(0, |row| roles_in_team(row));
         let rows =
             state.frameworks.values().filter(|row| roles_in_team(row) > 0 && state.is_team_framework(row));
-        // The sum includes this framework's `existing` roles, which `wanted` replaces.
-        if wanted > existing
-            && rows.map(|row| roles_in_team(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + existing
+        // The sum includes this framework's `existing` roles, which the `requested` ones replace.
+        if requested > existing
+            && rows.map(|row| roles_in_team(row)).sum::<usize>() + requested > MAX_FRAMEWORKS + existing
         {
             return Err(format!(
                 "The members of {team} may have at most {MAX_FRAMEWORKS} frameworks, counted once for each role. Wait \
@@ -90,10 +90,11 @@ pub(super) fn check_reservation_count(agent: &Agent, steps: &[Conversion]) -> Re
                 .filter(|resource| resource.is_checkpointed() && resource.reserved_for().is_within(&team));
             reserved.map(|resource| resource.to_wire().encoded_len()).collect()
         };
-        let before = sizes(&agent.total);
-        let after = sizes(&total);
-        if after.len() > MAX_RESERVATIONS.max(before.len())
-            || after.iter().sum::<usize>() > MAX_RESERVATION_BYTES.max(before.iter().sum())
+        let old_sizes = sizes(&agent.total);
+        let new_sizes = sizes(&total);
+        // A team that is already above a limit is refused only if it grows further.
+        if new_sizes.len() > MAX_RESERVATIONS.max(old_sizes.len())
+            || new_sizes.iter().sum::<usize>() > MAX_RESERVATION_BYTES.max(old_sizes.iter().sum())
         {
             return Err(format!(
                 "The role {team} may have at most {MAX_RESERVATIONS} different reserved resources and volumes on one \
@@ -111,9 +112,9 @@ pub(super) fn check_port_share(
     restrictions: Restrictions<'_>,
     agent: &Agent,
     role: &Role,
-    wanted: &Ranges,
+    requested: &Ranges,
 ) -> Result<(), Violation> {
-    if wanted.is_empty() || restrictions.policy.role.is_none() {
+    if requested.is_empty() || restrictions.policy.role.is_none() {
         return Ok(());
     }
     let count = |ports: &Ranges| {
@@ -132,10 +133,10 @@ pub(super) fn check_port_share(
         );
     }
     let share = (count(&agent.total.ports()) / 2).max(MIN_PORT_SHARE);
-    let before = count(&held);
-    held.add(wanted);
+    let held_before = count(&held);
+    held.add(requested);
     // A team that is already above its share may still use the ports that it holds.
-    if count(&held) <= share.max(before) {
+    if count(&held) <= share.max(held_before) {
         return Ok(());
     }
     restrictions.require(
@@ -147,6 +148,7 @@ pub(super) fn check_port_share(
 /// Requires that a reservation through the operator API stays within the quota limits. Offers do that for schedulers.
 /// Returns the limited roles that it adds to.
 pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Result<Vec<Role>, String> {
+    // The limits of all ancestors apply, too.
     let mut roles = reserved_roles(steps);
     roles = roles.into_iter().flat_map(|role| std::iter::successors(Some(role), Role::parent)).collect();
     roles.sort();

@@ -75,6 +75,7 @@ pub struct Timers {
 }
 
 impl Timers {
+    /// Queues a timer. The counter `self.set` makes its key unique, and orders timers with the same time.
     pub fn set(&mut self, due: Instant, timer: Timer) {
         self.set += 1;
         self.queue.insert(TimerKey(due, self.set), timer);
@@ -84,6 +85,7 @@ impl Timers {
     pub fn set_failover(&mut self, due: Instant, framework: FrameworkId) {
         self.cancel_failover(&framework);
         self.set(due, Timer::Failover(framework.clone()));
+        // The counter `self.set` still has the sequence number of the timer that was just queued.
         self.failovers.insert(framework, TimerKey(due, self.set));
     }
 

@@ -24,6 +24,7 @@ pub(super) fn unix_secs(state: &State) -> u64 {
     state.now.wall.micros().unsigned_abs() / 1_000_000
 }
 
+/// Removes the tokens, grants and members that an agent's copy of the grants shows as removed after the restored backup.
 pub(super) fn adopt_revocations(state: &mut State, copy: &AccessRecord) {
     let before = super::grants::latest(state).grants;
     let Some(mut after) = before.with_removals_of(copy) else { return };
@@ -120,6 +121,7 @@ fn expiring_admin_login(record: &AccessRecord, now: u64) -> Option<Problem> {
     Some(Problem::warning(ProblemKind::AdminLoginExpiring, subject, cause, login_remedy(&login.name)))
 }
 
+/// Reports CI tokens that expire within [`EXPIRY_NOTICE`], or have expired.
 fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
     let problems = record.tokens.expiring(now, now + EXPIRY_NOTICE).into_iter().filter_map(|(id, token)| {
         let (role, path) = token.limit.as_ref()?;
@@ -140,6 +142,7 @@ fn expiring_tokens(record: &AccessRecord, now: u64) -> Vec<Problem> {
     problems.collect()
 }
 
+/// Reports that a restore has made a retired token key valid again.
 pub(super) fn revived_key(state: &State) -> Vec<Problem> {
     if !state.policy.grants.tokens.has_revived_key() {
         return Vec::new();
@@ -149,6 +152,7 @@ pub(super) fn revived_key(state: &State) -> Vec<Problem> {
     vec![Problem::critical(ProblemKind::TokenKeyRevived, Subject::cluster(), cause, remedy)]
 }
 
+/// Reports the logins and tokens from a restored backup, until an admin has kept or revoked them.
 pub(super) fn restored(state: &State) -> Vec<Problem> {
     let tokens = &state.policy.grants.tokens;
     if !tokens.needs_review() {

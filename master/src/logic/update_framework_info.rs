@@ -20,7 +20,8 @@ pub(super) fn update_framework_info(
     let Some(row) = state.frameworks.get(framework).cloned() else {
         return Err(CallError::UnknownFramework);
     };
-    let invalid = |what: &str, why: String| CallError::Invalid(format!("{what} is not valid: {why}"));
+    let invalid =
+        |subject_text: &str, why: String| CallError::Invalid(format!("{subject_text} is not valid: {why}"));
     unchanged(&row.info, &request.info).map_err(|why| invalid("FrameworkInfo update", why))?;
     let spec = subscription::check(state, *request.info, &request.suppressed_roles);
     let spec = spec.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
@@ -39,7 +40,7 @@ fn unchanged(before: &v1::FrameworkInfo, after: &v1::FrameworkInfo) -> Result<()
     if before.principal != after.principal {
         return Err("Changing framework's principal is not allowed.".to_owned());
     }
-    let (what, from, to) = if before.user != after.user {
+    let (field, from, to) = if before.user != after.user {
         ("user", before.user.clone(), after.user.clone())
     } else if before.checkpoint() != after.checkpoint() {
         ("checkpoint", before.checkpoint().to_string(), after.checkpoint().to_string())
@@ -47,17 +48,19 @@ fn unchanged(before: &v1::FrameworkInfo, after: &v1::FrameworkInfo) -> Result<()
         return Ok(());
     };
     Err(format!(
-        "Updating 'FrameworkInfo.{what}' is unsupported; attempted to update from '{from}' to '{to}'"
+        "Updating 'FrameworkInfo.{field}' is unsupported; attempted to update from '{from}' to '{to}'"
     ))
 }
 
-fn apply(state: &mut State, id: &FrameworkId, before: &Framework, spec: FrameworkSpec) {
-    let removed: Vec<Role> = before.roles.iter().filter(|role| !spec.roles.contains(role)).cloned().collect();
-    let changed = state.frameworks.describe(id, spec);
+/// Stores the validated description, adapts the offers to it, and tells agents and operators if it has changed.
+fn apply(state: &mut State, id: &FrameworkId, old_row: &Framework, spec: FrameworkSpec) {
+    let removed: Vec<Role> =
+        old_row.roles.iter().filter(|role| !spec.roles.contains(role)).cloned().collect();
+    let new_info = state.frameworks.describe(id, spec);
     rescind_of_roles(state, id, &removed);
     offers::start_offers(state, id);
     // Mesos: agents and operators get the new description only if it really changed.
-    if let Some(info) = changed {
+    if let Some(info) = new_info {
         super::claims::on_framework(state, id);
         state.update_virtual_ports_of(id);
         for agent in state.agents_of(id) {

@@ -119,18 +119,18 @@ impl State {
         self.publish(|state| state.tasks.get(key).cloned().map(OperatorEvent::TaskAdded));
     }
 
-    /// Sends operators TASK_UPDATED for a task that was in state `before`, if its state or a check result changed.
+    /// Sends operators TASK_UPDATED for a task that was in `old_state`, if its state or a check result changed.
     pub(super) fn publish_task(
         &mut self,
         framework: &FrameworkId,
-        before: TaskState,
-        after: TaskState,
+        old_state: TaskState,
+        new_state: TaskState,
         status: &v1::TaskStatus,
     ) {
-        if before != after || is_check(status) {
+        if old_state != new_state || is_check(status) {
             self.publish(|_| {
                 let status = Arc::new(status.clone());
-                Some(OperatorEvent::TaskUpdated { framework: framework.clone(), state: after, status })
+                Some(OperatorEvent::TaskUpdated { framework: framework.clone(), state: new_state, status })
             });
         }
     }
@@ -140,16 +140,16 @@ impl State {
     pub(super) fn publish_early_end(
         &mut self,
         framework: &FrameworkId,
-        before: TaskState,
-        end: TaskState,
+        old_state: TaskState,
+        end_state: TaskState,
         earlier: &v1::TaskStatus,
         end_reason: Option<&str>,
     ) {
         if self.subscribers.streams.is_empty() {
             return;
         }
-        if matches!(before, TaskState::Staging | TaskState::Starting) {
-            self.publish_task(framework, before, earlier.state().into(), earlier);
+        if matches!(old_state, TaskState::Staging | TaskState::Starting) {
+            self.publish_task(framework, old_state, earlier.state().into(), earlier);
         }
         let mut status = v1::TaskStatus {
             task_id: earlier.task_id.clone(),
@@ -160,9 +160,9 @@ impl State {
             timestamp: Some(self.now.wall.as_secs_f64()),
             ..Default::default()
         };
-        status.set_state(end.into());
+        status.set_state(end_state.into());
         status.set_source(v1::task_status::Source::Master);
-        self.publish_task(framework, before, end, &status);
+        self.publish_task(framework, old_state, end_state, &status);
     }
 
     /// Sends operators an event with the current row of a framework.

@@ -23,9 +23,10 @@ const ACTIVE: [TaskState; 6] = [
 
 /// Adds the metrics of all frameworks in the table.
 pub fn add(snapshot: &mut Snapshot, view: &View) {
-    let none = FrameworkCounters::default();
+    let no_counters = FrameworkCounters::default();
     for framework in view.frameworks.values() {
-        let counters = view.counters.frameworks.get(&framework.id).map_or(&none, |counters| &**counters);
+        let counters =
+            view.counters.frameworks.get(&framework.id).map_or(&no_counters, |counters| &**counters);
         let count = |state| {
             view.task_counts.of(&framework.id, state) + view.unreachable_task_counts.of(&framework.id, state)
         };
@@ -72,6 +73,7 @@ impl FrameworkWriter<'_> {
         }
     }
 
+    /// Adds all metrics of the framework. `tasks` has the number of its tasks in each active state.
     fn write(mut self, counters: &FrameworkCounters, tasks: &BTreeMap<TaskState, u64>) {
         let framework = self.framework;
         let subscribed = u64::from(framework.stream.is_some());

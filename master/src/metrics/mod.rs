@@ -62,6 +62,7 @@ pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) 
     snapshot
 }
 
+/// Adds the metrics of the process and its event loop, which a standby master has too.
 fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     snapshot.gauge("master/uptime_secs", inputs.now.since(about.started).as_secs_f64());
     snapshot.gauge_count("master/elected", usize::from(inputs.is_leading));
@@ -88,6 +89,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     snapshot.counter("tepui/loop/turns", timings.iterations);
 }
 
+/// Adds the numbers of agents, frameworks, offers and operator subscribers.
 fn agents(snapshot: &mut Snapshot, view: &View) {
     let total = view.agents.len();
     let connected = view.agents.values().filter(|agent| agent.link.is_some()).count();
@@ -140,6 +142,7 @@ fn key_part(name: &str) -> String {
 struct Scalars([[Milli; 2]; RESOURCE_NAMES.len()]);
 
 impl Scalars {
+    /// Adds a resource at `[position of its name][1 if revocable]`. Resources with other names are ignored.
     fn add(&mut self, resource: &Resource) {
         if let Some(index) = RESOURCE_NAMES.iter().position(|name| *name == &*resource.name) {
             let sum = &mut self.0[index][usize::from(resource.kind.revocable)];
@@ -184,6 +187,7 @@ fn resources(snapshot: &mut Snapshot, sums: &ResourceSums) {
             let used = sums.used.get(index, is_revocable).as_f64();
             snapshot.gauge(format!("master/{name}{suffix}_total"), total);
             snapshot.gauge(format!("master/{name}{suffix}_used"), used);
+            // Despite its name, the metric is a share from 0 to 1.
             let percent = if total > 0.0 { used / total } else { 0.0 };
             snapshot.gauge(format!("master/{name}{suffix}_percent"), percent);
         }

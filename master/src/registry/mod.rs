@@ -112,6 +112,7 @@ pub async fn prepare_restore(store: coordination::FileStore) -> Result<(), Regis
 pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferError> {
     let location = existing_location(at)?;
     let mut store = open_without_masters(at).await?;
+    // Only a check that the registry exists.
     store.read().await?.ok_or(RegistryTransferError::None(location))?;
     let mut grants = store.lead(0).await?.grants.reopened();
     // Agents and schedulers accept open grants only with a version above that of their copy. A lost registry doesn't know
@@ -150,6 +151,7 @@ fn existing_location(at: &RegistryLocation) -> Result<String, RegistryTransferEr
     }
 }
 
+/// Opens a registry, and refuses an ensemble in which masters are candidates.
 async fn open_without_masters(at: &RegistryLocation) -> Result<RegistryStore, RegistryTransferError> {
     match at {
         RegistryLocation::File(directory) => open(directory).await,
@@ -169,6 +171,7 @@ async fn open(directory: &Path) -> Result<RegistryStore, RegistryTransferError> 
     Ok(opened.map_err(|_| RegistryTransferError::Ended)??)
 }
 
+/// The number of admitted, unreachable and gone agents.
 fn agents(contents: &RegistryState) -> usize {
     contents.admitted.len() + contents.unreachable.len() + contents.gone.len()
 }
@@ -205,6 +208,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
     format!("{document:#}\n")
 }
 
+/// Parses and validates an export. Sections that earlier versions didn't write may be missing.
 pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     let document: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     match document["format"].as_u64() {
@@ -234,7 +238,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
             let micros = entry["micros"].as_i64().ok_or_else(|| format!("{id} has no timestamp"))?;
             let id = checked(id)?;
             let since = Timestamp::from_micros(micros);
-            let is_known = if name == "gone" {
+            let is_repeated = if name == "gone" {
                 contents.gone.insert(id.clone(), since).is_some()
             } else {
                 // Exports of earlier versions have neither hostname nor address.
@@ -242,7 +246,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
                 let lost = LostAgent { since, hostname: text("hostname"), address: text("address") };
                 contents.unreachable.insert(id.clone(), Arc::new(lost)).is_some()
             };
-            if contents.admitted.contains_key(&id) || is_known {
+            if contents.admitted.contains_key(&id) || is_repeated {
                 return Err(format!("the agent {id} is listed twice"));
             }
         }
@@ -270,6 +274,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     // Exports of earlier versions have no claims.
     if let Some(claims) = document.get("claims") {
         let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
+        // The export has no record numbers, so the rows get new ones.
         contents.claims = (1..).zip(rows).collect();
     }
     if let Some(stacks) = document.get("stacks") {
@@ -293,6 +298,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     Ok(contents)
 }
 
+/// Validates an agent id from an export.
 fn checked(id: &str) -> Result<AgentId, String> {
     let agent = AgentId::from(id);
     agent.check().map_err(|bad| format!("the agent id '{}': {bad}", id.escape_default()))?;

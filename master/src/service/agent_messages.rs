@@ -115,6 +115,7 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     Ok(())
 }
 
+/// Validates the ids in a message about an executor.
 fn executor(framework: &str, executor: &str) -> Result<(FrameworkId, ExecutorId), String> {
     let framework = FrameworkId::from(framework);
     let executor = ExecutorId::from(executor);
@@ -123,6 +124,7 @@ fn executor(framework: &str, executor: &str) -> Result<(FrameworkId, ExecutorId)
     Ok((framework, executor))
 }
 
+/// Validates a task's status update, and converts it into an event.
 fn update(link: LinkId, message: link::Status) -> Result<Event, String> {
     let framework = FrameworkId::from(message.framework_id.as_str());
     framework.check().map_err(|bad| format!("a status with a bad framework id: {bad}"))?;

@@ -35,6 +35,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
                 busy.remove(&name);
             }
         }
+        // Each of these three sets has at most one task. Reaping it lets the next one start below.
         retiring.try_join_next();
         sealing.try_join_next();
         tidying.try_join_next();
@@ -69,6 +70,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
     }
 }
 
+/// The decrypted target with the time of the last volume backup, or 0 without one. None if it is unset or unreadable.
 fn cluster_target(view: &View, now: u64) -> Option<ClusterTarget> {
     let times = view.volumes.statuses().filter_map(|status| status.history.succeeded);
     let last = times.filter(|time| *time <= now).max();
@@ -85,6 +87,7 @@ async fn tidy(transfers: Transfers, agent: String, needs_scan: bool, purges: Vec
     let run = async |volume: VolumeRef, step: Step| {
         transfers.clone().follow(transfers.new_transfer(&agent, volume, "tidy", step), Vec::new()).await
     };
+    // A scan concerns the whole target, so it names no volume.
     let mut has_failed = needs_scan && !run(VolumeRef::default(), Step::Scan).await;
     for purge in purges {
         // It may have been cancelled while the others ran.
@@ -121,11 +124,11 @@ fn due(
     if table.target().is_none() {
         return jobs;
     }
-    let up = BTreeSet::from_iter(agents_up(view));
+    let agents = BTreeSet::from_iter(agents_up(view));
     for (volume, step, failures) in table.due_maintenance(now) {
         if !busy.contains(&volume.repository())
             // After a failure it is another agent's turn.
-            && let Some(agent) = up.iter().nth(failures as usize % up.len().max(1))
+            && let Some(agent) = agents.iter().nth(failures as usize % agents.len().max(1))
             && busy.insert(agent.clone())
         {
             busy.insert(volume.repository());
@@ -133,7 +136,8 @@ fn due(
         }
     }
     let sources = table.sources(view.agents.values().map(|row| &**row));
-    for source in table.due_backups(&sources, now).into_iter().filter(|source| up.contains(&source.agent)) {
+    for source in table.due_backups(&sources, now).into_iter().filter(|source| agents.contains(&source.agent))
+    {
         let volume = &source.member.volume;
         if !busy.contains(&volume.repository()) && busy.insert(source.agent.clone()) {
             jobs.push((

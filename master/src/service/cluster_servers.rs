@@ -34,6 +34,7 @@ pub struct Announcement {
 }
 
 impl Gateways {
+    /// Publishes a gateway's ports until the returned guard is dropped, and for [`RENEWAL_TIME`] after that.
     pub fn announce(&self, ingress: GatewayPorts) -> Announcement {
         let ingress = Arc::new(ingress);
         self.0.send_modify(|announced| announced.push(ingress.clone()));

@@ -153,7 +153,7 @@ impl EventLoop {
         loop {
             let waiting_since = Instant::now();
             let event = self.wait(leadership, stop).await;
-            let busy = waiting_since.elapsed() < SHORT_WAIT;
+            let is_busy = waiting_since.elapsed() < SHORT_WAIT;
             match event {
                 LoopEvent::Stop => return TermEnd::Stopped,
                 LoopEvent::LostLeadership => return TermEnd::Lost("it is no longer elected".to_owned()),
@@ -162,7 +162,7 @@ impl EventLoop {
             if let Some(end) = self.term_end.take() {
                 return end;
             }
-            if busy && self.sources.inputs.is_empty() && self.done.is_empty() {
+            if is_busy && self.sources.inputs.is_empty() && self.done.is_empty() {
                 // Allowed here: this doesn't wait for a condition, and the loop has its own thread.
                 #[allow(clippy::disallowed_methods)]
                 std::thread::sleep(BATCH_PAUSE);

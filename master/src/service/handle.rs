@@ -241,6 +241,7 @@ impl Handle {
         &self.policy
     }
 
+    /// The next id for a link, stream or call.
     fn number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
@@ -298,6 +299,7 @@ impl Handle {
         self.request(|answer| Input::PullImage(key.into(), agents, answer)).await
     }
 
+    /// Has the loop ask an agent for a tunnel. Success means that the request is queued, not that the tunnel is open.
     pub async fn open_tunnel(&self, agent: AgentId, request: OpenTunnel) -> Result<(), TunnelError> {
         let opened = self.request(|answer| Input::OpenTunnel(agent, request.into(), answer)).await;
         opened.unwrap_or(Err(TunnelError::Stopped))

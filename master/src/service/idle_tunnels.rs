@@ -38,8 +38,8 @@ impl IdleTunnels {
     pub fn take(&self, agent: &AgentId, rights: &ClientRights) -> Option<TunnelSender> {
         let mut by_agent = lock(&self.0);
         let tunnels = by_agent.get_mut(agent)?;
-        let found = tunnels.iter().rposition(|tunnel| tunnel.rights == *rights)?;
-        Some(tunnels.remove(found).sender)
+        let index = tunnels.iter().rposition(|tunnel| tunnel.rights == *rights)?;
+        Some(tunnels.remove(index).sender)
     }
 
     /// Keeps a tunnel for some seconds after its response has been received, or until the server of `client` shuts

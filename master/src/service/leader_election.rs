@@ -70,6 +70,7 @@ pub async fn lead(
     result
 }
 
+/// Runs one term after another, until the master is stopped or fails. A lost term leads to the next election.
 async fn run_terms(
     mut context: LeaderContext,
     mut sources: EventSources,
@@ -79,6 +80,7 @@ async fn run_terms(
     let mut has_led = false;
     loop {
         let Some(term) = elected(&mut leadership, &mut sources, &mut stop).await? else { break Ok(()) };
+        // The first term uses the master's own id, and each later one a new id; see `run_term`.
         let id = if std::mem::replace(&mut has_led, true) { Some(MasterId::new(uuid()?)) } else { None };
         let (end, returned) =
             Box::pin(run_term(&mut context, &term, id, &mut leadership, sources, &mut stop)).await;

@@ -81,6 +81,7 @@ impl<B: Body<Data = Bytes, Error: ToString> + Unpin> LinkReader<B> {
         }
         self.buffer.advance(HEAD_BYTES);
         let message = self.buffer.split_to(length).freeze();
+        // Lets go of the allocation, which may be as large as the registration.
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }

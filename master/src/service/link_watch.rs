@@ -75,6 +75,7 @@ impl LinkWatch {
 }
 
 impl OpenLink {
+    /// Checks that the agent of an open link would still be admitted. The error says why not.
     fn check(
         &self,
         authenticator: &Authenticator,
@@ -90,6 +91,7 @@ impl OpenLink {
         {
             return Err("its host was removed from the certificate authority".to_owned());
         }
+        // An agent with an open link counts as registered.
         self.proof.require_agent_right(policy, || true)
     }
 }

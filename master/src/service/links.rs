@@ -74,6 +74,7 @@ impl LinkServer {
         LinkServer { handle: Arc::new(handle), authenticator, about, leading, leader, large_registrations }
     }
 
+    /// Handles a gRPC request. The response stream carries the master's messages to the agent.
     pub async fn call(&self, request: Request<RequestBody>, connection: ConnectionHandle) -> Response<Body> {
         let attached = match request.uri().path() {
             ATTACH => self.attach(request, connection).await,
@@ -290,6 +291,7 @@ impl LinkServer {
                 !is_open && is_for_host(certificate, registration).await;
         }
         let proof = registration.proof.clone();
+        // The `LinkWatch` keeps the link only as long as this token lives, which the response stream owns.
         let _watched = Arc::new(());
         if credentials.is_some() || proof.certificate.is_some() {
             self.authenticator.links.add(OpenLink {
@@ -324,9 +326,10 @@ async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration
     if !certificate.has_one(std::slice::from_ref(hostname)) {
         return false;
     }
-    let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname.as_str(), 0))).await;
-    let mut found = found.into_iter().flatten().flatten();
-    found.any(|resolved| resolved.ip().to_canonical() == address.ip().to_canonical())
+    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname.as_str(), 0))).await;
+    // A lookup that times out or fails yields no addresses.
+    let mut lookup = lookup.into_iter().flatten().flatten();
+    lookup.any(|resolved| resolved.ip().to_canonical() == address.ip().to_canonical())
 }
 
 /// Checks a registration by the ACL file. Mesos: an agent's static reservations need `reserve_resources`.
@@ -342,6 +345,7 @@ fn check_acls(config: &Config, registration: &AgentRegistration) -> Result<(), D
     })
 }
 
+/// A response stream with a single `Refused` message.
 fn refusal(epoch: u64, message: String) -> MessagesToAgent {
     MessagesToAgent::Refusal(Some(Box::new(FromMaster::new(epoch, link::Refused { message }))))
 }
@@ -384,6 +388,7 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: 
         } else {
             Some(messages.next().await)
         };
+        // `None` means that the agent has just become silent. Its next message of any kind ends that.
         let mut sent = Ok(());
         match received {
             None => {

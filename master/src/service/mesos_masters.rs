@@ -18,6 +18,7 @@ pub(super) async fn watch(
         let current = eligibility.borrow_and_update().clone();
         match current {
             Eligibility::Refused(master) => {
+                // Suggests a path other than the current one.
                 let path = if zk.path() == "/tepui" { "/tepui2" } else { "/tepui" };
                 let suggestion = format!("zk://{}{path}", zk.servers());
                 return MasterError::MesosElection { master, zk: zk.to_string(), suggestion };

@@ -144,6 +144,7 @@ pub fn start(
             leading,
         };
         let task = background::spawn(async move {
+            // Moved here, so that the background tasks are aborted when this task finishes.
             let _background_tasks = background_tasks;
             let tunnels = api.tunnels.server();
             let serving = Server { api, drivers, links, tunnels };
@@ -162,6 +163,7 @@ pub fn start(
     })
 }
 
+/// Runs the server beside the leader election and event loop, and stops the server once those have stopped.
 async fn supervise(
     context: LeaderContext,
     sources: EventSources,

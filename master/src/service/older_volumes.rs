@@ -55,6 +55,7 @@ async fn silent_agents(handle: &Handle) -> Vec<(AgentId, LinkId)> {
         .collect()
 }
 
+/// Asks one agent for its volumes, and passes them to the event loop. After a failure the next round asks again.
 async fn poll(handle: &Handle, tunnels: &Tunnels, agent: AgentId, link: LinkId) {
     let fetched = Box::pin(tunnels.fetch(handle, agent, &["/volumes", "/trash"]));
     let event = match tokio::time::timeout(REQUEST_TIMEOUT, fetched).await {
@@ -73,6 +74,7 @@ async fn poll(handle: &Handle, tunnels: &Tunnels, agent: AgentId, link: LinkId) 
     }
 }
 
+/// Builds a report from the bodies of `/volumes` and `/trash`. None if one is invalid, or the agent sends reports itself.
 fn report_of(bodies: &[Option<Vec<u8>>]) -> Option<Box<HeldVolumes>> {
     let parse = |body: &Option<Vec<u8>>| match body {
         Some(json) => serde_json::from_slice::<Listing>(json).ok(),

@@ -39,6 +39,7 @@ pub struct OperationBoard {
 }
 
 impl OperationBoard {
+    /// The bytes that an operation's current step has copied, and those that it expects; zeros if they are unknown.
     pub fn progress(&self, id: &str) -> (u64, u64) {
         lock(&self.progress).get(id).copied().unwrap_or_default()
     }
@@ -138,6 +139,7 @@ impl Driver {
         Some(view.volumes.orders.get(&self.id).map(|order| OperationOrder::clone(order)))
     }
 
+    /// Publishes the progress of the current step for the API.
     fn show(&self, bytes: u64, total: u64) {
         lock(&self.board.progress).insert(self.id.clone(), (bytes, total));
     }
@@ -154,6 +156,7 @@ impl Driver {
         }
     }
 
+    /// Tries a step once, and waits for its result.
     async fn attempt(&self, work: &Work) -> Result<StepResult> {
         match work {
             Work::Run(job, step) => self.complete(job, step).await,
@@ -209,6 +212,7 @@ impl Driver {
         }
     }
 
+    /// Whether an entry of the agent's trash has been restored into its volume.
     async fn is_restored(&self, agent: &str, entry: &str) -> Result<bool> {
         let Transfers { handle, tunnels } = &self.transfers;
         let pages = Box::pin(tunnels.fetch(handle, AgentId::from(agent), &["/trash"])).await?;
@@ -217,6 +221,7 @@ impl Driver {
         Ok(trash.volumes.iter().any(|volume| volume.id == entry && volume.is_restored))
     }
 
+    /// Reads or writes, as `action` says, a chunk of a job's stream at an offset. `None` if the request must be repeated.
     async fn chunk(
         &self,
         action: &str,
@@ -251,6 +256,7 @@ impl Driver {
         let mut offset = receiver.bytes;
         loop {
             let Some(data) = self.chunk("read", from, &sender.run, offset, Bytes::new()).await? else {
+                // No data is ready. The copy ahead is over once the receiver reports that, or has finished.
                 if extent == Extent::Ahead {
                     let receiver = self.poll(to, &receive).await?;
                     if receiver.is_ahead || receiver.outcome.is_some() {

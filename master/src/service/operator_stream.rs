@@ -59,6 +59,7 @@ impl EncodedEvent {
 
     /// Returns the event as a message, for subscribers that get only a part of it.
     pub fn message(&self, make: impl FnOnce(&OperatorEvent, Option<&View>) -> Event) -> Event {
+        // Makes sure that the protobuf form exists, from which the message is decoded.
         self.encoded(ContentType::Protobuf, make);
         lock(&self.forms).message().unwrap_or_default()
     }
@@ -102,11 +103,13 @@ impl Forms {
     /// Decodes the message from its protobuf form, if there is one.
     fn message(&self) -> Option<Event> {
         let record = self.protobuf.as_ref()?;
-        let length = record.iter().position(|byte| *byte == b'\n')?;
-        media::decode_body(ContentType::Protobuf, &record[length + 1..]).ok()
+        // A RecordIO record begins with its length and a newline.
+        let prefix_end = record.iter().position(|byte| *byte == b'\n')?;
+        media::decode_body(ContentType::Protobuf, &record[prefix_end + 1..]).ok()
     }
 }
 
+/// Estimated size in bytes of the rows that an event refers to.
 fn size(event: &OperatorEvent) -> usize {
     match event {
         OperatorEvent::Subscribed

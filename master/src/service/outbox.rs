@@ -93,12 +93,13 @@ impl<T: MemorySize> Queue<T> {
     }
 
     fn measure_again(&mut self, total_queued: &AtomicUsize) {
-        let before = self.size;
+        let old_size = self.size;
         for (_, size, item) in &mut self.items {
             *size = item.memory_size() + entry_size::<T>();
         }
         self.size = self.items.iter().map(|(_, size, _)| size).sum();
-        total_queued.fetch_add(self.size.wrapping_sub(before), Ordering::Relaxed);
+        // If the queue has shrunk, the wrapped difference subtracts.
+        total_queued.fetch_add(self.size.wrapping_sub(old_size), Ordering::Relaxed);
     }
 }
 
@@ -207,6 +208,7 @@ impl<T> Outbox<T> {
 
     /// Closes the outbox. The peer still gets the queued items.
     pub fn close(self) -> ClosedOutbox<T> {
+        // Dropping `self` closes the queue.
         ClosedOutbox(self.0.clone())
     }
 

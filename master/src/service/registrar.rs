@@ -67,6 +67,7 @@ impl Registrar {
     }
 }
 
+/// Writes all waiting requests as one batch, again and again, and reports each result. Exits after the first failure.
 async fn serve(
     context: RegistrarContext,
     mut requested: mpsc::UnboundedReceiver<Vec<(WriteId, RegistryOperation)>>,

@@ -101,6 +101,7 @@ fn register(message: Register) -> Result<RegistrationMessage, RegistrationError>
     Ok(RegistrationMessage { agent: None, report, epoch: 0 })
 }
 
+/// Validates a re-registration. `tasks` are its tasks, still encoded, in the order of its launch ids.
 fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessage, RegistrationError> {
     link::check_protocol(message.protocol)?;
     let info = message.agent.as_ref().ok_or(RegistrationError::Missing("agent info"))?;
@@ -192,6 +193,7 @@ pub(super) fn operation_status(mut status: v1::OperationStatus) -> Result<v1::Op
     Ok(status)
 }
 
+/// Validates an agent's description. `proof` and `is_located` are set later, from its connection.
 fn new_registration(message: Register) -> Result<AgentRegistration, RegistrationError> {
     let Register { version, agent, address, capabilities, incarnation, .. } = message;
     let info = agent.ok_or(RegistrationError::Missing("agent info"))?;
@@ -247,6 +249,7 @@ pub(super) fn detach(status: &mut v1::TaskStatus) {
     }
 }
 
+/// Validates a task that an agent reports, and strips its secrets and the data of its statuses.
 fn reported(
     mut task: v1::Task,
     launch: Option<LaunchId>,
@@ -282,6 +285,7 @@ fn allocated(
     let resources = Resources::from_wire(resources).map_err(|why| invalid(what, format!("'{id}': {why}")))?;
     let mut roles = resources.iter().map(|resource| &resource.kind.allocated_to);
     let first = roles.next();
+    // The first resource must have a role, and all others the same one.
     if first.is_some_and(|role| role.is_none()) || !roles.all(|role| Some(role) == first) {
         return Err(invalid(what, format!("'{id}' has resources that are not allocated to one role")));
     }

@@ -69,15 +69,16 @@ pub(super) fn name_in(key: &str) -> Option<&str> {
 
 /// Writes the networks that were changed, also those that an operation has set to what they were.
 pub(super) fn changes<'a>(
-    before: &'a NetworkTable,
-    now: &'a NetworkTable,
+    old_table: &'a NetworkTable,
+    new_table: &'a NetworkTable,
 ) -> impl Iterator<Item = RecordChange> + 'a {
+    // Any change replaces the `Arc`, so an identical one needs no write.
     let is_written = move |name: &String, network: &Arc<Network>| {
-        before.get(name).is_some_and(|old| Arc::ptr_eq(old, network))
+        old_table.get(name).is_some_and(|old| Arc::ptr_eq(old, network))
     };
-    let removed = before.keys().filter(move |name| !now.contains_key(*name));
+    let removed = old_table.keys().filter(move |name| !new_table.contains_key(*name));
     let removed = removed.map(|name| change_of(name, None));
-    let changed = now.iter().filter(move |(name, network)| !is_written(name, network));
+    let changed = new_table.iter().filter(move |(name, network)| !is_written(name, network));
     changed.map(|(name, network)| change_of(name, Some(network))).chain(removed)
 }
 

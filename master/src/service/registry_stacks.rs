@@ -22,14 +22,15 @@ pub(super) fn read(stacks: &mut BTreeMap<String, StackRecord>, key: &str, value:
     }
 }
 
+/// Writes the stacks that operations have set or removed. The last operation on a stack counts.
 pub(super) fn changes(operations: &[RegistryOperation]) -> Vec<RecordChange> {
-    let mut last = BTreeMap::new();
+    let mut latest_by_name = BTreeMap::new();
     for operation in operations {
         if let RegistryOperation::SetStack(name, record) = operation {
-            last.insert(name, record.as_deref());
+            latest_by_name.insert(name, record.as_deref());
         }
     }
-    last.into_iter().map(|(name, record)| change_of(key(name), record)).collect()
+    latest_by_name.into_iter().map(|(name, record)| change_of(key(name), record)).collect()
 }
 
 pub(super) fn all(stacks: &BTreeMap<String, StackRecord>) -> impl Iterator<Item = RecordChange> {

@@ -124,20 +124,20 @@ impl RegistryStore {
 
     /// Writes operations in order. They are stored when this returns. Fails if another master has taken over.
     pub async fn apply(&mut self, operations: &[RegistryOperation]) -> Result<(), RegistryError> {
-        let mut changed = BTreeSet::new();
-        let networks = self.state.networks.clone();
-        let schedule = self.state.maintenance.schedule.clone();
+        let mut changed_agents = BTreeSet::new();
+        let old_networks = self.state.networks.clone();
+        let old_schedule = self.state.maintenance.schedule.clone();
         for operation in operations {
             self.state.apply(operation);
-            changed.extend(agents_of(operation));
+            changed_agents.extend(agents_of(operation));
         }
         // Agents come first: if a large batch is written in parts, no agent loses its addresses before it is removed.
         let state = &self.state;
-        let mut changes: Vec<_> = changed.into_iter().map(|agent| change_of(state, agent)).collect();
-        if !Arc::ptr_eq(&state.maintenance.schedule, &schedule) {
+        let mut changes: Vec<_> = changed_agents.into_iter().map(|agent| change_of(state, agent)).collect();
+        if !Arc::ptr_eq(&state.maintenance.schedule, &old_schedule) {
             changes.push(registry_maintenance::change_of(&state.maintenance.schedule));
         }
-        changes.extend(registry_networks::changes(&networks, &state.networks));
+        changes.extend(registry_networks::changes(&old_networks, &state.networks));
         changes.extend(registry_vips::changes(operations, &state.virtual_addresses));
         changes.extend(registry_secrets::changes(operations));
         changes.extend(registry_volumes::changes(operations));
@@ -163,6 +163,7 @@ impl RegistryStore {
 
     /// Replaces the contents with `state`, under a new epoch.
     pub async fn replace(&mut self, state: &RegistryState) -> Result<(), RegistryError> {
+        // Starts with all stored records. Those that the new contents don't write are removed at the end.
         let mut obsolete = self.store.lead(state.epoch.saturating_add(1)).await?.records;
         let mut changes: Vec<_> = agents(state).into_iter().map(|agent| change_of(state, agent)).collect();
         changes.extend(registry_networks::changes(&NetworkTable::new(), &state.networks));
@@ -233,6 +234,7 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
     record_change(agent.to_string(), (record != Record::default()).then_some(record))
 }
 
+/// Decodes all records. A record that matches none of the other kinds is that of the agent in its key.
 fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
     let mut state = RegistryState { epoch: contents.epoch, ..RegistryState::default() };
     for (key, value) in contents.records {

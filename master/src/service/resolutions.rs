@@ -16,7 +16,7 @@ pub(super) type Resolved = Result<Option<Box<ImageStatus>>, PullError>;
 pub(super) struct Resolutions(BTreeMap<u64, (LinkId, oneshot::Sender<Resolved>)>);
 
 impl Resolutions {
-    /// Returns the message to send, or answers at once.
+    /// Returns the message that asks an agent to resolve the name. If there is an error or no such agent, answers at once.
     pub(super) fn begin(
         &mut self,
         state: &mut State,
@@ -42,6 +42,7 @@ impl Resolutions {
         }
     }
 
+    /// Whether a status answers a request that was sent over this link.
     pub(super) fn awaits(&self, link: LinkId, status: &ImageStatus) -> bool {
         self.0.get(&status.id).is_some_and(|(asked, _)| *asked == link)
     }

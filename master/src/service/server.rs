@@ -61,6 +61,7 @@ pub async fn serve(
 ) {
     let server = Arc::new(server);
     let handler = move |request: Request<RequestBody>, connection: ConnectionHandle| {
+        // Only messages of schedulers on libmesos have an envelope.
         let Some(envelope) = Envelope::receive(&request, &connection) else {
             return Either::Left(dispatch(request, connection, server.clone()));
         };

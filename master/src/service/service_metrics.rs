@@ -102,7 +102,7 @@ impl ServiceMetrics {
         self.unreadable_secrets.load(Ordering::Relaxed)
     }
 
-    /// Returns the previous number.
+    /// Stores the number of secrets whose key is missing, and returns the previous number.
     pub(super) fn set_unreadable_secrets(&self, count: usize) -> usize {
         self.unreadable_secrets.swap(count, Ordering::Relaxed)
     }
@@ -126,18 +126,21 @@ impl ServiceMetrics {
         timings.longest = timings.longest.max(iteration);
     }
 
+    /// Records a round of the allocator.
     pub(super) fn allocated(&self, now: model::Instant, took: Duration, latency: Duration) {
         let mut timings = lock(&self.timings);
         timings.allocation.add(now, took);
         timings.latency.add(now, latency);
     }
 
+    /// Records a registry write, and the registry's size after it.
     pub(super) fn stored(&self, now: model::Instant, took: Duration, size: Option<u64>) {
         let mut timings = lock(&self.timings);
         timings.store.add(now, took);
         timings.registry_bytes = size;
     }
 
+    /// Records the loading of the registry, and its size.
     pub(super) fn fetched(&self, now: model::Instant, took: Duration, size: Option<u64>) {
         let mut timings = lock(&self.timings);
         timings.fetch.add(now, took);

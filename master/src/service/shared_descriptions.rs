@@ -78,8 +78,8 @@ pub(crate) fn decode_task(mut bytes: &[u8]) -> Result<(v1::Task, Arc<v1::Task>),
 /// Returns the description of an earlier task with the same bytes, or else decodes them.
 fn description(name: &[u8], encoded: Vec<u8>) -> Result<Arc<v1::Task>, DecodeError> {
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
-    KNOWN.with_borrow_mut(|known| {
-        let slot = &mut known[usize::try_from(hash % SLOTS as u64).unwrap_or(0)];
+    KNOWN.with_borrow_mut(|slots| {
+        let slot = &mut slots[usize::try_from(hash % SLOTS as u64).unwrap_or(0)];
         if slot.encoded == encoded
             && let Some(earlier) = slot.description.upgrade()
         {
@@ -109,6 +109,7 @@ struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
+    /// Reads the next field without decoding its value, and advances `bytes` past it.
     fn next(bytes: &mut &'a [u8]) -> Result<Field<'a>, DecodeError> {
         let whole = *bytes;
         let (number, kind) = decode_key(bytes)?;

@@ -31,25 +31,26 @@ impl StandbyGrants {
         if guard.authenticator().has_no_credentials() {
             return AccessPolicy { acls, ..AccessPolicy::default() };
         }
-        let (last_attempt, known) = &mut *self.0.lock().await;
+        let (last_attempt, cached) = &mut *self.0.lock().await;
         if config.registry == RegistryBackend::Ensemble
             && let Some(url) = &config.zk
             && last_attempt.is_none_or(|at| at.elapsed() > MAX_AGE)
         {
             if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await {
                 // The cached grants stay if they override those just read, as after a loss of the registry.
-                *known = known.take().filter(|copy| copy.overrides(&grants)).or_else(|| Some(grants.into()));
+                *cached =
+                    cached.take().filter(|copy| copy.overrides(&grants)).or_else(|| Some(grants.into()));
             }
             *last_attempt = Some(Instant::now());
         }
-        if config.starts_closed && known.as_ref().is_none_or(|known| **known == AccessRecord::default()) {
+        if config.starts_closed && cached.as_ref().is_none_or(|cached| **cached == AccessRecord::default()) {
             return AccessPolicy { acls, grants: AccessRecord::closed().into() };
         }
         let viewers = || {
             let rows = vec![Grant { who: Who::Everyone, role: Role::View, path: Path::root() }];
             Arc::new(AccessRecord::without_policies(Grants { rows, ..Grants::default() }))
         };
-        AccessPolicy { acls, grants: known.clone().unwrap_or_else(viewers) }
+        AccessPolicy { acls, grants: cached.clone().unwrap_or_else(viewers) }
     }
 }
 

@@ -40,8 +40,8 @@ pub(super) async fn watch_key(
             let key_ids = secrets.values().map(|secret| &secret.sealed.key_id);
             let missing: Vec<&String> =
                 key_ids.filter(|id| keys.as_ref().is_none_or(|keys| !keys.has(id))).collect();
-            let before = metrics.set_unreadable_secrets(missing.len());
-            if before != missing.len()
+            let previous_count = metrics.set_unreadable_secrets(missing.len());
+            if previous_count != missing.len()
                 && let Some(needed) = missing.first()
             {
                 let available =

@@ -71,6 +71,7 @@ pub(super) fn agents_up(view: &View) -> Vec<String> {
     up.map(|row| row.facts.id.to_string()).collect()
 }
 
+/// Decrypts the backup target. The error tells users what to do.
 pub(super) fn open_target(view: &View) -> Result<Target> {
     let stored = view.volumes.target();
     let stored = stored.ok_or_else(|| {
@@ -103,6 +104,7 @@ impl Transfers {
         Transfer { agent_id: agent.to_owned(), volume, job: job.to_owned(), request, step, max_pause: None }
     }
 
+    /// Posts an order to its agent, and returns the job's progress. An agent that doesn't understand the order is too old.
     async fn send(&self, order: &Order) -> Result<Progress> {
         let agent = AgentId::from(order.transfer.agent_id.as_str());
         let body = json!(order).to_string().into();
@@ -126,6 +128,7 @@ impl Transfers {
         }
     }
 
+    /// Has the event loop apply a change in the master's own name, and waits until it is stored.
     pub async fn record(&self, change: BackupChange) -> Result<()> {
         let action = OperatorAction::Backups(Box::new(change));
         let caller = own_caller();
@@ -133,6 +136,7 @@ impl Transfers {
         Ok(())
     }
 
+    /// Runs the Prepare step for a volume's repository on an agent, to its end. `creates_root` also creates the target's root.
     async fn prepare(
         &self,
         agent: &str,
@@ -206,6 +210,7 @@ impl Transfers {
             .group(&sources))
     }
 
+    /// Adds the backup target to an order if its step needs one, and sends it.
     async fn dispatch(&self, order: &mut Order) -> Result<Progress> {
         let Transfer { agent_id, volume, step, .. } = &order.transfer;
         order.target = match step {
@@ -228,6 +233,7 @@ impl Transfers {
             .await
     }
 
+    /// Sends an order. When its job has finished, records damage, a successful verification, and the repository's size.
     async fn poll_order(&self, order: &mut Order) -> Result<Progress> {
         let progress = self.dispatch(order).await?;
         let Some(outcome) = &progress.outcome else { return Ok(progress) };

@@ -165,6 +165,7 @@ impl Tunnels {
         request_page(&mut sender, Method::POST, path, body).await
     }
 
+    /// Opens a tunnel for the master's own requests. It is not kept for later ones.
     async fn open_own(
         &self,
         handle: &Handle,
@@ -194,6 +195,7 @@ impl Tunnels {
         Ok(sender)
     }
 
+    /// Asks an agent to open a tunnel with a new token, and waits until it has.
     async fn open_stream(
         &self,
         handle: &Handle,
@@ -229,6 +231,7 @@ pub(super) fn own_caller() -> Caller {
     Caller { principal: Some(name.clone()), name, ..Caller::default() }
 }
 
+/// Sends one request through a tunnel, and returns the status and the whole body, of at most [`MAX_PAGE`] bytes.
 async fn request_page(
     sender: &mut http1::SendRequest<Full<Bytes>>,
     method: Method,

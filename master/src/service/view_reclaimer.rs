@@ -77,6 +77,7 @@ impl ViewReclaimer {
             self.old.push_back(view);
         }
         for _ in 0..self.old.len().div_ceil(VIEWS_PER_CHUNK) {
+            // A view is dropped once it has no more chunks to free.
             if self.old.front_mut().is_some_and(|view| !view.reclaim_chunk()) {
                 self.old.pop_front();
             }

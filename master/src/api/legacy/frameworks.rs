@@ -19,10 +19,10 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, id: Option<&str>) {
 
 /// Writes the lists of current and completed frameworks.
 pub fn write_lists(o: &mut Object<'_>, view: &ClientView<'_>, index: &Index<'_>, id: Option<&str>) {
-    let wanted = |framework: &&Arc<Framework>| id.is_none_or(|id| framework.id.as_str() == id);
+    let is_requested = |framework: &&Arc<Framework>| id.is_none_or(|id| framework.id.as_str() == id);
     let write = |o: &mut Object<'_>, framework: &Arc<Framework>| full(o, framework, view, index);
-    o.objects("frameworks", view.frameworks.values().filter(wanted), write);
-    o.objects("completed_frameworks", view.completed_frameworks.iter().filter(wanted), write);
+    o.objects("frameworks", view.frameworks.values().filter(is_requested), write);
+    o.objects("completed_frameworks", view.completed_frameworks.iter().filter(is_requested), write);
 }
 
 /// Writes `/allocator/offer_constraints_debug`: the agents that each framework's constraints exclude, by role.
@@ -44,6 +44,7 @@ pub fn offer_constraints(o: &mut Object<'_>, view: &ClientView<'_>) {
     });
 }
 
+/// Writes all fields of a framework: its summary, tasks, offers and executors.
 fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_>) {
     summary(o, framework, index);
     let info = &framework.info;
@@ -109,6 +110,7 @@ fn executor(o: &mut Object<'_>, key: &ExecutorKey, executor: &Executor) {
     o.resources("resources", &executor.resources);
     o.text_if("role", executor.resources.allocated_role().map(Role::as_str));
     o.labels(info.labels.as_ref());
+    // The field tells whether a type is set; the accessor of the same name decodes it.
     o.text_if("type", info.r#type.map(|_| info.r#type().as_str_name()));
     o.text("slave_id", key.agent.as_str());
 }

@@ -26,6 +26,7 @@ pub struct RoleEntry<'a> {
 }
 
 impl RoleEntry<'_> {
+    /// Sum of the allocated and the offered resources.
     fn resources(&self) -> NamedAmounts {
         self.usage.allocated.clone().plus(&self.usage.offered).named()
     }
@@ -34,14 +35,14 @@ impl RoleEntry<'_> {
 /// Lists the roles. Mesos: those of `--roles` if it is given. Otherwise every role with a framework, an allocation, a
 /// reservation, quota or a weight, and all roles above those.
 pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
-    let mut frameworks: BTreeMap<&Role, Vec<&Framework>> = BTreeMap::new();
+    let mut frameworks_by_role: BTreeMap<&Role, Vec<&Framework>> = BTreeMap::new();
     for framework in view.frameworks.values() {
-        framework.roles.iter().for_each(|role| frameworks.entry(role).or_default().push(framework));
+        framework.roles.iter().for_each(|role| frameworks_by_role.entry(role).or_default().push(framework));
     }
     let star = Role::star();
     let allowed = view.sharing.roles.iter().flat_map(|roles| roles.iter().chain([&star]));
     let mut usage =
-        role_usage(&view.agents, frameworks.keys().copied().chain(view.roles.keys()).chain(allowed));
+        role_usage(&view.agents, frameworks_by_role.keys().copied().chain(view.roles.keys()).chain(allowed));
     if let Some(allowed) = &view.sharing.roles {
         usage.retain(|role, _| *role == star || allowed.contains(role));
     }
@@ -51,7 +52,7 @@ pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
         RoleEntry {
             weight: config.and_then(|config| config.weight).unwrap_or(1.0),
             quota: config.and_then(|config| config.quota.as_ref()),
-            frameworks: frameworks.get(&role).cloned().unwrap_or_default(),
+            frameworks: frameworks_by_role.get(&role).cloned().unwrap_or_default(),
             usage,
             role,
         }

@@ -9,8 +9,8 @@ use crate::view::ClientView;
 
 /// Writes the page for all agents or one.
 pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, id: Option<&str>) {
-    let wanted = |agent: &&std::sync::Arc<Agent>| id.is_none_or(|id| agent.facts.id.as_str() == id);
-    o.objects("slaves", view.agents.values().filter(wanted), |o, agent| {
+    let is_requested = |agent: &&std::sync::Arc<Agent>| id.is_none_or(|id| agent.facts.id.as_str() == id);
+    o.objects("slaves", view.agents.values().filter(is_requested), |o, agent| {
         slave(o, agent, view.whole_agent(agent));
         full_resources(o, agent);
     });
@@ -43,6 +43,7 @@ pub fn registry(o: &mut Object<'_>, view: &ClientView<'_>) {
     }
 }
 
+/// Writes the `…_full` fields, which list resources one by one.
 fn full_resources(o: &mut Object<'_>, agent: &Agent) {
     o.resources_by_role("_full", &agent.total, |o, name, resources| o.full_resources(name, resources));
     o.full_resources("used_resources_full", &messages::used(agent));
@@ -88,8 +89,8 @@ fn description(o: &mut Object<'_>, info: &v1::AgentInfo) {
 
 /// Writes the agents of the registry that have not come back since this master leads, all or one.
 pub fn recovered(o: &mut Object<'_>, view: &ClientView<'_>, id: Option<&str>) {
-    let wanted = view.recovered.iter().filter(|(known, _)| id.is_none_or(|id| known.as_str() == id));
-    o.objects("recovered_slaves", wanted, |o, (id, info)| {
+    let requested = view.recovered.iter().filter(|(agent_id, _)| id.is_none_or(|id| agent_id.as_str() == id));
+    o.objects("recovered_slaves", requested, |o, (id, info)| {
         o.text("id", id.as_str());
         description(o, info);
         o.text("problem", &AgentProblem::disconnected(view.elected.wall).text);

@@ -33,9 +33,10 @@ struct Count<'a> {
 }
 
 impl<'a> Count<'a> {
-    fn add(&mut self, state: TaskState, other: &'a str) {
+    /// Counts a task. `counterpart_id` is its framework in the count of an agent, and its agent in that of a framework.
+    fn add(&mut self, state: TaskState, counterpart_id: &'a str) {
         *self.states.entry(state).or_default() += 1;
-        self.others.insert(other);
+        self.others.insert(counterpart_id);
     }
 
     fn write(&self, o: &mut Object<'_>) {
@@ -46,14 +47,14 @@ impl<'a> Count<'a> {
 }
 
 pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
-    let mut agents: BTreeMap<&AgentId, Count<'_>> = BTreeMap::new();
+    let mut agent_counts: BTreeMap<&AgentId, Count<'_>> = BTreeMap::new();
     let mut framework_counts: BTreeMap<&FrameworkId, Count<'_>> = BTreeMap::new();
     // Mesos: the counts include hidden tasks.
     for framework in view.whole.frameworks.values().filter(|row| view.frameworks.contains(&row.id)) {
         let live = tasks_of(&view.whole.tasks, &framework.id);
         let unreachable = tasks_of(&view.whole.unreachable_tasks, &framework.id);
         for task in live.chain(unreachable).chain(&framework.completed) {
-            agents.entry(&task.agent).or_default().add(task.latest_state, task.framework.as_str());
+            agent_counts.entry(&task.agent).or_default().add(task.latest_state, task.framework.as_str());
             framework_counts.entry(&task.framework).or_default().add(task.latest_state, task.agent.as_str());
         }
     }
@@ -61,7 +62,7 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     o.text("hostname", &about.hostname);
     o.text_if("cluster", about.config.cluster.as_deref());
     o.objects("slaves", view.agents.iter(), |o, (id, agent)| {
-        let count = agents.remove(id).unwrap_or_default();
+        let count = agent_counts.remove(id).unwrap_or_default();
         slaves::slave(o, agent, view.whole_agent(agent));
         count.write(o);
         o.texts("framework_ids", count.others);

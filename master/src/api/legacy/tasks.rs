@@ -13,13 +13,13 @@ use crate::view::ClientView;
 const DEFAULT_LIMIT: usize = 100;
 
 pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, query: &Query) {
-    let framework = query.get("framework_id");
-    let id = query.get("task_id");
+    let framework_id = query.get("framework_id");
+    let task_id = query.get("task_id");
     // Mesos has no such parameter. Finished tasks are most of the response in a cluster that runs jobs.
     let is_live_only = query.get("state") == Some("live");
     let wanted = |task: &&Arc<Task>| {
-        framework.is_none_or(|wanted| task.framework.as_str() == wanted)
-            && id.is_none_or(|wanted| task.id.as_str() == wanted)
+        framework_id.is_none_or(|wanted| task.framework.as_str() == wanted)
+            && task_id.is_none_or(|wanted| task.id.as_str() == wanted)
             && !(is_live_only && task.latest_state.is_terminal())
     };
     let first_status = |task: &Task| task.statuses.first().and_then(|status| status.timestamp);

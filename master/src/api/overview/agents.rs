@@ -117,7 +117,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Agents {
 }
 
 /// Registered agents with a problem, the oldest problem first.
-pub fn with_problems(view: &View, most: usize) -> Vec<AwayAgent> {
+pub fn with_problems(view: &View, limit: usize) -> Vec<AwayAgent> {
     let problems = view.agents.values().filter_map(|agent| Some((agent.problem()?, agent)));
     let mut problems: Vec<_> = problems.collect();
     problems.sort_by_key(|(problem, _)| problem.since);
@@ -129,9 +129,10 @@ pub fn with_problems(view: &View, most: usize) -> Vec<AwayAgent> {
         since: problem.since.as_secs_f64(),
         problem: problem.text,
     };
-    problems.into_iter().take(most).map(row).collect()
+    problems.into_iter().take(limit).map(row).collect()
 }
 
+/// Compares by the column `sort`. An unknown column leaves the order to the caller's tie-breakers.
 fn compare(sort: &str, a: &Row<'_>, b: &Row<'_>) -> Ordering {
     let used_share = |row: &Row<'_>| match sort {
         "cpus" => share(row.used.cpus, row.total.cpus),
@@ -148,6 +149,7 @@ fn compare(sort: &str, a: &Row<'_>, b: &Row<'_>) -> Ordering {
     }
 }
 
+/// Number of live and unreachable tasks, by agent id.
 fn tasks_by_agent(view: &View) -> HashMap<&str, usize> {
     let mut counts = HashMap::new();
     let live = view.tasks.values().filter(|task| !task.latest_state.is_terminal());
@@ -166,6 +168,7 @@ fn text(row: &Row<'_>) -> String {
         .fold(fields, |text, attribute| format!("{text}\n{}\n{}", attribute.name, value(attribute)))
 }
 
+/// Converts a row into an entry of the response.
 fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
     let machine = row.agent.and_then(|agent| view.schedule.machine_of(&agent.facts));
     let maintenance_start = match machine {

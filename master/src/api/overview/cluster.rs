@@ -25,6 +25,7 @@ pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cl
     let mut roles = roles(view.whole);
     let mut used = Amounts::default();
     roles.values().for_each(|(role, _)| used.add(*role));
+    // Filtered only now, so that `used` includes the roles that the client may not see.
     roles.retain(|role, _| view.shows_role(Action::ViewRole, role));
     let (states, unhealthy) = live_tasks(view);
     let roles = roles.iter().map(|(role, (used, tasks))| RoleUsage {
@@ -125,8 +126,8 @@ fn fill(view: &ClientView<'_>) -> Fill {
 fn failures(view: &View) -> Vec<overview::Task> {
     let mut failed: Vec<(Timestamp, &FrameworkId, &Arc<Task>)> = Vec::new();
     for framework in view.frameworks.values().chain(&view.completed_frameworks) {
-        let ended = framework.completed.iter().rev();
-        let newest = ended.filter(|task| tasks::has_failed(task)).take(MAX_PROBLEMS);
+        let newest_first = framework.completed.iter().rev();
+        let newest = newest_first.filter(|task| tasks::has_failed(task)).take(MAX_PROBLEMS);
         failed.extend(newest.map(|task| (tasks::time_of(task.statuses.last()), &framework.id, task)));
     }
     failed.sort_by_key(|(at, id, _)| (Reverse(*at), *id));

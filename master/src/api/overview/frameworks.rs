@@ -62,6 +62,7 @@ fn row(view: &View, framework: &Framework, index: &Index<'_>) -> overview::Frame
 
 /// Used resources, number of frameworks and dominant share of each role.
 fn roles(view: &View) -> Vec<RoleShare> {
+    // By role: (used resources, number of frameworks).
     let mut roles: BTreeMap<&str, (Amounts, usize)> = BTreeMap::new();
     for framework in view.frameworks.values() {
         for role in &framework.roles {
@@ -77,6 +78,7 @@ fn roles(view: &View) -> Vec<RoleShare> {
     }
     let row = |(name, (used, frameworks)): (&str, (Amounts, usize))| {
         let shares = [("cpus", share(used.cpus, total.cpus)), ("mem", share(used.mem, total.mem))];
+        // The dominant share is the larger one, and `by` names its resource.
         let (by, share) = if shares[0].1 > shares[1].1 { shares[0] } else { shares[1] };
         RoleShare { name: name.to_owned(), frameworks, used: used.as_f64(), share, by: by.to_owned() }
     };

@@ -97,6 +97,7 @@ impl Amounts {
         sum
     }
 
+    /// Adds a resource if it is one of the four scalars, and ignores any other.
     fn add_one(&mut self, resource: &Resource) {
         let Amount::Scalar(amount) = &resource.amount else { return };
         let sum = match &*resource.name {

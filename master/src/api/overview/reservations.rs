@@ -18,6 +18,7 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
+    /// Whether a resource has this group's volume and reservations.
     fn has(&self, resource: &Resource) -> bool {
         let first = self.resources[0];
         first.volume_id() == resource.volume_id() && first.kind.reservations == resource.kind.reservations
@@ -27,6 +28,7 @@ impl Group<'_> {
 /// Lists the reservations of all agents or of `agent_id`, or the one with an `id`.
 pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
     let list_query = ListQuery::new(|name| query.get(name));
+    // A parameter that is missing or empty matches every value.
     let is_wanted =
         |name: &str, value: &str| query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
     let agents = view.agents.values().filter(|agent| is_wanted("agent_id", agent.facts.id.as_str()));
@@ -74,6 +76,7 @@ fn id_of(agent: &AgentId, resource: &Resource) -> String {
         ));
     }
     let hash = const_fnv1a_hash::fnv1a_hash_str_64(&parts.join("\n"));
+    // Folds the top 16 bits into the 48 that are kept.
     format!("{:012x}", (hash ^ hash >> 48) & 0xffff_ffff_ffff)
 }
 
@@ -101,9 +104,10 @@ fn users<'a>(
     users
 }
 
+/// Builds the entry of a group. The caller fills in `used_by`.
 fn row(view: &ClientView<'_>, Group { id, agent, resources }: &Group<'_>) -> Reservation {
     let first = resources[0];
-    let last = first.kind.reservations.last();
+    let reservation = first.kind.reservations.last();
     let kind = match first.volume_id() {
         Some(_) => "volume",
         None if first.is_dynamically_reserved() => "dynamic",
@@ -118,8 +122,8 @@ fn row(view: &ClientView<'_>, Group { id, agent, resources }: &Group<'_>) -> Res
         hostname: agent.facts.info.hostname.clone(),
         role: first.reserved_for().to_string(),
         kind: kind.to_owned(),
-        principal: last.and_then(|last| last.principal.clone()),
-        labels: last.map(labels).unwrap_or_default(),
+        principal: reservation.and_then(|reservation| reservation.principal.clone()),
+        labels: reservation.map(labels).unwrap_or_default(),
         amounts: amounts.collect::<Vec<_>>().join("; "),
         volume: first.volume_id().map(str::to_owned),
         is_shared: first.kind.shared,

@@ -20,16 +20,17 @@ const MAX_ROWS: usize = 100_000;
 
 /// Lists the roles that match `q`, or the role `role` with its reservations.
 pub fn list(view: &ClientView<'_>, query: &Query) -> RoleList {
-    let list = ListQuery::new(|name| query.get(name));
+    let list_query = ListQuery::new(|name| query.get(name));
     let wanted_role = query.get("role");
     let capacity = Quantities::of(view.whole.agents.values().flat_map(|agent| &agent.total));
     let mut matches = entries(view);
     matches.retain(|entry| {
-        wanted_role.is_none_or(|name| name == entry.role.as_str()) && list.matches(|| entry.role.to_string())
+        wanted_role.is_none_or(|name| name == entry.role.as_str())
+            && list_query.matches(|| entry.role.to_string())
     });
     // Compares by path segment: as plain strings, `a-b` would sort between `a` and its subrole `a/b`.
     matches.sort_by(|a, b| a.role.as_str().split('/').cmp(b.role.as_str().split('/')));
-    let (offset, page) = list.page(&matches);
+    let (offset, page) = list_query.page(&matches);
     let total = view.sharing.allocator.counted_in_shares(capacity.clone());
     let mut roles: Vec<RoleRow> = page.iter().map(|entry| row(entry, &total)).collect();
     if let (Some(_), [entry]) = (wanted_role, page) {
@@ -71,6 +72,7 @@ fn reservation(agent: &Agent, role: &Role) -> Option<RoleReservation> {
     let reserved = || agent.total.iter().filter(is_reserved_for_role);
     let volumes =
         reserved().filter_map(|resource| Some(resource.kind.disk.as_ref()?.persistence.as_ref()?.id.clone()));
+    // `next` only tests whether anything is reserved.
     reserved().next().map(|_| RoleReservation {
         agent_id: agent.facts.id.to_string(),
         hostname: agent.facts.info.hostname.clone(),

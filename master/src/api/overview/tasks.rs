@@ -70,7 +70,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
 pub fn row(view: &View, task: &Task) -> overview::Task {
     let completed = || view.completed_frameworks.iter().rfind(|framework| framework.id == task.framework);
     let framework = view.frameworks.get(&task.framework).or_else(completed);
-    let last = task.statuses.last();
+    let last_status = task.statuses.last();
     let running = task.statuses.iter().find(|status| status.state() == v1::TaskState::TaskRunning);
     overview::Task {
         id: task.id.to_string(),
@@ -83,9 +83,9 @@ pub fn row(view: &View, task: &Task) -> overview::Task {
         healthy: healthy(task),
         began: time_of(task.statuses.first()).as_secs_f64(),
         running: running.and_then(|status| status.timestamp),
-        changed: time_of(last).as_secs_f64(),
-        reason: last.and_then(|last| reason(last)),
-        message: last.and_then(|last| last.message.clone()),
+        changed: time_of(last_status).as_secs_f64(),
+        reason: last_status.and_then(|last_status| reason(last_status)),
+        message: last_status.and_then(|last_status| last_status.message.clone()),
         resources: Amounts::of(&task.resources).as_f64(),
         details: None,
     }
@@ -95,10 +95,10 @@ pub fn row(view: &View, task: &Task) -> overview::Task {
 pub fn one(view: &ClientView<'_>, query: &Query) -> Option<overview::Task> {
     let id = query.get("task_id")?;
     let framework = query.get("framework_id").filter(|id| !id.is_empty());
-    let mut found = view.all_tasks().filter(|task| {
+    let mut matches = view.all_tasks().filter(|task| {
         task.id.as_str() == id && framework.is_none_or(|framework| task.framework.as_str() == framework)
     });
-    let task = found.next()?;
+    let task = matches.next()?;
     let info = &task.info;
     let executor = info.executor_id.as_ref().map(|id| id.value.as_str()).filter(|id| !id.is_empty());
     let container = task.statuses.iter().rev().find_map(|status| status.container_status.as_ref());
@@ -120,16 +120,19 @@ pub fn one(view: &ClientView<'_>, query: &Query) -> Option<overview::Task> {
     Some(overview::Task { details: Some(details), ..row(view, task) })
 }
 
+/// Name of the container's Docker image, with either containerizer.
 fn image(container: &v1::ContainerInfo) -> Option<&str> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     let image = image.and_then(|image| image.docker.as_ref()).map(|docker| docker.name.as_str());
     image.or_else(|| Some(container.docker.as_ref()?.image.as_str()))
 }
 
+/// Name of the status' reason; none if the field is not set.
 fn reason(status: &v1::TaskStatus) -> Option<String> {
     status.reason.map(|_| status.reason().as_str_name().to_owned())
 }
 
+/// Converts a status into an entry of the task's history.
 fn history(status: &v1::TaskStatus) -> TaskStatus {
     TaskStatus {
         state: status.state().as_str_name().to_owned(),

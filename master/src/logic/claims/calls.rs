@@ -56,7 +56,7 @@ fn require_edit(rights: &Rights, path: &Path) -> Result<(), Denied> {
     allowed.map_err(|denied| denied.attempting("claim or release this name"))
 }
 
-/// The rows of each app of a declaration.
+/// Authorizes a declaration and returns the rows of each app. Names that the client can't declare are left out.
 fn rows_in(
     state: &State,
     rights: &Rights,
@@ -146,15 +146,17 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
         require_edit(rights, rival).map_err(Denied::without_path)?;
     }
     table.check_room(&owner, 1).map_err(|refused| CallError::Conflict(refused.to_string()))?;
+    // A shared name belongs to no framework.
     let holder = Holder { framework: FrameworkId::from(""), source: Source::Shared, path: owner.clone() };
-    let before = table.clone();
+    let old_table = table.clone();
     state.claims.table.insert(ClaimRow { holder, name });
     frameworks::reconsider_all(state);
-    frameworks::publish_changes(state, &before);
+    frameworks::publish_changes(state, &old_table);
     touch_tasks(state, |path| path.top_level() == owner);
     Ok(())
 }
 
+/// Removes a name from claims and stack records at or below `path`, or wherever the client may edit. Fails if none had it.
 fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>) -> Result<(), CallError> {
     path.into_iter().try_for_each(|path| require_edit(rights, path))?;
     let may_release_at =
@@ -167,9 +169,9 @@ fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>
             format!("there is no claim {} that you may release; see `tepui claim list`", name.escape_debug());
         return Err(CallError::Invalid(why));
     }
-    let before = state.claims.table.clone();
+    let old_table = state.claims.table.clone();
     rows.iter().for_each(|row| state.claims.table.remove(row));
-    frameworks::publish_changes(state, &before);
+    frameworks::publish_changes(state, &old_table);
     let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect();
     touch_tasks(state, |path| owners.contains(&path.top_level()));
     Ok(())

@@ -25,11 +25,11 @@ impl ClaimTable {
         if !self.has_teams() || framework.unregistered.is_some() {
             return None;
         }
-        let mut wanted = claims::of_framework(&framework.info);
+        let mut missing_names = claims::of_framework(&framework.info);
         for row in self.rows_of(&framework.id, Source::Framework) {
-            wanted.remove(&row.name);
+            missing_names.remove(&row.name);
         }
-        let unowned: BTreeSet<String> = wanted.into_iter().map(String::from).collect();
+        let unowned: BTreeSet<String> = missing_names.into_iter().map(String::from).collect();
         (!unowned.is_empty()).then_some(Standing { team: None, unowned })
     }
 }
@@ -56,25 +56,27 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
         return;
     }
     let Some(framework) = state.frameworks.get(id) else { return };
-    let held = |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
-    let before = held(&state.claims.table);
+    let held_rows =
+        |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
+    let old_rows = held_rows(&state.claims.table);
     // A recovered framework keeps its claims: agents may report an outdated FrameworkInfo, and don't know its client.
-    let mut wanted = if framework.recovered { before.clone() } else { BTreeSet::new() };
+    let mut new_rows = if framework.recovered { old_rows.clone() } else { BTreeSet::new() };
+    // Rows that are kept also keep their path. Without any path the framework gets no claims.
     if let Some(path) =
-        wanted.first().map(|row| row.holder.path.clone()).or_else(|| owner_of(state, framework))
+        new_rows.first().map(|row| row.holder.path.clone()).or_else(|| owner_of(state, framework))
     {
         let holder = Holder { framework: id.clone(), source: Source::Framework, path };
         let names = claims::of_framework(&framework.info).into_iter();
-        wanted.extend(names.map(|name| ClaimRow { holder: holder.clone(), name }));
+        new_rows.extend(names.map(|name| ClaimRow { holder: holder.clone(), name }));
     }
-    before.difference(&wanted).for_each(|row| state.claims.table.remove(row));
+    old_rows.difference(&new_rows).for_each(|row| state.claims.table.remove(row));
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
-    for row in wanted {
+    for row in new_rows {
         if let Err(refused) = state.claims.table.acquire(row, vips) {
             tracing::warn!(framework_id = %id, "framework is not published under its name: {refused}");
         }
     }
-    if held(&state.claims.table) == before {
+    if held_rows(&state.claims.table) == old_rows {
         return;
     }
     // The names of tasks and VIPs contain the framework's name, so their claims change too.
@@ -92,9 +94,9 @@ pub(super) fn reconsider_all(state: &mut State) {
 }
 
 /// Tells subscribers about the frameworks that have gained or lost a name since an earlier state of the table.
-pub(super) fn publish_changes(state: &mut State, before: &ClaimTable) {
+pub(super) fn publish_changes(state: &mut State, old_table: &ClaimTable) {
     let has_changed = |row: &&Arc<Framework>| {
-        before.standing_of_framework(row) != state.claims.table.standing_of_framework(row)
+        old_table.standing_of_framework(row) != state.claims.table.standing_of_framework(row)
     };
     for id in state.frameworks.values().filter(has_changed).map(|row| row.id.clone()).collect::<Vec<_>>() {
         state.publish_framework(&id, OperatorEvent::FrameworkUpdated);

@@ -56,22 +56,22 @@ impl ClaimTable {
     fn wanted_by(&self, framework: &Framework, task: &v1::Task) -> BTreeSet<Claim> {
         let name = &framework.info.name;
         let discovery = task.discovery.as_deref();
-        let mut wanted = TaskClaims::of(name, task.labels.as_ref(), discovery).into_all();
+        let mut names = TaskClaims::of(name, task.labels.as_ref(), discovery).into_all();
         let labels = || task.labels.iter().flat_map(|list| &list.labels);
         if let Some(path) = labels().find(|label| label.key == PATH_LABEL)
             && self.is_named_by_cluster(&framework.id)
         {
             // As for the DNS server, the last label with this key counts.
             if let Some(aliases) = labels().rfind(|label| label.key == ALIASES_LABEL) {
-                wanted.extend(claims::of_aliases(name, path.value(), aliases.value()));
+                names.extend(claims::of_aliases(name, path.value(), aliases.value()));
             }
-            wanted.extend(claims::of_dns_names(
+            names.extend(claims::of_dns_names(
                 name,
                 &task.name,
                 discovery.and_then(|info| info.name.as_deref()),
             ));
         }
-        wanted
+        names
     }
 
     /// The decision about a task's claims; none in a cluster without teams.
@@ -80,8 +80,8 @@ impl ClaimTable {
             return None;
         }
         let owner = task.object(&framework.info).path.top_level();
-        let wanted = self.wanted_by(framework, &task.info);
-        let unowned = wanted.iter().filter(|name| !self.owns(&owner, name)).map(Claim::to_string).collect();
+        let names = self.wanted_by(framework, &task.info);
+        let unowned = names.iter().filter(|name| !self.owns(&owner, name)).map(Claim::to_string).collect();
         Some(Standing { team: self.teams.get(&owner).map(Path::to_string), unowned })
     }
 
@@ -116,27 +116,30 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     if !table.has_teams() {
         return Ok(());
     }
-    let wanted = TaskClaims::of(&context.framework.info.name, task.labels.as_ref(), task.discovery.as_ref());
-    if let Some(excess) = wanted.excess {
+    let task_claims =
+        TaskClaims::of(&context.framework.info.name, task.labels.as_ref(), task.discovery.as_ref());
+    if let Some(excess) = task_claims.excess {
         return Err(excess);
     }
     let owner = context.path_of(task).top_level();
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
-    let new_names: Vec<&Claim> = wanted.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
+    let new_names: Vec<&Claim> =
+        task_claims.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
     let room_check = table.check_room(&owner, new_names.len());
     room_check
         .and_then(|()| new_names.iter().try_for_each(|name| table.check(&owner, name, vips)))
         .map_err(|refused| refused.to_string())?;
-    if !wanted.explicit.iter().any(Claim::is_ownable) {
+    if !task_claims.explicit.iter().any(Claim::is_ownable) {
         return Ok(());
     }
+    // A client that may not edit the whole top-level path is also checked against the holders within that path.
     let subject = state.subject_of(context.framework);
     let may_edit = |path: &str| state.policy.may(&subject, Action::EditApp, &Object::at(Path::of(path)));
     if may_edit(owner.as_str()) {
         return Ok(());
     }
     let holders = table.holders(&state.stacks, &|path| owner.covers(path)).remove(&owner).unwrap_or_default();
-    wanted
+    task_claims
         .explicit
         .iter()
         .try_for_each(|name| holders.check(name, &may_edit))
@@ -151,8 +154,8 @@ impl State {
     }
 }
 
-/// Records the claims of a task: those that it can have or, if it `is_older` than the table, all of them.
-fn record_task(state: &mut State, task: &Task, is_older: bool) {
+/// Records the claims of a task: those that it can have or, if it `predates_table`, all of them.
+fn record_task(state: &mut State, task: &Task, predates_table: bool) {
     if !state.claims.table.has_teams() || task.latest_state.is_terminal() {
         return;
     }
@@ -160,7 +163,7 @@ fn record_task(state: &mut State, task: &Task, is_older: bool) {
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     for row in state.claims.table.rows_for(framework, task) {
         state.claims.idle.remove(&row);
-        if is_older {
+        if predates_table {
             state.claims.table.insert(row);
         } else if let Err(refused) = state.claims.table.acquire(row, vips) {
             let task = task.id.as_str().escape_default();
@@ -221,9 +224,12 @@ fn follow_teams(state: &mut State) {
 
 /// Releases the claims of a team that is deleted, so that a later team with its name has none of them.
 pub(super) fn release_all(state: &mut State, team: &Path) {
-    let before = state.claims.table.clone();
-    before.rows().filter(|row| team.covers(&row.holder.path)).for_each(|row| state.claims.table.remove(row));
-    frameworks::publish_changes(state, &before);
+    let old_table = state.claims.table.clone();
+    old_table
+        .rows()
+        .filter(|row| team.covers(&row.holder.path))
+        .for_each(|row| state.claims.table.remove(row));
+    frameworks::publish_changes(state, &old_table);
     write(state, None);
 }
 
@@ -235,6 +241,7 @@ fn write(state: &mut State, answer: Option<Effect>) {
     persist(state, answer);
 }
 
+/// Like [`write()`], but starts a registry write even if the table has no changes.
 fn persist(state: &mut State, answer: Option<Effect>) {
     let change = RegistryOperation::ChangeClaims(take(&mut state.claims.table.unwritten));
     state.persist(change, PendingWrite::Claims(answer));
@@ -260,13 +267,14 @@ pub(super) fn prune(state: &mut State) {
             }
         }
     }
+    // A row expires if the previous pruning found it unused, too.
     let (expired, idle): (BTreeSet<_>, _) =
         unused.into_iter().partition(|row| state.claims.idle.contains(row));
     state.claims.idle = idle;
     if !expired.is_empty() {
-        let before = state.claims.table.clone();
+        let old_table = state.claims.table.clone();
         expired.iter().for_each(|row| state.claims.table.remove(row));
         frameworks::reconsider_all(state);
-        frameworks::publish_changes(state, &before);
+        frameworks::publish_changes(state, &old_table);
     }
 }

@@ -20,6 +20,7 @@ const MAX_KEPT: usize = 200;
 /// The stacks that have defined an app.
 fn stacks_of<'a>(stacks: &'a StackTable, app: &'a Path) -> impl Iterator<Item = &'a StackRecord> {
     let id = app.as_str();
+    // Stacks are named by their path without the leading slash: `/a/b/c` may belong to `a` or `a/b`.
     let ancestors = id.match_indices('/').skip(1).filter_map(|(end, _)| stacks.get(&id[1..end]));
     ancestors.map(|stack| &**stack).filter(|stack| stack.has_app(id))
 }
@@ -77,18 +78,18 @@ pub(super) fn on_dropped(state: &mut State, row: &ClaimRow) {
 }
 
 /// Removes a name, and the paths of a host name, from the records of some stacks. Returns whether any had it.
-pub(super) fn release(state: &mut State, name: &Claim, is_meant: &dyn Fn(&Path) -> bool) -> bool {
-    let text = name.to_string();
-    let path_prefix = text.strip_prefix("host:").map(|host| format!("path:{host}/"));
-    let owners = state.stacks.values().filter(|stack| stack.claims.contains(&text));
+pub(super) fn release(state: &mut State, name: &Claim, is_selected: &dyn Fn(&Path) -> bool) -> bool {
+    let name_text = name.to_string();
+    let path_prefix = name_text.strip_prefix("host:").map(|host| format!("path:{host}/"));
+    let owners = state.stacks.values().filter(|stack| stack.claims.contains(&name_text));
     let owners: Vec<StackRecord> = owners
-        .filter(|stack| is_meant(&Path::of(&stack.name)))
+        .filter(|stack| is_selected(&Path::of(&stack.name)))
         .map(|stack| StackRecord::clone(stack))
         .collect();
     let is_found = !owners.is_empty();
     for mut stack in owners {
-        stack.claims.retain(|other| {
-            *other != text && path_prefix.as_ref().is_none_or(|start| !other.starts_with(start))
+        stack.claims.retain(|claim| {
+            *claim != name_text && path_prefix.as_ref().is_none_or(|prefix| !claim.starts_with(prefix))
         });
         stacks::replace(state, stack);
     }
@@ -104,6 +105,7 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
     if teams.is_empty() {
         return Vec::new();
     }
+    // Finds a workload outside the stack with an overlapping name, and a grant that edits it but not the stack.
     let describe = |holders: &NameHolders, name: &Claim, stack: Path| {
         let others = holders.overlapping(name).into_iter().flat_map(|(_, holders)| holders);
         let (other, grant) = others
@@ -133,5 +135,6 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
 
 /// Whether a path is an app of the stack, which a grant for this one app reaches on purpose.
 fn is_own(state: &State, stack: &Path, app: &Path) -> bool {
+    // The name of a stack is its path without the leading slash.
     stacks_of(&state.stacks, app).any(|record| record.name == stack.as_str()[1..])
 }

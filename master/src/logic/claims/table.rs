@@ -113,6 +113,7 @@ impl ClaimTable {
         !self.teams.is_empty()
     }
 
+    /// Whether both tables share their rows and teams in memory. Contents are not compared.
     pub fn is_same(&self, other: &ClaimTable) -> bool {
         self.rows.is_same(&other.rows) && Arc::ptr_eq(&self.teams, &other.teams)
     }
@@ -132,6 +133,7 @@ impl ClaimTable {
         self.rows_from(holder.clone()).take_while(move |row| row.holder == *holder)
     }
 
+    /// All rows from the first one of `holder` to the end of the table. Callers cut off the rest.
     fn rows_from(&self, holder: Holder) -> impl Iterator<Item = &ClaimRow> {
         self.rows.range(ClaimRow { holder, name: Claim::default() }..).map(|(row, _)| row)
     }
@@ -147,18 +149,19 @@ impl ClaimTable {
     /// The other top-level paths that hold the same or an overlapping name. Names that `owner` holds as well don't conflict,
     /// nor do two paths that are both outside of teams.
     pub(super) fn rivals(&self, owner: &Path, name: &Claim) -> BTreeSet<&Path> {
+        // Keys are (name, owner), and the root path sorts first.
         let owners_from =
             |first: &Claim| self.owners.range((first.clone(), Path::root())..).map(|(key, _)| key);
+        // First the name itself and the names that cover it, then the names that have its stem.
         let mut overlapping = Vec::new();
-        for upper in name.covering().iter().chain([name]) {
-            overlapping.extend(owners_from(upper).take_while(|(other, _)| other == upper));
+        for covering in name.covering().iter().chain([name]) {
+            overlapping.extend(owners_from(covering).take_while(|(held, _)| held == covering));
         }
         if let Some(stem) = name.stem() {
-            overlapping.extend(owners_from(&stem).take_while(|(other, _)| other.has_stem(&stem)));
+            overlapping.extend(owners_from(&stem).take_while(|(held, _)| held.has_stem(&stem)));
         }
         let is_team = self.teams.contains(owner);
-        overlapping
-            .retain(|(other, path)| (is_team || self.teams.contains(path)) && !self.owns(owner, other));
+        overlapping.retain(|(held, path)| (is_team || self.teams.contains(path)) && !self.owns(owner, held));
         overlapping.into_iter().map(|(_, path)| path).collect()
     }
 
@@ -174,8 +177,9 @@ impl ClaimTable {
         if !matches!(address, IpAddr::V4(address) if range.contains(address)) {
             return Err(Refused::OutOfRange { name: name.clone(), owner: owner.clone(), range });
         }
-        let user = vips.addresses.iter().find(|(_, assignment)| assignment.address == address);
-        if user.map(|(user, _)| Claim::vip(user)).is_some_and(|user| user != *name) {
+        // The address must not be assigned to a VIP of another name.
+        let assignee = vips.addresses.iter().find(|(_, assignment)| assignment.address == address);
+        if assignee.map(|(assignee, _)| Claim::vip(assignee)).is_some_and(|assignee| assignee != *name) {
             return Err(Refused::Taken { name: name.clone(), owner: owner.clone() });
         }
         Ok(())
@@ -194,9 +198,9 @@ impl ClaimTable {
     }
 
     /// Requires that a top-level path can have this many more rows.
-    pub(super) fn check_room(&self, owner: &Path, more: usize) -> Result<(), Refused> {
+    pub(super) fn check_room(&self, owner: &Path, new_rows: usize) -> Result<(), Refused> {
         let count = self.counts.get(owner).map_or(0, |count| **count);
-        if more > 0 && count + more > MAX_PER_TEAM && self.teams.contains(owner) {
+        if new_rows > 0 && count + new_rows > MAX_PER_TEAM && self.teams.contains(owner) {
             return Err(Refused::TooMany(owner.clone()));
         }
         Ok(())
@@ -231,6 +235,7 @@ impl ClaimTable {
         }
     }
 
+    /// Stores a row under its record number and updates the counts, without queueing a registry write.
     fn index(&mut self, row: ClaimRow, number: u64) {
         let owner = row.holder.path.top_level();
         let key = (row.name.clone(), owner.clone());
@@ -254,6 +259,7 @@ fn increment<K: Ord + Clone>(counts: &mut CowMap<K, usize>, key: K) {
     counts.insert(key, count + 1);
 }
 
+/// Decrements a count, and removes its key at zero.
 fn decrement<K: Ord + Clone>(counts: &mut CowMap<K, usize>, key: &K) {
     match counts.get_mut(key) {
         Some(count) if *count > 1 => *count -= 1,

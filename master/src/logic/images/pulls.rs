@@ -81,6 +81,7 @@ struct Row {
 }
 
 impl Pulls {
+    /// The id of a pull. A new pull gets the next id, unless its top-level path has too many.
     fn id_of(&mut self, key: &PullKey) -> Result<u64, PullError> {
         let team = key.path.top_level();
         let ids = self.ids.entry(team.clone()).or_default();
@@ -95,6 +96,7 @@ impl Pulls {
         Ok(self.last_id)
     }
 
+    /// Forgets a pull if no agent has a row for it any more.
     fn remove_if_finished(&mut self, key: &PullKey, id: u64) {
         if self.rows.get(&id).is_none_or(BTreeMap::is_empty) {
             self.rows.remove(&id);
@@ -141,6 +143,7 @@ impl Pulls {
         } else if status.present {
             pull.state = PullState::Present;
         }
+        // A result is reported only once, so that the next request starts a new pull.
         if pull.state != PullState::Pulling {
             rows.remove(&link);
         }
@@ -235,6 +238,7 @@ impl State {
             || self.agents.get(agent).is_some_and(|row| row.facts.pulls_from_servers)
     }
 
+    /// Checks that the path may use the image. Returns the registry credentials: the named secret, or else the path's login.
     fn pull_credentials(&self, key: &PullKey) -> Result<Option<v1::secret::Value>, PullError> {
         model::cluster_images::check_use(&key.image, key.path.as_str())
             .map_err(|why| PullError::Secret(why.into()))?;

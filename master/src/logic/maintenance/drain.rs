@@ -63,6 +63,7 @@ pub(super) fn is_moving(state: &State, agent: &AgentId) -> bool {
     drain_of(state, agent).is_some_and(|drain| drain.phase == DrainPhase::Moving)
 }
 
+/// The registry change that deactivates an agent, with this drain if any.
 fn change(agent: AgentId, drain: Option<Drain>) -> MaintenanceChange {
     MaintenanceChange::Agent(agent, Some(Arc::new(Deactivation { drain })))
 }
@@ -132,7 +133,7 @@ pub(super) fn plan_reactivation(
 /// Applies a change that the registry has stored.
 pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation: Option<Arc<Deactivation>>) {
     let deactivation = if state.agents.is_member(agent) { deactivation } else { None };
-    let before = drain_of(state, agent);
+    let old_drain = drain_of(state, agent);
     match &deactivation {
         Some(deactivation) => {
             state.maintenance.deactivated.insert_arc(agent.clone(), deactivation.clone());
@@ -145,10 +146,11 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
     }
     state.agents.update(agent, |row| row.deactivation = deactivation);
     let drain = drain_of(state, agent);
-    if !is_moving(state, agent) || before.is_none() {
+    // Inverse offers stay only if an earlier drain goes on in the Moving phase.
+    if !is_moving(state, agent) || old_drain.is_none() {
         inverse_offers::withdraw(state, agent);
     }
-    if drain != before {
+    if drain != old_drain {
         report_to_agent(state, agent);
         kill_tasks(state, agent, |_| true);
     }
@@ -160,7 +162,7 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
     state.allocator.request_round();
 }
 
-/// Sends an agent the settings of its drain while its tasks are being killed, and then that the drain is over.
+/// Sends an agent the settings of its drain in the Draining phase. At any other time the message has none.
 pub(super) fn report_to_agent(state: &mut State, agent: &AgentId) {
     let config =
         drain_of(state, agent).filter(|drain| drain.phase == DrainPhase::Draining).map(|drain| drain.config);
@@ -254,9 +256,9 @@ pub(in crate::logic) fn mark_drained_status(
     if matches!(reported, TaskState::Killing | TaskState::Killed) {
         status.set_reason(Reason::AgentDraining);
     }
-    // A task that has terminated keeps its state, also if the drain or its settings are newer.
+    // Whether KILLED becomes GONE_BY_OPERATOR. A terminated task keeps its state, even if the drain or its settings are newer.
     let is_gone = match state.tasks.get(key).map(|task| task.latest_state) {
-        Some(known) if known.is_terminal() => known == TaskState::GoneByOperator,
+        Some(stored_state) if stored_state.is_terminal() => stored_state == TaskState::GoneByOperator,
         Some(_) => {
             drain.config.mark_gone()
                 && state.frameworks.get(&key.framework).is_some_and(|row| row.partition_aware())

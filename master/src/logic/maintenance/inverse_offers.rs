@@ -50,6 +50,7 @@ impl InverseOfferState {
         if self.is_current(framework) { self.outstanding.as_ref() } else { None }
     }
 
+    /// Whether this row belongs to the framework's current subscription.
     fn is_current(&self, framework: &Framework) -> bool {
         framework.stream.is_some() && framework.generation == self.generation
     }
@@ -110,6 +111,7 @@ fn generation_if_due(state: &State, key: &Key) -> Option<u64> {
 /// Forgets removed frameworks, and rescinds inverse offers that have expired or whose agent is disconnected. Inverse
 /// offers for tasks that must move don't expire, because their frameworks hold them while they move.
 fn remove_outdated(state: &mut State) {
+    // Iterates over a copy, since rows are removed on the way. A key is (framework, agent).
     let table = state.maintenance.inverse_offers.clone();
     for (key, row) in table.iter() {
         if !state.frameworks.contains(&key.0) {
@@ -143,6 +145,7 @@ fn remove(state: &mut State, key: &Key) {
     state.maintenance.inverse_offers.remove(key);
 }
 
+/// Removes the outstanding inverse offer, and tells the framework if it still holds it. The row with its answer stays.
 fn rescind(state: &mut State, key: &Key) {
     let was_held = is_held(state, key);
     let removed = remove_outstanding(state, key);
@@ -156,6 +159,7 @@ fn is_held(state: &State, key: &Key) -> bool {
     row_and_framework.is_some_and(|(row, framework)| row.held_by(framework).is_some())
 }
 
+/// Takes the outstanding inverse offer out of its row and the index, without telling the framework.
 fn remove_outstanding(state: &mut State, key: &Key) -> Option<OfferId> {
     let offer = state.maintenance.inverse_offers.get_mut(key)?.outstanding.take()?;
     state.maintenance.queue.inverse_offers.remove(&offer.id);
@@ -190,6 +194,7 @@ pub(in crate::logic) fn answer_inverse_offers(
 /// Removes the filters of a framework's answers. Mesos: each REVIVE does that, whatever its roles.
 pub(in crate::logic) fn revive_inverse_offers(state: &mut State, framework: &FrameworkId) {
     let table = &mut state.maintenance.inverse_offers;
+    // Keys are (framework, agent), and the empty agent id sorts first.
     let framework_rows =
         table.range((framework.clone(), AgentId::from(""))..).take_while(|(key, _)| key.0 == *framework);
     let refused = framework_rows.filter(|(_, row)| row.refused_until > state.now).map(|(key, _)| key.clone());

@@ -134,6 +134,7 @@ pub(super) fn on_elected(state: &mut State, records: MaintenanceRecords) {
     state.maintenance.deactivated = records.deactivated.into_iter().collect();
 }
 
+/// Queues a call. [`finish_step`] validates and writes it when its turn has come.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: MaintenanceAction) {
     if state.maintenance.queue.calls.len() >= MAX_QUEUED_CALLS {
         let why = format!("{MAX_QUEUED_CALLS} maintenance calls are waiting for the registry; try again");
@@ -175,11 +176,12 @@ pub(super) fn finish_step(state: &mut State) {
 /// Validates a call, and returns its change of the registry.
 fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<MaintenanceChange, CallError> {
     let schedule = &state.maintenance.schedule;
+    // Only decides which error a machine outside of the schedule gets.
     let is_known = |key: &MachineKey| {
         state.maintenance.queue.unscheduled.contains(key)
             || state.agents.values().any(|agent| MachineKey::of_agent(&agent.facts) == *key)
     };
-    let (changed, summary) = match action {
+    let (new_schedule, summary) = match action {
         MaintenanceAction::UpdateSchedule(new) => (schedule.replaced(new), "maintenance schedule replaced"),
         MaintenanceAction::MachinesDown(ids) => (schedule.with_down(&ids, is_known), "machines brought down"),
         MaintenanceAction::MachinesUp(ids) => (schedule.with_up(&ids, is_known), "machines brought up"),
@@ -189,10 +191,10 @@ fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<Mainte
         MaintenanceAction::Deactivate(agent) => return drain::plan_deactivation(state, caller, agent),
         MaintenanceAction::Reactivate(agent) => return drain::plan_reactivation(state, caller, agent),
     };
-    let changed = changed.map_err(CallError::Invalid)?;
-    let down = changed.machines().filter(|machine| machine.is_down).count();
-    tracing::info!(scheduled = changed.machines().count(), down, "{summary} by {caller}");
-    Ok(MaintenanceChange::Schedule(Arc::new(changed)))
+    let new_schedule = new_schedule.map_err(CallError::Invalid)?;
+    let down = new_schedule.machines().filter(|machine| machine.is_down).count();
+    tracing::info!(scheduled = new_schedule.machines().count(), down, "{summary} by {caller}");
+    Ok(MaintenanceChange::Schedule(Arc::new(new_schedule)))
 }
 
 fn write(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
@@ -220,16 +222,18 @@ pub(super) fn on_written(state: &mut State, change: MaintenanceChange, call: Opt
     }
 }
 
+/// Applies a schedule that the registry has stored, and queues all agents for review.
 fn set_schedule(state: &mut State, schedule: Arc<Schedule>) {
-    let before = std::mem::replace(&mut state.maintenance.schedule, schedule.clone());
+    let old_schedule = std::mem::replace(&mut state.maintenance.schedule, schedule.clone());
     let unscheduled = &mut state.maintenance.queue.unscheduled;
+    // Bounds the set. It only selects an error message, so it may forget machines.
     if unscheduled.len() > schedule::MAX_MACHINES {
         unscheduled.clear();
     }
-    unscheduled.extend(before.keys().filter(|key| schedule.get(key).is_none()).cloned());
+    unscheduled.extend(old_schedule.keys().filter(|key| schedule.get(key).is_none()).cloned());
     // Mesos: posting a schedule rescinds the offers of all agents, even if it is unchanged; bringing machines down or up
     // doesn't. Only the latter changes the set of down machines.
-    let is_replaced = before.down().eq(schedule.down());
+    let is_replaced = old_schedule.down().eq(schedule.down());
     for agent in state.agents.keys().cloned().collect::<Vec<_>>() {
         if is_replaced {
             offers::rescind_of_agent(state, &agent);
@@ -279,6 +283,7 @@ pub(super) fn on_timer(state: &mut State) {
 /// Removes an agent whose machine is down, and continues its drain.
 fn review(state: &mut State, agent: &AgentId) {
     let Some(row) = state.agents.get(agent) else { return };
+    // `None` if the agent's machine is not in the schedule.
     let is_down = state.machine_of(&row.facts).map(|machine| machine.is_down);
     if is_down == Some(true) {
         agent_removal::remove_from_down_machine(state, agent);

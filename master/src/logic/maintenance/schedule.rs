@@ -182,6 +182,7 @@ impl Schedule {
 
 const TWICE: &str = "appears more than once in the schedule";
 
+/// The key of a machine that has a hostname or an IP address. The address must be IPv4.
 fn checked_key(id: &v1::MachineId) -> Result<MachineKey, String> {
     if id.hostname().is_empty() && id.ip().is_empty() {
         return Err("Both 'hostname' and 'ip' for a machine are empty".to_owned());

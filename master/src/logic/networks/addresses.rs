@@ -41,6 +41,7 @@ pub(super) fn assign(
     let missing = need.addresses.min(MAX_ADDRESSES).saturating_sub(free);
     if missing > 0 {
         let blocks = new_blocks(state, network.range, taken(network, agent, &member), missing);
+        // The refusal for a full network names no address.
         if blocks.iter().map(|block| block.size()).sum::<u32>() < missing {
             refusals
                 .push(NetworkRefusal { address: String::new(), reason: full(state, network, &need.network) });
@@ -51,12 +52,12 @@ pub(super) fn assign(
     (has_addresses.then_some(member), refusals)
 }
 
-/// Checks whether an agent can have an address that a task chose.
+/// Parses an address that a task chose, and checks that it is in the subnet and that no other agent has it.
 fn choose(
     state: &State,
     network: &Network,
     agent: &AgentId,
-    name: &str,
+    network_name: &str,
     text: &str,
 ) -> Result<Ipv4Addr, String> {
     let subnet = network.subnet;
@@ -65,24 +66,27 @@ fn choose(
         .ok()
         .filter(|address| (subnet.first()..=subnet.last()).contains(address) && *address != network.gateway);
     let address = address.ok_or_else(|| {
-        format!("'{}' can't be assigned to a container in network '{name}' ({subnet})", text.escape_default())
+        format!(
+            "'{}' can't be assigned to a container in network '{network_name}' ({subnet})",
+            text.escape_default()
+        )
     })?;
     let mut others = network.agents.iter().filter(|(other, _)| *other != agent);
     let owner = others.find(|(_, member)| member.chosen.contains(&address) || member.has_in_block(address));
     let Some((owner, member)) = owner else { return Ok(address) };
     let hostname = state.agents.display_name(owner);
     let conflict = if member.chosen.contains(&address) {
-        format!("{address} of network '{name}' belongs to a task on agent {hostname}")
+        format!("{address} of network '{network_name}' belongs to a task on agent {hostname}")
     } else {
-        format!("{address} of network '{name}' is in an address block of agent {hostname}")
+        format!("{address} of network '{network_name}' is in an address block of agent {hostname}")
     };
     Err(format!("{conflict}; choose another one{}", advice(state, owner)))
 }
 
 /// Explains that a network has no free addresses.
 fn full(state: &State, network: &Network, name: &str) -> String {
-    let away = network.agents.keys().find(|agent| !state.agents.is_connected(agent));
-    let advice = away.map(|agent| advice(state, agent)).unwrap_or_default();
+    let disconnected = network.agents.keys().find(|agent| !state.agents.is_connected(agent));
+    let advice = disconnected.map(|agent| advice(state, agent)).unwrap_or_default();
     let range = network.range;
     format!(
         "network '{name}' has no free address left in {range}; stop tasks in it, or create a larger \
@@ -111,37 +115,43 @@ fn taken(network: &Network, agent: &AgentId, member: &NetworkMember) -> Vec<Addr
 
 /// Chooses free blocks. After a restore, absent agents may hold the next ones from the end of the range, so the search
 /// starts in its middle.
-fn new_blocks(state: &State, range: AddressRange, taken: Vec<AddressRange>, count: u32) -> Vec<AddressRange> {
+fn new_blocks(
+    state: &State,
+    range: AddressRange,
+    taken: Vec<AddressRange>,
+    needed: u32,
+) -> Vec<AddressRange> {
     if state.is_recently_restored() {
-        let last = Ipv4Addr::from_bits(range.first.to_bits() + range.size() / 2);
-        let blocks = free_blocks(AddressRange { last, ..range }, taken.clone(), count);
-        if blocks.iter().map(|block| block.size()).sum::<u32>() >= count {
+        let middle = Ipv4Addr::from_bits(range.first.to_bits() + range.size() / 2);
+        let blocks = free_blocks(AddressRange { last: middle, ..range }, taken.clone(), needed);
+        if blocks.iter().map(|block| block.size()).sum::<u32>() >= needed {
             return blocks;
         }
     }
-    free_blocks(range, taken, count)
+    free_blocks(range, taken, needed)
 }
 
 /// Finds free blocks with at least `count` addresses, or with all that are free: whole ones from the end of the range
 /// downwards, then smaller ones, the largest first.
-fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, count: u32) -> Vec<AddressRange> {
+fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, needed: u32) -> Vec<AddressRange> {
     taken.sort_unstable_by_key(|taken| Reverse(taken.last));
     let mut blocks = Vec::new();
-    let mut found = 0;
+    let mut found_count = 0;
     let mut partial_blocks = Vec::new();
     let start = range.first.to_bits();
     // Walks the gaps between taken ranges from the top down. Each gap is `begin..end`.
     let mut end = range.last.to_bits().saturating_add(1);
+    // Each taken range gives the beginning of the gap above it, and the end of the next gap below.
     let borders = taken.iter().map(|taken| (taken.last.to_bits().saturating_add(1), taken.first.to_bits()));
     for (begin, next_end) in borders.chain([(start, start)]) {
         let begin = begin.max(start);
         while end.saturating_sub(begin) >= BLOCK_SIZE {
-            if found >= count {
+            if found_count >= needed {
                 return blocks;
             }
             blocks.push(block(end - BLOCK_SIZE, end));
             end -= BLOCK_SIZE;
-            found += BLOCK_SIZE;
+            found_count += BLOCK_SIZE;
         }
         if begin < end {
             partial_blocks.push(block(begin, end));
@@ -150,15 +160,16 @@ fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, count: u32) ->
     }
     partial_blocks.sort_by_key(|block| Reverse(block.size()));
     for block in partial_blocks {
-        if found >= count {
+        if found_count >= needed {
             break;
         }
-        found += block.size();
+        found_count += block.size();
         blocks.push(block);
     }
     blocks
 }
 
+/// The addresses `begin..end`, without `end`.
 fn block(begin: u32, end: u32) -> AddressRange {
     AddressRange { first: Ipv4Addr::from_bits(begin), last: Ipv4Addr::from_bits(end.saturating_sub(1)) }
 }

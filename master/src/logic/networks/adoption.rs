@@ -22,6 +22,7 @@ const MAX_RANGES: usize = 4096;
 pub(super) struct Conflict;
 
 impl AgentNeeds {
+    /// The assignment that the agent reports to hold in a network.
     fn held(&self, name: &str) -> Option<&NetworkAssignment> {
         self.message.held.iter().find(|held| held.network == name)
     }
@@ -36,6 +37,7 @@ pub(super) fn adopt(
     name: &str,
 ) -> Result<(), Conflict> {
     let Some(needs) = state.networks.needs.get(agent) else { return Ok(()) };
+    // An assignment is foreign if it has another restore time than this registry, or its network is unknown here.
     let is_foreign =
         |held: &&NetworkAssignment| held.restored_at != state.restored_at() || !networks.contains_key(name);
     let Some(held) = needs.held(name).filter(is_foreign) else { return Ok(()) };
@@ -74,16 +76,17 @@ fn adopt_network(
     name: &str,
     reported: Network,
 ) -> Result<(), Conflict> {
-    let rivals = networks.iter().filter(|(other, network)| *other == name || network.vni == reported.vni);
-    let rivals: Vec<_> = rivals.map(|(other, network)| (other.clone(), network.clone())).collect();
+    let rivals =
+        networks.iter().filter(|(rival_name, network)| *rival_name == name || network.vni == reported.vni);
+    let rivals: Vec<_> = rivals.map(|(rival_name, network)| (rival_name.clone(), network.clone())).collect();
     let mut members = rivals.iter().flat_map(|(_, network)| network.agents.keys());
     if networks.len() >= MAX_NETWORKS || members.any(|member| is_decided(state, round, member)) {
         return Err(Conflict);
     }
-    for (other, network) in rivals.into_iter().filter(|(other, _)| other != name) {
+    for (rival_name, network) in rivals.into_iter().filter(|(rival_name, _)| rival_name != name) {
         let vni = settings::free_vni(state, networks);
         let renumbered = Network { vni, agents: Default::default(), ..Network::clone(&network) };
-        round.add(networks, NetworkChange::Create(other, renumbered.into()));
+        round.add(networks, NetworkChange::Create(rival_name, renumbered.into()));
     }
     tracing::warn!("adopting network '{name}', which an agent uses and the registry lacks");
     round.add(networks, NetworkChange::Create(name.to_owned(), reported.into()));
@@ -100,6 +103,7 @@ fn has_settings_of(network: &Network, other: &Network) -> bool {
     network.vni == other.vni && network.subnet == other.subnet && network.gateway == other.gateway
 }
 
+/// The change that gives an agent these addresses. Without any, it removes the agent from the network.
 fn assignment(name: &str, agent: &AgentId, member: NetworkMember) -> NetworkChange {
     let member = Some(member).filter(|member| member.ranges().next().is_some());
     NetworkChange::Assign { network: name.to_owned(), agent: agent.clone(), member }
@@ -113,7 +117,7 @@ fn without(member: &NetworkMember, other: &NetworkMember) -> NetworkMember {
     rest
 }
 
-/// Validates the settings like those of an operator.
+/// Parses a reported network, with the same validation as for an operator's. None if it is invalid or has no VNI.
 fn read_network(held: &NetworkAssignment) -> Option<Network> {
     let described = OverlayNetwork {
         name: held.network.clone(),
@@ -128,8 +132,10 @@ fn read_network(held: &NetworkAssignment) -> Option<Network> {
     Some(Network { vni: vni?, subnet, gateway, range, labels, agents: Default::default() })
 }
 
+/// Parses the blocks and addresses that an agent holds. Drops invalid or oversized ones, and any with the gateway.
 fn read_member(held: &NetworkAssignment, network: &Network, endpoint: &str) -> NetworkMember {
     let is_usable = |range: &AddressRange| {
+        // Sorted bounds mean that the range is not reversed and lies within the subnet.
         [network.subnet.first(), range.first, range.last, network.subnet.last()].is_sorted()
             && !range.contains(network.gateway)
     };

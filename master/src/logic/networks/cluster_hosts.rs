@@ -65,6 +65,7 @@ pub(super) fn finish_step(state: &mut State) {
         }
         return;
     }
+    // Moved out, so that `state` can be borrowed for sending. It is put back at the end.
     let mut hosts = take(hosts);
     let mut current = agent_addresses(state);
     current.extend(hosts.local_addresses.iter().map(|address| address.to_bits()));
@@ -73,6 +74,7 @@ pub(super) fn finish_step(state: &mut State) {
         let removed = hosts.sent.difference(&current).copied().collect();
         send(state, &hosts.subscribers, &link::ClusterHosts { added, removed, replaces: false });
     }
+    // While agents of the registry are missing, the list is incomplete and may only add addresses.
     let replaces = state.agents.recovered().is_empty();
     let snapshot =
         link::ClusterHosts { added: current.iter().copied().collect(), removed: Vec::new(), replaces };
@@ -92,7 +94,8 @@ fn send(state: &mut State, agents: &BTreeSet<AgentId>, hosts: &link::ClusterHost
     }
 }
 
-/// A host may connect from any of its addresses. Unreachable agents count, since their tasks may still run.
+/// All IPv4 addresses of agents, as bits: a host may connect from any of them.
+/// Unreachable agents count, since their tasks may still run.
 fn agent_addresses(state: &State) -> BTreeSet<u32> {
     let mut addresses = BTreeSet::new();
     for agent in state.agents.keys().chain(state.agents.unreachable().keys()) {

@@ -124,6 +124,7 @@ struct Decision {
     conflicts: BTreeSet<String>,
 }
 
+/// Queues an operator's call for the next round. A removal first asks the network's agents for their addresses, if it can.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: NetworkAction) {
     match &action {
         NetworkAction::Create(new) => tracing::info!("{} creates network '{}'", call.caller.name, new.name),
@@ -151,6 +152,7 @@ fn can_recall(state: &State, name: &str) -> bool {
     })
 }
 
+/// Stops waiting for agents to return their addresses, and queues the removal anyway. It fails if any are left.
 pub(super) fn on_recall_timeout(state: &mut State, call: CallId) {
     if let Some(name) = state.networks.queue.recalls.remove(&call) {
         state.networks.queue.calls.push_back((call, NetworkAction::Remove(name)));
@@ -158,14 +160,15 @@ pub(super) fn on_recall_timeout(state: &mut State, call: CallId) {
     }
 }
 
+/// Stores an agent's needs and queues them for the next round. Ignores a message older than the last one on its link.
 pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNeeds) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
-    let before = state.networks.needs.get(&agent).filter(|needs| needs.link == link);
-    if before.is_some_and(|before| before.message.sequence > message.sequence) {
+    let previous = state.networks.needs.get(&agent).filter(|needs| needs.link == link);
+    if previous.is_some_and(|previous| previous.message.sequence > message.sequence) {
         return;
     }
-    let refusals = before.map(|before| before.refusals.clone()).unwrap_or_default();
-    let is_confirmed = before.is_some_and(|before| before.is_confirmed);
+    let refusals = previous.map(|previous| previous.refusals.clone()).unwrap_or_default();
+    let is_confirmed = previous.is_some_and(|previous| previous.is_confirmed);
     if message.wants_services {
         super::services::subscribe(state, &agent, link);
     }
@@ -260,6 +263,7 @@ fn write_round(state: &mut State, round: NetworkRound) {
     state.persist(change, PendingWrite::Networks(Box::new(round)));
 }
 
+/// Builds a round from all queued calls and the needs of up to [`MAX_AGENTS`] agents. Nothing takes effect yet.
 fn decide(state: &mut State) -> NetworkRound {
     let mut round = NetworkRound::default();
     // The networks with the changes of this round.
@@ -271,6 +275,7 @@ fn decide(state: &mut State) -> NetworkRound {
                 settings::remove(&networks, name, |agent| state.agents.display_name(agent)).map(Some)
             }
         };
+        // A creation yields no change if the network exists already.
         let outcome = change.map(|change| change.into_iter().for_each(|new| round.add(&mut networks, new)));
         round.answers.push((call, outcome));
     }
@@ -353,6 +358,7 @@ fn refuse_all(need: &link::NetworkNeed, reason: &str) -> Vec<link::NetworkRefusa
 }
 
 impl NetworkRound {
+    /// Adds a change to the round, and applies it to the round's working copy of the networks.
     fn add(&mut self, networks: &mut Arc<NetworkTable>, change: NetworkChange) {
         change.apply(Arc::make_mut(networks), |_| true);
         self.changes.push(change);
@@ -377,14 +383,17 @@ fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
         }
         NetworkChange::Remove(name) => Some(name),
         NetworkChange::Assign { network: name, agent, member } => {
-            let before =
+            let old_member =
                 state.networks.table.get(name).and_then(|network| network.agents.get(agent)).cloned();
-            let [old, new] = [&before, member].map(|member| member.as_ref().map(|member| &member.endpoint));
-            if old != new {
+            // The other members need a message only if the agent joins, leaves or has another endpoint.
+            let [old_endpoint, new_endpoint] =
+                [&old_member, member].map(|member| member.as_ref().map(|member| &member.endpoint));
+            if old_endpoint != new_endpoint {
                 queue_members(state, name);
             }
-            let gives_up_addresses = |before| member.as_ref().is_none_or(|member| !member.has_all_of(before));
-            before.as_ref().is_some_and(gives_up_addresses).then_some(name)
+            let gives_up_addresses =
+                |old_member| member.as_ref().is_none_or(|member| !member.has_all_of(old_member));
+            old_member.as_ref().is_some_and(gives_up_addresses).then_some(name)
         }
     };
     change.apply(Arc::make_mut(&mut state.networks.table), |agent| state.agents.is_member(agent));
@@ -407,6 +416,7 @@ fn answer(state: &mut State, decision: Decision) {
     }
     if let Some(needs) = state.networks.needs.get_mut(&agent) {
         needs.is_answered = true;
+        // A round with changes was written to the registry, which confirms them.
         needs.is_confirmed |= is_change;
         needs.refusals = refusals;
         needs.conflicts = conflicts;

@@ -22,15 +22,16 @@ pub(in crate::logic) fn create(
     networks: &NetworkTable,
 ) -> Result<Option<NetworkChange>, CallError> {
     let name = &new.name;
-    if let Some(known) = networks.get(name) {
-        if new.labels.iter().any(|(key, value)| known.labels.get(key) != Some(value)) {
+    if let Some(existing) = networks.get(name) {
+        if new.labels.iter().any(|(key, value)| existing.labels.get(key) != Some(value)) {
             return Err(CallError::Conflict(format!(
                 "network '{name}' exists with other labels. Remove it first, or choose another name"
             )));
         }
-        let is_same = (known.subnet, known.gateway, known.range) == (new.subnet, new.gateway, new.range)
-            && new.vni.is_none_or(|vni| vni == known.vni);
-        let Network { vni, subnet, gateway, range, .. } = &**known;
+        let is_same = (existing.subnet, existing.gateway, existing.range)
+            == (new.subnet, new.gateway, new.range)
+            && new.vni.is_none_or(|vni| vni == existing.vni);
+        let Network { vni, subnet, gateway, range, .. } = &**existing;
         return if is_same {
             Ok(None)
         } else {
@@ -43,8 +44,9 @@ pub(in crate::logic) fn create(
     if networks.len() >= MAX_NETWORKS {
         return Err(CallError::Conflict(format!("there are {MAX_NETWORKS} networks, which is the maximum")));
     }
-    let used: BTreeMap<u32, &String> = networks.iter().map(|(name, network)| (network.vni, name)).collect();
-    if let Some((vni, other)) = new.vni.and_then(|vni| used.get_key_value(&vni)) {
+    let names_by_vni: BTreeMap<u32, &String> =
+        networks.iter().map(|(name, network)| (network.vni, name)).collect();
+    if let Some((vni, other)) = new.vni.and_then(|vni| names_by_vni.get_key_value(&vni)) {
         return Err(CallError::Conflict(format!("network '{other}' has the vni {vni}; choose another one")));
     }
     let network = Network {
@@ -61,6 +63,7 @@ pub(in crate::logic) fn create(
 /// The first unused VNI. Each restore starts another series, since absent agents may use numbers that the backup lacks.
 pub(super) fn free_vni(state: &State, networks: &NetworkTable) -> u32 {
     const SERIES: u64 = 8000;
+    // Series 0 is for a registry that was never restored. Each series has room for all networks.
     let series = state.policy.grants.restored_at.map_or(0, |seconds| 1 + seconds % SERIES);
     let first = FIRST_VNI + u32::try_from(series * MAX_NETWORKS as u64).unwrap_or(0);
     let used: BTreeSet<u32> = networks.values().map(|network| network.vni).collect();

@@ -107,10 +107,10 @@ impl Network {
                 return Err(format!("{range} belongs to agent {agent}, but not to containers"));
             }
             match furthest {
-                Some((before, owner)) if before.overlaps(range) && owner != agent => {
+                Some((earlier, owner)) if earlier.overlaps(range) && owner != agent => {
                     return Err(format!("{range} belongs to agents {owner} and {agent}"));
                 }
-                Some((before, _)) if before.last >= range.last => {}
+                Some((earlier, _)) if earlier.last >= range.last => {}
                 _ => furthest = Some((range, agent)),
             }
         }

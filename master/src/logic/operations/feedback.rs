@@ -59,6 +59,7 @@ pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: 
         remove(state, &key);
     }
     for (key, message) in reported {
+        // A pending operation finishes with the reported status. One that this master doesn't know is added.
         match state.operations.get(&key).map(|row| row.is_pending()) {
             Some(true) => finish(state, &key, message.latest_status),
             Some(false) => {}
@@ -84,6 +85,7 @@ fn finish(state: &mut State, key: &OperationKey, status: v1::OperationStatus) {
     release(state, key);
 }
 
+/// Answers the operator who waits for an operation, if there is one.
 fn answer(state: &mut State, key: &OperationKey, outcome: Result<(), CallError>) {
     if let Some(call) = state.operations.get_mut(key).and_then(|row| row.call.take()) {
         state.effects.push(Effect::Answer { call, outcome });
@@ -98,6 +100,7 @@ fn release(state: &mut State, key: &OperationKey) {
     }
 }
 
+/// Removes an operation and frees what it holds. An operator who still waits for it gets a success.
 fn remove(state: &mut State, key: &OperationKey) {
     answer(state, key, Ok(()));
     release(state, key);
@@ -127,10 +130,11 @@ fn forget(state: &mut State, key: &OperationKey) {
     remove(state, key);
 }
 
-pub(super) fn set_timer(state: &mut State, key: &OperationKey, after: Duration) {
-    let due = state.now + after;
+/// Sets the timer of an operation. The row keeps the interval, from which the next retry's is computed.
+pub(super) fn set_timer(state: &mut State, key: &OperationKey, interval: Duration) {
+    let due = state.now + interval;
     if let Some(row) = state.operations.get_mut(key) {
-        row.timer = Some((due, after));
+        row.timer = Some((due, interval));
         state.timers.set(due, Timer::Operation(key.clone()));
     }
 }
@@ -162,9 +166,9 @@ pub(in crate::logic) fn acknowledge(
             && row.message.info.id.as_ref() == Some(id)
             && status.uuid.as_ref().is_some_and(|status_uuid| status_uuid.value == uuid)
     };
-    let found = operations_on(&state.operations, agent).find(|(_, row)| is_acknowledged(row));
+    let acknowledged = operations_on(&state.operations, agent).find(|(_, row)| is_acknowledged(row));
     let is_connected = state.agents.is_connected(agent);
-    match found.map(|(key, _)| key.clone()) {
+    match acknowledged.map(|(key, _)| key.clone()) {
         Some(key) if is_connected => {
             state.counters.increment(CounterName::ValidOperationAcknowledgements);
             forget(state, &key);
@@ -212,6 +216,7 @@ pub(in crate::logic) fn reconcile(
     requested: Vec<reconcile_operations::Operation>,
 ) {
     let rows = state.operations.of(framework);
+    // Without a UUID, the status needs no acknowledgement.
     let latest = |row: &Operation| v1::OperationStatus { uuid: None, ..row.message.latest_status.clone() };
     if requested.is_empty() {
         return rows.iter().for_each(|(_, row)| send(state, row, latest(row)));
@@ -233,7 +238,7 @@ fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1
     use OperationState::{
         OperationGoneByOperator, OperationRecovering, OperationUnknown, OperationUnreachable,
     };
-    let (found, why) = match request.agent_id.as_ref().map(AgentId::from) {
+    let (operation_state, why) = match request.agent_id.as_ref().map(AgentId::from) {
         None => (OperationUnknown, "Operation is unknown and no 'agent_id' was provided"),
         Some(agent) if state.agents.recovered().contains(&agent) => {
             (OperationRecovering, "Agent is recovered but has not re-registered")
@@ -249,7 +254,7 @@ fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1
     };
     v1::OperationStatus {
         operation_id: Some(request.operation_id),
-        state: found.into(),
+        state: operation_state.into(),
         message: Some(format!("Reconciliation: {why}")),
         agent_id: request.agent_id,
         resource_provider_id: request.resource_provider_id,

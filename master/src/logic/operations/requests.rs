@@ -36,12 +36,13 @@ pub(in crate::logic) fn of_framework(
     };
     let kind = operation.r#type();
     let requester = Requester::Framework { framework: row, role: &offer.role };
+    // The conversions are applied twice: unallocated to the agent's total, and allocated to the role to the offer.
     let converted = validate(state, agent, requester, &mut operation).and_then(|steps| {
-        let offered = Conversion::of(&operation, Some(&offer.role)).map_err(Refusal::Invalid)?;
-        let rest = offer.resources.converted(&offered).map_err(Refusal::Missing)?;
-        Ok((rest, agent.total.converted(&steps).map_err(Refusal::Missing)?, offered))
+        let offer_steps = Conversion::of(&operation, Some(&offer.role)).map_err(Refusal::Invalid)?;
+        let remaining = offer.resources.converted(&offer_steps).map_err(Refusal::Missing)?;
+        Ok((remaining, agent.total.converted(&steps).map_err(Refusal::Missing)?, offer_steps))
     });
-    let (rest, total, steps) = match converted {
+    let (remaining, total, steps) = match converted {
         Ok(converted) => converted,
         Err(refusal) => {
             let why = match refusal {
@@ -63,7 +64,7 @@ pub(in crate::logic) fn of_framework(
         }
     };
     tracing::info!(framework_id = %framework, agent_id = %offer.agent, "{}", summary(kind, &steps));
-    offer.resources = rest;
+    offer.resources = remaining;
     rescind_shared(state, &offer.agent, &steps);
     let key = start(state, &offer.agent, Some(framework), operation, total);
     if let (Type::GrowVolume | Type::ShrinkVolume, [step]) = (kind, steps.as_slice()) {
@@ -144,6 +145,7 @@ fn check_call(
     let converted = validate(state, agent, Requester::Operator(caller), operation).and_then(|steps| {
         let mut unused = agent.total.clone();
         agent.used.values().for_each(|used| unused.subtract_up_to(&used.allocated_to(None)));
+        // Only a check: the operation must not take resources that are in use.
         unused.converted(&steps).map_err(Refusal::Missing)?;
         let total = agent.total.converted(&steps).map_err(Refusal::Missing)?;
         Ok((steps, total))
@@ -172,14 +174,14 @@ fn check_call(
 }
 
 /// Rescinds offers until they have given back all that an agent loses by its new total. Mesos: also if enough is free.
-fn rescind_needed(state: &mut State, agent: &AgentId, total: &Resources) {
+fn rescind_needed(state: &mut State, agent: &AgentId, new_total: &Resources) {
     let Some(row) = state.agents.get(agent).cloned() else { return };
     let mut needed = row.total.clone();
-    needed.subtract_up_to(total);
+    needed.subtract_up_to(new_total);
     for (id, offered) in &row.offers {
-        let before = needed.clone();
+        let needed_before = needed.clone();
         needed.subtract_up_to(&offered.allocated_to(None));
-        if needed != before {
+        if needed != needed_before {
             offers::rescind(state, id);
         }
     }

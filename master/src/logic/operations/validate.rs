@@ -156,15 +156,16 @@ fn normalize(requester: Requester<'_>, operation: &mut Operation) -> Result<Vec<
     messages.into_iter().map(rewrite).collect()
 }
 
+/// The error for an operation without the field of its type. The wording differs by type, as Mesos' does.
 fn missing_field(kind: Type) -> String {
-    let (article, noun, end) = match kind {
+    let (article, noun, period) = match kind {
         Type::Unreserve => ("An", "offer operation", "."),
         Type::GrowVolume => ("A", "operation", ""),
         Type::ShrinkVolume => ("A", "offer operation", ""),
         _ => ("A", "offer operation", "."),
     };
     let name = kind.as_str_name();
-    format!("{article} {name} {noun} must have the Offer.Operation.{} field set{end}", name.to_lowercase())
+    format!("{article} {name} {noun} must have the Offer.Operation.{} field set{period}", name.to_lowercase())
 }
 
 /// Checks the rules of an operation's type.
@@ -191,6 +192,7 @@ fn rules(
     }
 }
 
+/// Checks a RESERVE. With a `source` it updates a reservation, so both sides must be equal apart from their reservations.
 fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]) -> Result<(), String> {
     common(resources).and_then(|()| one_provider(resources)).map_err(invalid_resources)?;
     if !source.is_empty() {
@@ -199,6 +201,7 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             .map_err(|why| format!("Invalid source: {why}"))?;
         one_reservation(resources).map_err(invalid_resources)?;
         let unreserved = |reserved: &[Resource]| -> Resources {
+            // Removes all reservations, one per iteration.
             let strip = |resource: &Resource| {
                 resource
                     .kind
@@ -208,19 +211,20 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             };
             reserved.iter().map(strip).collect()
         };
-        let before = unreserved(source);
-        let after = unreserved(resources);
-        if before != after {
+        let source_amounts = unreserved(source);
+        let target_amounts = unreserved(resources);
+        if source_amounts != target_amounts {
             return Err(format!(
                 "Source and target resources should refer to identical resource quantities: {} vs. {}",
-                before.mesos_text(),
-                after.mesos_text()
+                source_amounts.mesos_text(),
+                target_amounts.mesos_text()
             ));
         }
     }
     resources.iter().try_for_each(|resource| reservation(requester, resource))
 }
 
+/// Requires that all resources have the same reservations.
 fn one_reservation(resources: &[Resource]) -> Result<(), String> {
     if resources.windows(2).all(|pair| pair[0].kind.reservations == pair[1].kind.reservations) {
         return Ok(());
@@ -265,6 +269,7 @@ fn dynamically_reserved(resource: &Resource) -> Result<(), String> {
     Err(format!("Resource {} is not dynamically reserved", resource.mesos_text()))
 }
 
+/// Checks an UNRESERVE: all resources are dynamically reserved, and none is a volume.
 fn unreserve(resources: &[Resource]) -> Result<(), String> {
     common(resources).and_then(|()| one_provider(resources)).map_err(invalid_resources)?;
     resources.iter().try_for_each(|resource| match dynamically_reserved(resource) {
@@ -277,6 +282,7 @@ fn unreserve(resources: &[Resource]) -> Result<(), String> {
     })
 }
 
+/// Checks a CREATE: unique ids, the capability for shared volumes, disks with a filesystem, and the creator's principal.
 fn create(agent: &Agent, requester: Requester<'_>, volumes: &[Resource]) -> Result<(), String> {
     volume_list(volumes)?;
     unique_ids(agent.total.volumes().chain(volumes))?;
@@ -317,6 +323,7 @@ fn create(agent: &Agent, requester: Requester<'_>, volumes: &[Resource]) -> Resu
     Ok(())
 }
 
+/// Checks a DESTROY: the agent has all the volumes, and none is in use.
 fn destroy(agent: &Agent, volumes: &[Resource]) -> Result<(), String> {
     let volumes: Vec<Resource> = volumes.iter().map(|volume| volume.clone().allocated_to(None)).collect();
     volume_list(&volumes)?;
@@ -333,6 +340,7 @@ fn is_in_use(agent: &Agent, volume: &Resource) -> bool {
     agent.used.values().any(|used| used.has_volume(volume))
 }
 
+/// Checks a GROW_VOLUME: the addition is positive and of the same divisible disk and reservation as the volume.
 fn grow(volume: &Resource, addition: &Resource) -> Result<(), String> {
     if addition.size() <= Milli::ZERO {
         return Err("The size of 'GrowVolume.addition' field must be greater than zero".to_owned());
@@ -347,6 +355,7 @@ fn grow(volume: &Resource, addition: &Resource) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks a SHRINK_VOLUME: the amount is positive and less than the volume's size, and the disk is not a MOUNT disk.
 fn shrink(volume: &Resource, subtract: f64) -> Result<(), String> {
     let why = match Milli::from_f64(subtract) {
         Some(amount) if amount <= Milli::ZERO => "Value of 'ShrinkVolume.subtract' must be greater than zero",
@@ -359,23 +368,26 @@ fn shrink(volume: &Resource, subtract: f64) -> Result<(), String> {
     Err(why.to_owned())
 }
 
-fn resizable(volume: &Resource, verb: &str, message: &str) -> Result<(), String> {
+/// Requires an unshared persistent volume without a resource provider. `verb` and `message_type` are for the errors.
+fn resizable(volume: &Resource, verb: &str, message_type: &str) -> Result<(), String> {
     if volume.kind.provider.is_some() {
         return Err(format!("{verb} a volume from a resource provider is not supported"));
     }
     persistent(volume)
-        .map_err(|why| format!("Invalid persistent volume in the '{message}.volume' field: {why}"))?;
+        .map_err(|why| format!("Invalid persistent volume in the '{message_type}.volume' field: {why}"))?;
     if volume.kind.shared {
         return Err(format!("{verb} a shared persistent volume is not supported"));
     }
     Ok(())
 }
 
+/// Requires valid resources of one provider that are all persistent volumes.
 fn volume_list(volumes: &[Resource]) -> Result<(), String> {
     common(volumes).and_then(|()| one_provider(volumes)).map_err(invalid_resources)?;
     volumes.iter().try_for_each(persistent).map_err(|why| format!("Not a persistent volume: {why}"))
 }
 
+/// Requires that a resource is a writable persistent volume.
 fn persistent(volume: &Resource) -> Result<(), String> {
     let Some(disk) = &volume.kind.disk else {
         return Err(format!("Resource {} does not have DiskInfo", volume.mesos_text()));
@@ -449,6 +461,7 @@ fn one_provider(resources: &[Resource]) -> Result<(), String> {
     }
 }
 
+/// Requires that no two volumes of one role have the same persistence id.
 fn unique_ids<'a>(volumes: impl Iterator<Item = &'a Resource>) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     match volumes
@@ -463,14 +476,15 @@ fn unique_ids<'a>(volumes: impl Iterator<Item = &'a Resource>) -> Result<(), Str
 /// Refuses empty resources, which crash Mesos' master, and resources allocated to another role than the offers.
 fn usable(requester: Requester<'_>, resources: &[Resource]) -> Result<(), String> {
     for resource in resources {
+        // `Resources` drops an empty resource when it is collected.
         if Resources::from_iter([resource.clone()]).is_empty() {
             return Err(format!("Invalid resources: Resource {} cannot be empty", resource.mesos_text()));
         }
-        if let (Some(role), Some(other)) = (requester.role(), &resource.kind.allocated_to)
-            && role != other
+        if let (Some(role), Some(allocated)) = (requester.role(), &resource.kind.allocated_to)
+            && role != allocated
         {
             return Err(format!(
-                "The operation uses resources allocated to role '{other}', the offers are for '{role}'"
+                "The operation uses resources allocated to role '{allocated}', the offers are for '{role}'"
             ));
         }
     }

@@ -55,8 +55,9 @@ fn check_deleted_team(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
     let team = Path::of(context.offer.role.as_str()).top_level();
     let path = context.path_of(task);
     // The deletion has removed the team's policies and exemptions, but not those of the whole cluster.
-    let has_policy_or_exemption = grants.restrictions_at(&path).is_some_and(|found| !found.path.is_root())
-        || grants.unrestricted.iter().any(|at| !at.is_root() && at.covers(&path));
+    let has_policy_or_exemption =
+        grants.restrictions_at(&path).is_some_and(|restrictions| !restrictions.path.is_root())
+            || grants.unrestricted.iter().any(|exempt| !exempt.is_root() && exempt.covers(&path));
     if grants.was_team_deleted(&team) && team.covers(&path) && !has_policy_or_exemption {
         return Err(format!(
             "the team of {team} was deleted. Use another role, or ask an admin to run: tepui team create {}",
@@ -126,8 +127,8 @@ fn check_ports(workload: &Workload<'_>) -> Result<(), String> {
     let Some(agent) = state.agents.get(&agent.id) else { return Ok(()) };
     let executor_resources = workload.executor.iter().flat_map(|executor| &executor.resources);
     let messages = workload.tasks.iter().flat_map(|task| &task.resources).chain(executor_resources);
-    let wanted: Resources = messages.filter_map(|message| Resource::from_wire(message).ok()).collect();
-    check_port_share(restrictions, agent, &offer.role, &wanted.ports()).map_err(|why| why.to_string())
+    let requested: Resources = messages.filter_map(|message| Resource::from_wire(message).ok()).collect();
+    check_port_share(restrictions, agent, &offer.role, &requested.ports()).map_err(|why| why.to_string())
 }
 
 /// Requires that the host ports which a task announces are its own. Otherwise the gateway would forward requests to the
@@ -155,9 +156,10 @@ fn check_discovery(
         if is_on_host
             && !allocated.iter().any(|range| (range.begin..=range.end).contains(&port.number.into()))
         {
-            let what =
+            // Only a policy that allows access to the cluster permits such a port.
+            let violation =
                 format!("the task announces the host port {} but has not been allocated it", port.number);
-            restrictions.require(Rule::ClusterAccess, what)?;
+            restrictions.require(Rule::ClusterAccess, violation)?;
         }
     }
     Ok(())

@@ -112,6 +112,7 @@ impl State {
                 )
             }
         };
+        // Quota of any ancestor affects a role, too.
         let chains = roles.iter().flat_map(|role| std::iter::successors(Some((*role).clone()), Role::parent));
         for role in chains.collect::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role)) {
             let Some(quota) = self.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
@@ -165,6 +166,7 @@ impl State {
         if let Err(why) = self.available_on(id) {
             return row(None, ("agent", why.into_owned()));
         }
+        // `min_by_key` with `Reverse` picks the first of the closest frameworks; `max_by_key` would pick the last.
         let obstacles = frameworks
             .iter()
             .map(|candidate| (*candidate, self.allocator.obstacle(id, &candidate.id, role, now)));
@@ -174,29 +176,34 @@ impl State {
             return row(None, ("disconnected", "no framework has the role".to_owned()));
         };
         let offers = self.offers.on(agent);
-        let (role_offers, others): (Vec<_>, Vec<_>) = offers.partition(|offer| {
+        let (role_offers, other_offers): (Vec<_>, Vec<_>) = offers.partition(|offer| {
             offer.role == *role && frameworks.iter().any(|candidate| candidate.id == offer.framework)
         });
         let (word, message) = describe(request, &obstacle, &framework.info.name, now);
         let lacks_free_resources =
             matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
+        // If too little is free, the message mentions another offer that holds resources of the agent.
         let mut competitor = String::new();
-        if lacks_free_resources && let Some(other) = others.first() {
-            let name = self.frameworks.get(&other.framework).map_or("", |row| &row.info.name);
-            if request.shows_framework(&other.framework) && request.shows_role(&other.role) {
-                competitor = format!("; {name} holds an offer for role {}", other.role);
+        if lacks_free_resources && let Some(other_offer) = other_offers.first() {
+            let name = self.frameworks.get(&other_offer.framework).map_or("", |row| &row.info.name);
+            if request.shows_framework(&other_offer.framework) && request.shows_role(&other_offer.role) {
+                competitor = format!("; {name} holds an offer for role {}", other_offer.role);
             } else {
                 competitor += "; another framework holds an offer";
             }
         }
-        let Some(first) = role_offers.first() else {
+        let Some(role_offer) = role_offers.first() else {
             return row(
                 (obstacle != Obstacle::NothingFree).then_some(framework),
                 (word, message + &competitor),
             );
         };
-        let holder =
-            frameworks.iter().copied().find(|candidate| candidate.id == first.framework).unwrap_or(framework);
+        // The role already has an offer on this agent, so the row is about the framework that holds it.
+        let holder = frameworks
+            .iter()
+            .copied()
+            .find(|candidate| candidate.id == role_offer.framework)
+            .unwrap_or(framework);
         let held = role_offers
             .iter()
             .filter(|offer| offer.framework == holder.id)
@@ -232,20 +239,22 @@ fn text_of(quantities: &Quantities) -> String {
 fn describe(
     request: &ExplainRequest,
     obstacle: &Obstacle,
-    framework: &str,
+    framework_name: &str,
     now: Instant,
 ) -> (&'static str, String) {
-    let lacks = |capability: &str| format!("{framework} lacks the capability {capability}");
+    let lacks = |capability: &str| format!("{framework_name} lacks the capability {capability}");
     match obstacle {
         Obstacle::NothingFree => ("in_use", "nothing is free".to_owned()),
-        Obstacle::Disconnected => ("disconnected", format!("{framework} is not connected")),
-        Obstacle::Suppressed => ("suppressed", format!("{framework} has suppressed offers")),
+        Obstacle::Disconnected => ("disconnected", format!("{framework_name} is not connected")),
+        Obstacle::Suppressed => ("suppressed", format!("{framework_name} has suppressed offers")),
         Obstacle::Gpus => ("gpus", format!("the agent has GPUs, and {}", lacks("GPU_RESOURCES"))),
         Obstacle::Region => {
             ("region", format!("the agent is in another region, and {}", lacks("REGION_AWARE")))
         }
         Obstacle::DiskFull => ("agent", model::volumes::Obstacle::DiskFull.to_string()),
-        Obstacle::Constraints(unmet) => ("constraints", format!("offer constraints of {framework}: {unmet}")),
+        Obstacle::Constraints(unmet) => {
+            ("constraints", format!("offer constraints of {framework_name}: {unmet}"))
+        }
         Obstacle::Reserved(roles) if !roles.iter().all(|role| request.shows_role(role)) => {
             ("reserved", "the free resources are reserved for other roles".to_owned())
         }
@@ -285,7 +294,7 @@ fn describe(
         }
         Obstacle::Declined(until) => {
             let seconds = until.since(now).as_secs_f64().ceil();
-            ("declined", format!("{framework} has declined these resources, for another {seconds} s"))
+            ("declined", format!("{framework_name} has declined these resources, for another {seconds} s"))
         }
         Obstacle::None(resources) => (
             "none",

@@ -141,6 +141,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: RoleAct
     let sets_weights = matches!(action, RoleAction::UpdateWeights(_));
     let changes = match validate::changes(state, action) {
         Ok(changes) if !changes.is_empty() => changes,
+        // An error, or a valid call without changes.
         outcome => return state.answer(call.id, outcome.map(drop)),
     };
     let (role, config) = &changes[0];
@@ -148,7 +149,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: RoleAct
     write(state, RoleWrite { changes, call: Some(call.id), sets_weights });
 }
 
-/// Validates the effect of a team's change on its quota.
+/// Validates and returns the changes of quota that a team's change implies. A deletion also clears the quota of subroles.
 pub(super) fn team_quota(
     state: &State,
     change: &TeamChange,
@@ -173,6 +174,7 @@ pub(super) fn team_quota(
     }
     let mut quota =
         state.roles.planned.get(&role).and_then(|config| config.quota.clone()).unwrap_or_default();
+    // Removes the named limits, or all with `clear_quota`. Those with a new value are set again below.
     quota.limits.retain(|name, _| !settings.clear_quota && !settings.quota.contains_key(name));
     quota.limits.extend(settings.quota.iter().filter_map(|(name, limit)| Some((name.clone(), (*limit)?))));
     validate::changes(state, RoleAction::UpdateQuota { configs: vec![quota.to_wire(&role)], force })
@@ -185,6 +187,7 @@ pub(super) fn write_changes(state: &mut State, changes: Vec<RoleChange>) {
     }
 }
 
+/// Starts the registry write. The changes count at once for validating later calls, but not yet for offers.
 fn write(state: &mut State, write: RoleWrite) {
     apply_to(&mut state.roles.planned, &write.changes);
     let change = RegistryOperation::ChangeRoles(write.changes.clone());
@@ -207,6 +210,7 @@ pub(super) fn on_written(state: &mut State, write: RoleWrite) {
     }
 }
 
+/// Puts changes into effect, in the stored table and in the allocator.
 fn apply(state: &mut State, changes: &[RoleChange]) {
     apply_to(&mut state.roles.stored, changes);
     for (role, config) in changes {

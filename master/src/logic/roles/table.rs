@@ -54,16 +54,16 @@ impl fmt::Display for RoleConfig {
 impl RoleQuota {
     /// The quota as the allocator counts it.
     pub fn quantities(&self) -> Quota {
-        let with = |base: Quantities, amounts: &NamedAmounts| {
+        let with_amounts = |base: Quantities, amounts: &NamedAmounts| {
             base.with(
                 amounts.iter().map(|(name, value)| (&**name, Milli::from_f64(*value).unwrap_or_default())),
             )
         };
-        let guarantee = with(Quantities::default(), &self.guarantees);
-        Quota { guarantee, limit: with(Quantities::unlimited(), &self.limits) }
+        let guarantee = with_amounts(Quantities::default(), &self.guarantees);
+        Quota { guarantee, limit: with_amounts(Quantities::unlimited(), &self.limits) }
     }
 
-    /// Mesos: a guarantee that is zero with three decimals is none.
+    /// Converts a message. Mesos: a guarantee that is zero with three decimals is dropped.
     pub fn from_wire(config: &QuotaConfig) -> RoleQuota {
         let amounts = |scalars: &BTreeMap<String, v1::value::Scalar>| -> NamedAmounts {
             scalars.iter().map(|(name, scalar)| (name.clone(), scalar.value)).collect()

@@ -66,6 +66,7 @@ pub(crate) fn role_usage<'a>(
             direct_usage.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
         }
     }
+    // Each role's usage also counts for all of its ancestors.
     let mut totals: BTreeMap<Role, RoleUsage> = BTreeMap::new();
     for (role, usage) in direct_usage {
         for role in std::iter::successors(Some(role), Role::parent) {

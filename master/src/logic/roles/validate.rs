@@ -58,6 +58,7 @@ pub(in crate::logic) fn limit_problem(state: &State) -> Option<Problem> {
     usage.problem(Subject::cluster(), "remove unused ones with `tepui quota delete`")
 }
 
+/// Estimates the size of the registry's record: each role and each amount takes its name and [`ENTRY_BYTES`].
 fn table_bytes(table: &Table) -> usize {
     let bytes = |(role, config): (&Role, &std::sync::Arc<RoleConfig>)| {
         let names = config.quota.iter().flat_map(|quota| quota.guarantees.keys().chain(quota.limits.keys()));
@@ -66,12 +67,14 @@ fn table_bytes(table: &Table) -> usize {
     table.iter().map(bytes).sum()
 }
 
+/// A copy of the planned table with these changes applied.
 fn changed(state: &State, changes: &[RoleChange]) -> Table {
     let mut table = state.roles.planned.clone();
     apply_to(&mut table, changes);
     table
 }
 
+/// A role's configuration, including changes that are being written.
 fn planned(state: &State, role: &Role) -> RoleConfig {
     state.roles.planned.get(role).map(|config| (**config).clone()).unwrap_or_default()
 }
@@ -86,6 +89,7 @@ pub(super) fn with_weight(state: &State, role: Role, weight: f64) -> RoleChange 
     (role, config)
 }
 
+/// Validates UPDATE_QUOTA. With `force`, limits may be below the consumption, and guarantees above the cluster's capacity.
 fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<Vec<RoleChange>, CallError> {
     const HINT: &str = "(use 'force' flag to bypass this check)";
     let invalid = |why: String| CallError::Invalid(format!("Invalid QuotaConfig: {why}"));
@@ -130,6 +134,7 @@ fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<V
     Ok(changes)
 }
 
+/// Checks that each amount is a valid number within Mesos' range, and that the guarantees fit in the limits.
 fn check_quota(quota: &RoleQuota) -> Result<(), String> {
     for (kind, amounts) in [("guarantee", &quota.guarantees), ("limit", &quota.limits)] {
         for (name, value) in amounts {
@@ -181,11 +186,12 @@ pub(crate) fn check_stored(config: &RoleConfig) -> Result<(), String> {
 /// Checks that the guarantee of each role covers those of its subroles. Returns the sum of the top level's guarantees.
 fn check_nesting(table: &Table) -> Result<Quantities, String> {
     let guarantee = |config: &RoleConfig| config.quota.as_ref().map(|quota| quota.quantities().guarantee);
+    // The sum of the children's guarantees, by parent. The parent `None` stands for the top level.
     let mut sums: BTreeMap<Option<Role>, Quantities> = BTreeMap::new();
     for (role, config) in table.iter() {
         sums.entry(role.parent()).or_default().add(&guarantee(config).unwrap_or_default());
     }
-    let top = sums.remove(&None).unwrap_or_default();
+    let top_level_sum = sums.remove(&None).unwrap_or_default();
     for (parent, sum) in sums.iter().filter_map(|(parent, sum)| Some((parent.as_ref()?, sum))) {
         let parent_guarantee = table.get(parent).and_then(|config| guarantee(config)).unwrap_or_default();
         if !sum.fits_in(&parent_guarantee) {
@@ -195,14 +201,16 @@ fn check_nesting(table: &Table) -> Result<Quantities, String> {
             ));
         }
     }
-    Ok(top)
+    Ok(top_level_sum)
 }
 
+/// Validates the older SET_QUOTA, whose amounts become both guarantees and limits. The role must have no quota yet.
 fn set_quota(state: &State, request: &QuotaRequest) -> Result<Vec<RoleChange>, CallError> {
     let invalid = |why: String| CallError::Invalid(format!("Failed to validate set quota request: {why}"));
     let role =
         Role::new(request.role()).map_err(|bad| invalid(format!("QuotaInfo with invalid role: {bad}")))?;
     let limits = requested_amounts(&request.guarantee).map_err(invalid)?;
+    // The round trip through the message drops guarantees of zero.
     let quota = RoleQuota::from_wire(&RoleQuota { guarantees: limits.clone(), limits }.to_wire(&role));
     check_quota(&quota).map_err(invalid)?;
     if !state.settings.sharing.allows(role.as_str()) {
@@ -286,6 +294,7 @@ fn is_weight(weight: f64) -> bool {
     weight > 0.0 && weight.is_finite()
 }
 
+/// Validates one entry of UPDATE_WEIGHTS, and returns its change.
 fn weight(state: &State, info: &v1::WeightInfo) -> Result<RoleChange, String> {
     const INVALID: &str = "Failed to validate update weights request JSON";
     let name = info.role().trim();

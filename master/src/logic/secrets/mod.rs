@@ -125,6 +125,7 @@ impl Secrets {
         self.table.iter().find_map(|(path, secret)| Some(unreadable(path, &self.problem(secret)?)))
     }
 
+    /// Decrypts a secret. The error is a message for users.
     fn open(&self, path: &SecretPath) -> Result<Vec<u8>, String> {
         let Some(secret) = self.table.get(path) else {
             return Err(format!("there is no secret {path}; create it with `tepui secret set {path}`"));
@@ -134,6 +135,7 @@ impl Secrets {
             .ok_or_else(|| unreadable(path, "it is damaged; set it again"))
     }
 
+    /// Checks a change. A deletion needs an existing secret; a write needs all secrets readable, and room in the cluster.
     fn check(&self, change: &SecretChange) -> Result<(), CallError> {
         let Some(new) = &change.secret else {
             let is_known = self.table.contains_key(&change.path);
@@ -174,7 +176,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
     let mut sizes: BTreeMap<&SecretPath, usize> =
         team_secrets.map(|(path, secret)| (path, secret.sealed.bytes.len())).collect();
     let size = new.sealed.bytes.len();
-    let grows = sizes.insert(&change.path, size).is_none_or(|before| before < size);
+    let grows = sizes.insert(&change.path, size).is_none_or(|old_size| old_size < size);
     if grows && (sizes.len() > MAX_TEAM_SECRETS || sizes.values().sum::<usize>() > MAX_TEAM_BYTES) {
         return Err(CallError::Conflict(format!(
             "{team} may have at most {MAX_TEAM_SECRETS} secrets with {} MB together; delete some, or ask an admin to \

@@ -59,7 +59,7 @@ impl Resolver<'_> {
         if self.secrets.table.is_empty() {
             return Vec::new();
         }
-        let wanted = registry_of(image).map(secret_name);
+        let required_name = registry_of(image).map(secret_name);
         let mut nearest: BTreeMap<&str, &SecretPath> = BTreeMap::new();
         let directory = format!("{}/", workload.as_str().trim_end_matches('/'));
         // Walks from the workload's directory up to the root. The first secret of each name wins.
@@ -67,12 +67,13 @@ impl Resolver<'_> {
             let Ok(prefix) = format!("{}{PREFIX}", &directory[..=end]).parse::<SecretPath>() else {
                 continue;
             };
+            // The paths with the prefix are adjacent. Those in subdirectories are skipped below.
             let following = self.secrets.table.range(prefix.clone()..);
             for (path, secret) in following.take_while(|(path, _)| path.as_str().starts_with(prefix.as_str()))
             {
                 let name = path.as_str().rsplit('/').next().unwrap_or_default();
                 if path.folder() == prefix.folder()
-                    && wanted.as_ref().is_none_or(|wanted| wanted == name)
+                    && required_name.as_ref().is_none_or(|required_name| required_name == name)
                     && secret.orphan_problem(path, self.grants).is_none()
                 {
                     nearest.entry(name).or_insert(path);

@@ -37,7 +37,7 @@ pub struct SecretShortage {
 }
 
 impl Secrets {
-    /// None if the secret fits, or belongs to no top-level path.
+    /// By how much a new secret exceeds the limits. None if it fits, or belongs to no top-level path.
     pub fn shortage(
         &self,
         path: &SecretPath,
@@ -56,6 +56,7 @@ impl Secrets {
             let bytes = new.bytes + secrets.iter().map(|secret| secret.bytes).sum::<usize>();
             ((secrets.len() + 1).saturating_sub(max_count), bytes.saturating_sub(max_bytes))
         };
+        // The cluster's limits apply to all other secrets. Only afterwards is the list narrowed to the top-level path.
         let (mut count, mut bytes) = excess(&neighbours, MAX_SECRETS, MAX_TOTAL_BYTES);
         let team = Path::of(path.folder()).top_level();
         neighbours.retain(|secret| team.covers(&Path::of(secret.path.folder())));

@@ -18,6 +18,7 @@ use crate::logic::tables::{Framework, Task, TaskKey};
 use crate::logic::validate::LaunchContext;
 use crate::logic::vips::mappings_of;
 
+/// Whether a task is a service instance: it runs a Compose service, or publishes a port.
 pub(super) fn is_instance(task: &Task) -> bool {
     is_named(task) || Publication::of_task(task.info.discovery.as_deref()).next().is_some()
 }
@@ -69,6 +70,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
     })
 }
 
+/// The task's interfaces in its networks. An address of 0 means that there is none, or that it isn't known yet.
 fn interfaces(task: &Task) -> Vec<link::ServiceInterface> {
     let address_in = |network: &str| {
         let statuses = task.statuses.iter().rev().flat_map(|status| &status.container_status);
@@ -94,6 +96,7 @@ fn is_udp(port: &v1::Port) -> bool {
     port.protocol().eq_ignore_ascii_case("udp")
 }
 
+/// The ports that a task publishes, as far as it has a mapping for them and its team owns their claims.
 fn ports(state: &State, framework: &Framework, task: &Task) -> Vec<link::ServicePort> {
     let ports = Publication::of_task(task.info.discovery.as_deref()).filter_map(|(published, port)| {
         // Only the task's own port mappings count: any other host port belongs to another server.
@@ -119,19 +122,20 @@ fn has_port(resources: &Resources, port: u16) -> bool {
 pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
     let state = context.state;
     let services = &state.networks.services;
-    let wanted: Vec<_> = Publication::of_task(task.discovery.as_ref()).collect();
-    if services.publishers.is_empty() && wanted.is_empty() {
+    let publications: Vec<_> = Publication::of_task(task.discovery.as_ref()).collect();
+    if services.publishers.is_empty() && publications.is_empty() {
         return Ok(());
     }
     let path = context.path_of(task).to_string();
     let stack = verified_stack(task.labels.as_ref(), &path);
     let resources = Resources::from_wire(&task.resources).unwrap_or_default();
+    // First, conflicts with ports that other workloads publish. The same app or stack may share a port.
     let rows = services.publishers.iter().filter_map(|key| services.rows.get(key));
     let others = rows.filter(|row| row.path != path && Some(row.stack.as_str()) != stack);
     for other in others.flat_map(|row| &row.ports) {
         let port = u16::try_from(other.port).unwrap_or_default();
         let existing = Publication { port, address: other.address.map(Ipv4Addr::from_bits) };
-        let publishes_same_port = wanted
+        let publishes_same_port = publications
             .iter()
             .any(|(publication, info)| publication.overlaps(existing) && is_udp(info) == other.udp);
         let uses_as_host_port = existing.address.is_none() && has_port(&resources, port);
@@ -146,7 +150,7 @@ pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::Task
         !other.latest_state.is_terminal()
             && framework.is_some_and(|framework| other.object(&framework.info).path.top_level() != owner)
     };
-    for (publication, _) in wanted.iter().filter(|(publication, _)| publication.address.is_none()) {
+    for (publication, _) in publications.iter().filter(|(publication, _)| publication.address.is_none()) {
         if state.tasks.values().any(|other| has_port(&other.resources, publication.port) && is_foreign(other))
         {
             return Err(format!("Port {publication} is a host port of another task; publish another port"));

@@ -61,6 +61,7 @@ impl Services {
         self.rows.contains_key(key)
     }
 
+    /// A message with all instances. With `replaces` the agent drops those that are not in it.
     fn snapshot(&self, replaces: bool) -> link::Services {
         link::Services { instances: self.rows.values().cloned().collect(), removed: Vec::new(), replaces }
     }
@@ -74,6 +75,7 @@ impl Services {
     }
 }
 
+/// Whether this leader considers its rows complete: all agents are back, or it has waited long enough for them.
 fn is_recovered(state: &State) -> bool {
     state.agents.recovered().is_empty() || state.now >= state.elected + RECOVERY_PAUSE
 }
@@ -92,6 +94,7 @@ pub(super) fn subscribe(state: &mut State, agent: &AgentId, link: LinkId) {
     state.send_to_agent(agent, snapshot);
 }
 
+/// Recomputes the rows of the touched tasks, and marks those that have changed as unsent.
 fn update_rows(state: &mut State) {
     for key in take(&mut state.networks.services.touched) {
         let row = instances::of_task(state, &key);
@@ -149,6 +152,7 @@ pub(super) fn finish_step(state: &mut State) {
     send(state, &agents, &changes);
 }
 
+/// Sends a message to those of the agents that have subscribed on their current link.
 fn send(state: &mut State, agents: &BTreeSet<AgentId>, message: &link::Services) {
     for agent in agents {
         let subscribed = state.networks.services.subscribers.get(agent).copied();
@@ -158,6 +162,7 @@ fn send(state: &mut State, agents: &BTreeSet<AgentId>, message: &link::Services)
     }
 }
 
+/// Sets the timer, unless an earlier one is pending.
 fn wake_up(state: &mut State, due: Instant) {
     if state.networks.services.timer.is_none_or(|timer| due < timer) {
         state.networks.services.timer = Some(due);

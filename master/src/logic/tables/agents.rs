@@ -131,6 +131,7 @@ impl Agents {
         Some(agent)
     }
 
+    /// Lists an agent as unreachable. The caller removes its registered or recovered row.
     pub fn mark_unreachable(&mut self, id: &AgentId, lost: Arc<LostAgent>) {
         self.unreachable.insert_arc(id.clone(), lost);
     }
@@ -214,6 +215,7 @@ impl Agents {
         Some(&mut self.registered.get_mut(id)?.offers)
     }
 
+    /// Removes an address from the index, unless another agent has taken it over.
     fn release_address(&mut self, facts: &AgentFacts) {
         if self.by_address.get(&facts.address) == Some(&facts.id) {
             self.by_address.remove(&facts.address);

@@ -70,7 +70,7 @@ impl Framework {
         self.constraints
             .as_ref()
             .and_then(|constraints| constraints.by_role.get(role))
-            .is_some_and(|wanted| !wanted.accepts(agent))
+            .is_some_and(|role_constraints| !role_constraints.accepts(agent))
     }
 
     /// Creates the row of a framework without a stream.

@@ -40,6 +40,7 @@ impl HeldImages {
 
 /// A name without its registry, since each agent's `--docker_registry` decides that of a short name.
 fn short_name(name: &str) -> String {
+    // As in Docker, the first segment is a registry if it has a dot or a port, or is `localhost`.
     let rest = match name.split_once('/') {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => rest,
         _ => name,

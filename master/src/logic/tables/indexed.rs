@@ -49,14 +49,15 @@ impl<R: Row> IndexedMap<R> {
         self.rows.fill(vacant, key, row);
     }
 
+    /// Changes a row, and moves it in the index if its owner changes. None if there is no such row.
     pub(super) fn update<T>(&mut self, key: &R::Key, change: impl FnOnce(&mut R) -> T) -> Option<T> {
         let row = self.rows.get_mut(key)?;
-        let before = row.owner(key).clone();
+        let old_owner = row.owner(key).clone();
         let result = change(row);
-        if *row.owner(key) != before {
-            let after = row.owner(key).clone();
-            self.unindex(&before, key);
-            self.index(after, key.clone());
+        if *row.owner(key) != old_owner {
+            let new_owner = row.owner(key).clone();
+            self.unindex(&old_owner, key);
+            self.index(new_owner, key.clone());
         }
         Some(result)
     }

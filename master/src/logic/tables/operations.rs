@@ -89,10 +89,12 @@ impl Deref for Operations {
 }
 
 impl Operations {
+    /// The operations on an agent, copied out for loops that change the table.
     pub fn on(&self, agent: &AgentId) -> Vec<(OperationKey, Arc<Operation>)> {
         operations_on(self, agent).map(|(key, row)| (key.clone(), row.clone())).collect()
     }
 
+    /// The operations of a framework, copied out for loops that change the table.
     pub fn of(&self, framework: &FrameworkId) -> Vec<(OperationKey, Arc<Operation>)> {
         let rows = self.iter().filter(|(_, row)| row.is_of(framework));
         rows.map(|(key, row)| (key.clone(), row.clone())).collect()

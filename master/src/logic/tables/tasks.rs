@@ -214,13 +214,14 @@ impl Tasks {
         self.reachable.fill(vacant, task.key(), task);
     }
 
+    /// Changes a reachable task, and keeps the counts by state in step. None if there is no such task.
     pub fn update<T>(&mut self, key: &TaskKey, change: impl FnOnce(&mut Task) -> T) -> Option<T> {
         self.reachable.update(key, |task| {
-            let before = task.latest_state;
+            let old_state = task.latest_state;
             let result = change(task);
-            if task.latest_state != before {
+            if task.latest_state != old_state {
                 self.reachable_counts.add(&key.framework, task.latest_state);
-                self.reachable_counts.remove(&key.framework, before);
+                self.reachable_counts.remove(&key.framework, old_state);
             }
             result
         })

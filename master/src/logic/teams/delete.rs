@@ -16,6 +16,7 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
         .map
         .below(path.as_str())
         .map(|entry| format!("volume {} on {}", entry.path, entry.host));
+    // Reversing the sorted descriptions puts "volume …" before "reservations …".
     let remaining: Vec<String> =
         tasks_at(state, &path).chain(volumes).chain(reserved(state, &path).into_iter().rev()).collect();
     if !remaining.is_empty() {
@@ -57,18 +58,18 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
 
 /// Describes the persistent volumes and dynamic reservations of a path's roles.
 fn reserved(state: &State, path: &Path) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
+    let mut descriptions = BTreeSet::new();
     for agent in state.agents.values() {
         let host = &agent.facts.info.hostname;
         for resource in
             agent.total.iter().filter(|resource| path.covers(&Path::of(resource.reserved_for().as_str())))
         {
             if let Some(volume) = resource.volume_id() {
-                found.insert(format!("volume {} on {host}", volume.escape_debug()));
+                descriptions.insert(format!("volume {} on {host}", volume.escape_debug()));
             } else if resource.is_dynamically_reserved() {
-                found.insert(format!("reservations on {host}"));
+                descriptions.insert(format!("reservations on {host}"));
             }
         }
     }
-    found
+    descriptions
 }

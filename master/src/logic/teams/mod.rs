@@ -58,6 +58,7 @@ pub(super) fn authorize(policy: &AccessPolicy, author: &Subject, change: &TeamCh
     }
 }
 
+/// Validates a team's change and starts all its writes. It waits while networks are being written, since it may change one.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<TeamRequest>) {
     if networks::is_writing(state) {
         return grants::defer(state, call, OperatorAction::Team(request));
@@ -89,14 +90,16 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Te
     grants::write(state, plan.grants, call.id);
 }
 
+/// Authorizes and validates a request, and computes the new grants, quota and networks without changing anything.
 fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, CallError> {
-    let before = grants::latest(state);
-    authorize(&before, author, &request.change)?;
+    let old_policy = grants::latest(state);
+    authorize(&old_policy, author, &request.change)?;
     let name = request.change.name();
-    if !matches!(request.change, TeamChange::Create(_)) && !before.grants.team_records.contains_key(name) {
+    if !matches!(request.change, TeamChange::Create(_)) && !old_policy.grants.team_records.contains_key(name)
+    {
         return Err(CallError::UnknownTeam(name.escape_debug().take(100).collect()));
     }
-    let mut draft = AccessRecord::clone(&before.grants);
+    let mut draft = AccessRecord::clone(&old_policy.grants);
     draft.apply_team(&request.change).map_err(|why| CallError::Invalid(why.to_string()))?;
     let networks = match &request.change {
         TeamChange::Create(settings) => {
@@ -110,7 +113,7 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
         TeamChange::Update(_) => Vec::new(),
         TeamChange::Delete { .. } => {
             delete::require_idle(state, name, request.force)?;
-            network::remove(state, name, &before.grants)?
+            network::remove(state, name, &old_policy.grants)?
         }
     };
     let quota = roles::team_quota(state, &request.change, request.force)?;
@@ -119,19 +122,20 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
     }
     draft.update_team_records(state.now.wall);
     let now = super::tokens::unix_secs(state);
-    let grants = before.grants.commit_at(draft, author, &request.logins, now).map_err(CallError::Invalid)?;
+    let grants =
+        old_policy.grants.commit_at(draft, author, &request.logins, now).map_err(CallError::Invalid)?;
     if !request.force {
-        require_check(&before.grants, request)?;
-        grants::check_frameworks(state, &before, &grants)?;
+        require_check(&old_policy.grants, request)?;
+        grants::check_frameworks(state, &old_policy, &grants)?;
     }
     Ok(Plan { grants, quota, networks })
 }
 
 /// Requires the client's check for leftover apps and jobs when a team is deleted, or its name is reused. The master
 /// doesn't know those without tasks, and they would get the secrets of the new team.
-fn require_check(before: &AccessRecord, request: &TeamRequest) -> Result<(), CallError> {
+fn require_check(old_grants: &AccessRecord, request: &TeamRequest) -> Result<(), CallError> {
     let path = Path::of(request.change.name());
-    let is_namesake = before.team_id(&path).is_none() && before.was_team_deleted(&path);
+    let is_namesake = old_grants.team_id(&path).is_none() && old_grants.was_team_deleted(&path);
     if request.is_checked || !(is_namesake || matches!(request.change, TeamChange::Delete { .. })) {
         return Ok(());
     }

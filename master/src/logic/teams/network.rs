@@ -22,8 +22,8 @@ pub(super) fn create(
         None if state.networks.table.contains_key(name) => return Ok(Vec::new()),
         None => free_subnet(state)?.to_string(),
     };
-    let wanted = OverlayNetwork { name: name.to_owned(), subnet, ..OverlayNetwork::default() };
-    let new = NewNetwork::parse(&wanted).map_err(|why| CallError::Invalid(why.to_string()))?;
+    let requested = OverlayNetwork { name: name.to_owned(), subnet, ..OverlayNetwork::default() };
+    let new = NewNetwork::parse(&requested).map_err(|why| CallError::Invalid(why.to_string()))?;
     Ok(settings::create(state, &new, &state.networks.table)?.into_iter().collect())
 }
 
@@ -52,6 +52,7 @@ pub(super) fn remove(
     let path = Path::of(name);
     let listing =
         grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|network| network == name));
+    // False also if no policy lists the network.
     let is_only_listed_by_team =
         listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
     if !is_only_listed_by_team || !state.networks.table.contains_key(name) {

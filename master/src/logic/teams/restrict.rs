@@ -80,6 +80,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     grants.unrestricted_grants().into_iter().map(problem).chain(open).collect()
 }
 
+/// The advice to restrict or exempt a path: as a team if the path is a valid team name, otherwise with a policy.
 fn remedy(path: &Path) -> String {
     let name = &path.as_str()[1..];
     let command = match TeamChange::check_name(name) {
@@ -98,6 +99,7 @@ fn network_name(state: &State, grants: &AccessRecord, path: &Path) -> String {
     let team_name =
         Some(&top.as_str()[1..]).filter(|name| TeamChange::check_name(&format!("{name}-1000")).is_ok());
     let base = team_name.unwrap_or("restricted");
+    // An existing overlay network is reused only if a policy lists it and this path may join it.
     let is_usable = |name: &String| {
         let is_listed = grants.policies.values().any(|policy| policy.networks.contains(name));
         let is_cni = state.networks.needs.values().any(|needs| needs.cni_networks().contains(name));

@@ -71,15 +71,17 @@ pub(in crate::logic) fn implied_type(check: &v1::HealthCheck) -> Option<health_c
     }
 }
 
+/// Validates the command of a check or health check.
 fn command_of(command: &v1::CommandInfo) -> Result<(), String> {
     if command.value.is_none() {
-        let what = if command.shell() { "'shell command'" } else { "'executable path'" };
-        return Err(format!("Command check must contain {what}"));
+        let missing = if command.shell() { "'shell command'" } else { "'executable path'" };
+        return Err(format!("Command check must contain {missing}"));
     }
     super::environment(command.environment.as_ref())
         .map_err(|why| format!("Check's `CommandInfo` is invalid: {why}"))
 }
 
+/// Requires that the path of an HTTP check, if it has one, starts with `/`.
 fn path_of(path: Option<&str>) -> Result<(), String> {
     match path {
         Some(path) if !path.starts_with('/') => {
@@ -90,7 +92,7 @@ fn path_of(path: Option<&str>) -> Result<(), String> {
 }
 
 fn not_negative(durations: &[(&str, Option<f64>)]) -> Result<(), String> {
-    // Written so that NaN is refused too.
+    // NaN is refused like a negative number.
     let bad = durations.iter().find(|(_, seconds)| seconds.is_some_and(|s| s.is_nan() || s < 0.0));
     bad.map_or(Ok(()), |(name, _)| Err(format!("Expecting '{name}' to be non-negative")))
 }

@@ -24,25 +24,26 @@ pub(super) fn check(container: &v1::ContainerInfo) -> Result<(), String> {
     Ok(())
 }
 
+/// Requires that a volume has exactly one origin, and that a `source` has the field of its type.
 fn volume(volume: &v1::Volume) -> Result<(), String> {
     let is_set = [volume.host_path.is_some(), volume.image.is_some(), volume.source.is_some()];
     if is_set.into_iter().filter(|is_set| *is_set).count() != 1 {
         return Err("Exactly one of 'host_path', 'image' and 'source' should be set for volume".to_owned());
     }
-    let Some(from) = &volume.source else { return Ok(()) };
-    let (name, is_present) = match from.r#type() {
+    let Some(origin) = &volume.source else { return Ok(()) };
+    let (name, is_present) = match origin.r#type() {
         source::Type::Unknown => return Err("'source.type' is unknown".to_owned()),
-        source::Type::DockerVolume => ("docker_volume", from.docker_volume.is_some()),
-        source::Type::HostPath => ("host_path", from.host_path.is_some()),
-        source::Type::SandboxPath => ("sandbox_path", from.sandbox_path.is_some()),
-        source::Type::Secret => ("secret", from.secret.is_some()),
-        source::Type::CsiVolume => ("csi_volume", from.csi_volume.is_some()),
+        source::Type::DockerVolume => ("docker_volume", origin.docker_volume.is_some()),
+        source::Type::HostPath => ("host_path", origin.host_path.is_some()),
+        source::Type::SandboxPath => ("sandbox_path", origin.sandbox_path.is_some()),
+        source::Type::Secret => ("secret", origin.secret.is_some()),
+        source::Type::CsiVolume => ("csi_volume", origin.csi_volume.is_some()),
     };
     if !is_present {
-        let kind = from.r#type().as_str_name();
+        let kind = origin.r#type().as_str_name();
         return Err(format!("'source.{name}' is not set for {kind} volume"));
     }
-    from.secret.as_ref().map_or(Ok(()), secret)
+    origin.secret.as_ref().map_or(Ok(()), secret)
 }
 
 /// Validates a `Secret`. The error is Mesos' message.

@@ -49,6 +49,7 @@ pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Res
     if resources.iter().any(|resource| resource.kind.shared) {
         return Err("Executor resources should not contain any shared resources".to_owned());
     }
+    // An executor that already runs must be described exactly as before.
     let running = state.executors.get(&ExecutorKey::new(&framework.id, &agent.id, id));
     let Some(running) = running else { return Ok(LaunchExecutor { resources, is_new: true }) };
     let field = if running.resources == resources {
@@ -65,7 +66,7 @@ pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Res
     }
 }
 
-/// Mesos: an unknown type, also a missing one, has no rules of its own.
+/// Checks the rules of an executor's type. Mesos: an unknown type, also a missing one, has none.
 fn kind(info: &v1::ExecutorInfo) -> Result<(), String> {
     let wrong = |text: &str| Err(text.to_owned());
     match (info.r#type(), &info.container) {
@@ -85,6 +86,7 @@ fn kind(info: &v1::ExecutorInfo) -> Result<(), String> {
     }
 }
 
+/// Requires that an executor has the id of the framework that launches it.
 fn owner(framework: &Framework, info: &v1::ExecutorInfo) -> Result<(), String> {
     let framework_id = info.framework_id.as_ref().map(FrameworkId::from);
     match framework_id {

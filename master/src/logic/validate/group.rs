@@ -40,6 +40,7 @@ pub(in crate::logic) fn group(
     }
     same_executor(launch)?;
     minimum(info, &validated_executor.resources)?;
+    // The resources of a running executor are not taken from the offer again.
     let parts =
         task_resources.iter().chain(validated_executor.is_new.then_some(&validated_executor.resources));
     let required_by = "required by task group and its executor are";
@@ -92,12 +93,12 @@ fn same_executor(launch: &LaunchGroup) -> Result<(), String> {
 fn minimum(info: &v1::ExecutorInfo, resources: &Resources) -> Result<(), String> {
     let id = &info.executor_id.value;
     let has = |name: &str| resources.iter().any(|resource| &*resource.name == name);
-    for (what, name, unit, least) in [("CPUs", "cpus", "", MIN_CPUS), ("memory", "mem", "MB", MIN_MEM)] {
+    for (label, name, unit, min) in [("CPUs", "cpus", "", MIN_CPUS), ("memory", "mem", "MB", MIN_MEM)] {
         let amount = resources.scalar(name);
-        if amount < least {
+        if amount < min {
             let amount = if has(name) { format!("{amount}{unit}") } else { "None".to_owned() };
             return Err(format!(
-                "Executor '{id}' uses less {what} ({amount}) than the minimum required ({least}{unit})"
+                "Executor '{id}' uses less {label} ({amount}) than the minimum required ({min}{unit})"
             ));
         }
     }

@@ -115,6 +115,7 @@ fn fields(context: LaunchContext<'_>, info: &v1::TaskInfo) -> Result<Resources, 
 
 /// Checks that offers have room for all parts of a launch. The message says what requires them.
 fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Result<(), String> {
+    // Shortcut for a single part, which can't overlap another.
     if let [only] = parts
         && offered.contains(only)
     {
@@ -122,12 +123,12 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
     }
     let mut total = Resources::none();
     for part in parts {
-        let before = total.clone();
+        let earlier_parts = total.clone();
         total.add(part);
         let mut rest = total.clone();
         rest.subtract_up_to(part);
         // If adding and subtracting a part loses something, the part overlaps an earlier one, as with a repeated port.
-        if !rest.contains(&before) {
+        if !rest.contains(&earlier_parts) {
             let text = part.mesos_text();
             return Err(format!(
                 "There are overlapping resources in the task resources and/or executor resources: {text}"
@@ -143,6 +144,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
     Err(format!("Total resources {total} {required_by} more than available {offered}"))
 }
 
+/// Requires a valid task id that no reachable or unreachable task of the framework has.
 fn id(state: &State, framework: &Framework, id: &TaskId) -> Result<(), String> {
     id.check().map_err(|bad| format!("Task has an invalid ID: {bad}"))?;
     let key = TaskKey::new(&framework.id, id.clone());
@@ -238,6 +240,7 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
     Ok(used)
 }
 
+/// Requires that no volume is listed twice. `owner` is "Task" or "Executor", for the error.
 fn distinct_volumes(owner: &str, resources: &[Resource]) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     for resource in resources {

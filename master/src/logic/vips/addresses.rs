@@ -61,6 +61,7 @@ pub(super) fn run_round(state: &mut State) {
         return;
     }
     let mut changes = Vec::new();
+    // Computed by `decide` when the first new address is needed, and shared by the round.
     let mut free = None;
     while changes.len() < MAX_CHANGES
         && let Some(name) = state.vips.decisions.names.pop_first()
@@ -114,9 +115,9 @@ fn decide(
     else {
         return Ok(None);
     };
-    let known = address_in(&state.vips.addresses, Some(range), name);
-    let kept = match (name, known) {
-        (VirtualName::Named(_), Some(known)) => Ok(StoredVip { unused_since: None, ..known.clone() }),
+    let stored = address_in(&state.vips.addresses, Some(range), name);
+    let kept = match (name, stored) {
+        (VirtualName::Named(_), Some(stored)) => Ok(StoredVip { unused_since: None, ..stored.clone() }),
         (VirtualName::Named(_), None) => {
             let address = free.get_or_insert_with(|| FreeAddresses::of(state, range)).take_next(state);
             let kept = |address| StoredVip { address, owner: None, unused_since: None };
@@ -126,8 +127,8 @@ fn decide(
                 )
             })
         }
-        (VirtualName::Fixed(address), known) => {
-            decide_owner(state, name, *address, known, &task.framework, instance)
+        (VirtualName::Fixed(address), stored) => {
+            decide_owner(state, name, *address, stored, &task.framework, instance)
         }
     };
     let kept = kept.map_err(|why| (task.framework.clone(), why))?;
@@ -140,11 +141,11 @@ fn decide_owner(
     state: &State,
     name: &VirtualName,
     address: IpAddr,
-    known: Option<&StoredVip>,
+    stored: Option<&StoredVip>,
     framework: &FrameworkId,
     instance: &Instance,
 ) -> Result<StoredVip, String> {
-    if known.is_none() {
+    if stored.is_none() {
         if let Some(agent) = state.agents.at_ip(address) {
             let hostname = state.agents.display_name(agent);
             return Err(format!("{address} is the address of agent {hostname}; choose another address"));
@@ -158,7 +159,7 @@ fn decide_owner(
         let mut tasks = instances_of(&state.vips.ports, name);
         tasks.any(|(task, instance)| owner.admits(&task.framework, instance))
     };
-    let owner = known.and_then(|known| known.owner.as_ref()).filter(is_in_use).cloned();
+    let owner = stored.and_then(|stored| stored.owner.as_ref()).filter(is_in_use).cloned();
     let first_owner = || VipOwner { framework: framework.clone(), role: instance.role().to_owned() };
     Ok(StoredVip { address, owner: Some(owner.unwrap_or_else(first_owner)), unused_since: None })
 }
@@ -180,6 +181,7 @@ impl FreeAddresses {
         FreeAddresses { taken: kept.chain(fixed).collect(), rest }
     }
 
+    /// The next address of the range that no VIP and no agent has. It is not returned again.
     fn take_next(&mut self, state: &State) -> Option<IpAddr> {
         let FreeAddresses { taken, rest } = self;
         let mut addresses = rest.map(|bits| IpAddr::V4(Ipv4Addr::from_bits(bits)));
@@ -207,6 +209,7 @@ pub(in crate::logic) fn prune(state: &mut State) {
         state.vips.messages.add_change(&port);
     }
     let unused = state.vips.addresses.iter().filter(|(name, _)| !is_used(state, name));
+    // An address that is newly unused gets its time now. One that has a time is a candidate for expiry.
     let mut since = Vec::new();
     let mut changes = Vec::new();
     for (name, kept) in unused {

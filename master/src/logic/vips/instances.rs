@@ -16,6 +16,7 @@ use crate::logic::tables::{ExecutorKey, Task, TaskKey};
 const SCOPE_LABEL: &str = "network-scope";
 
 /// Returns the virtual ports of a task, each with its instance; none if the task is gone or has no labels for them.
+/// The map is empty for a task that has such labels but can't get traffic now, so that it stays watched.
 pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPort, Instance>> {
     let Some(task) = state.tasks.get(key) else { return of_unreachable_task(state, key) };
     let discovery = task.info.discovery.as_deref();
@@ -33,7 +34,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     };
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
     let ports = ports.map(|ports| ports.ports.as_slice()).unwrap_or_default();
-    let mut found: BTreeMap<VirtualPort, Instance> = BTreeMap::new();
+    let mut instances: BTreeMap<VirtualPort, Instance> = BTreeMap::new();
     for (port, index) in virtual_addresses::of_task(&framework.info.name, discovery, labels) {
         if !state.claims.table.admits(framework, task, &Claim::vip(&port.name)) {
             continue;
@@ -43,10 +44,10 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
             let is_shared = ports.get(index).is_some_and(virtual_addresses::is_shared);
             let new_instance =
                 || Instance { is_shared, host, ports: BTreeSet::new(), role: task.role().cloned(), status };
-            found.entry(port).or_insert_with(new_instance).ports.insert(number);
+            instances.entry(port).or_insert_with(new_instance).ports.insert(number);
         }
     }
-    Some(found)
+    Some(instances)
 }
 
 /// The instances of a task on an unreachable agent. Its executor is forgotten, so its ports stay as they were.
@@ -58,8 +59,8 @@ fn of_unreachable_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualP
         return Some(BTreeMap::new());
     }
     let kept = |port: &VirtualPort| {
-        let known = state.vips.ports.get(port)?.instances.get(key)?;
-        Some((port.clone(), Instance { status, ..(**known).clone() }))
+        let previous = state.vips.ports.get(port)?.instances.get(key)?;
+        Some((port.clone(), Instance { status, ..(**previous).clone() }))
     };
     Some(ports.iter().filter_map(kept).collect())
 }

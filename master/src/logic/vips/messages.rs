@@ -88,8 +88,8 @@ fn send_some(state: &mut State) {
     let mut budget = MAX_STEP_TEXTS;
     while budget > 0 {
         let messages = &mut state.vips.messages;
-        let Some((agent, is_new)) = messages.recipients.pop_first() else { break };
-        let message = if is_new { &messages.everything } else { &messages.changes };
+        let Some((agent, gets_everything)) = messages.recipients.pop_first() else { break };
+        let message = if gets_everything { &messages.everything } else { &messages.changes };
         budget = budget.saturating_sub(MESSAGE_TEXTS + texts_in(message));
         let message = message.clone();
         state.send_to_agent(&agent, Body::VirtualAddresses(message));
@@ -99,6 +99,7 @@ fn send_some(state: &mut State) {
     messages.due = if is_over { messages.next_round } else { state.now + STEP_PAUSE };
 }
 
+/// Builds the round's two messages: the changes for all connected agents, and everything for newly registered ones.
 fn begin_round(state: &mut State) {
     let messages = &mut state.vips.messages;
     let changed = take(&mut messages.changed);
@@ -112,6 +113,7 @@ fn begin_round(state: &mut State) {
         message(state, state.vips.ports.keys(), true)
     };
     let has_changes = !changes.addresses.is_empty();
+    // The flag of a recipient tells whether it gets everything.
     let linked = state.agents.iter().filter(|(_, row)| has_changes && row.link.is_some());
     let mut recipients: BTreeMap<AgentId, bool> = linked.map(|(agent, _)| (agent.clone(), false)).collect();
     recipients.extend(registered.into_iter().map(|agent| (agent, true)));
@@ -148,6 +150,7 @@ fn entry(state: &State, port: &VirtualPort) -> Option<link::VirtualAddress> {
     })
 }
 
+/// The size of a message in units of the step's budget: two for each port, and one for each backend.
 fn texts_in(message: &link::VirtualAddresses) -> usize {
     message.addresses.iter().map(|entry| 2 + entry.backends.len() + entry.draining.len()).sum()
 }

@@ -135,9 +135,10 @@ pub(super) fn finish_step(state: &mut State) {
     if state.vips.decisions.is_idle() && state.vips.messages.is_idle() {
         return;
     }
-    let end = state.elected + RECOVERY_PAUSE;
-    if !state.agents.recovered().is_empty() && state.now < end {
-        return wake_up(state, end);
+    // While agents of the registry are missing, their tasks are too, so nothing is decided or sent for a while.
+    let recovery_end = state.elected + RECOVERY_PAUSE;
+    if !state.agents.recovered().is_empty() && state.now < recovery_end {
+        return wake_up(state, recovery_end);
     }
     addresses::run_round(state);
     messages::send(state);
@@ -158,13 +159,14 @@ fn wake_up(state: &mut State, due: Instant) {
 
 /// Updates the instances of a watched task, and stops watching it if it is gone.
 fn update_task(state: &mut State, key: &TaskKey) {
-    let found = instances::of_task(state, key);
-    let is_watched = found.is_some();
-    let mut found = found.unwrap_or_default();
-    let ports: BTreeSet<VirtualPort> = found.keys().cloned().collect();
-    let before = state.vips.watched.remove(key).unwrap_or_default();
-    for port in before.union(&ports) {
-        update_instance(state, port, key, found.remove(port));
+    let current = instances::of_task(state, key);
+    let is_watched = current.is_some();
+    let mut current = current.unwrap_or_default();
+    let ports: BTreeSet<VirtualPort> = current.keys().cloned().collect();
+    let old_ports = state.vips.watched.remove(key).unwrap_or_default();
+    // A port that the task no longer has gets `None`, which removes its instance.
+    for port in old_ports.union(&ports) {
+        update_instance(state, port, key, current.remove(port));
     }
     if is_watched {
         state.vips.watched.insert(key.clone(), ports);
@@ -173,8 +175,8 @@ fn update_task(state: &mut State, key: &TaskKey) {
 
 /// Puts a task behind a port, or takes it away.
 fn update_instance(state: &mut State, port: &VirtualPort, key: &TaskKey, instance: Option<Instance>) {
-    let known = state.vips.ports.get(port).and_then(|row| row.instances.get(key));
-    if known.map(|known| &**known) == instance.as_ref() {
+    let stored = state.vips.ports.get(port).and_then(|row| row.instances.get(key));
+    if stored.map(|stored| &**stored) == instance.as_ref() {
         return;
     }
     if !state.vips.ports.contains(port) {

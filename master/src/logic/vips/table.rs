@@ -176,6 +176,7 @@ pub(super) fn ports_of<'a>(
     table: &'a CowMap<VirtualPort, PortInstances>,
     name: &'a VirtualName,
 ) -> impl Iterator<Item = (&'a VirtualPort, &'a PortInstances)> {
+    // The smallest key with this name.
     let first = VirtualPort { name: name.clone(), port: 0, is_udp: false };
     let rows = table.range(first..).take_while(move |(port, _)| port.name == *name);
     rows.map(|(port, row)| (port, &**row))

@@ -36,6 +36,7 @@ fn time(secs: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_secs(secs)
 }
 
+/// The problem that one backup record implies, if any. The arms that return early are not assigned to the record's owner.
 fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
     let table = &state.volumes;
     let repository = |volume: &VolumeRef| Subject::new("repository", volume.repository());
@@ -72,8 +73,8 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
             Problem::critical(ProblemKind::VolumeBackupsDamaged, repository(volume), cause, remedy)
         }
         BackupEntry::Purge(DuePurge { volume, id, due, author, .. }) => {
-            let what = id.as_ref().map_or_else(|| "backups".to_owned(), |id| format!("backup {id:.8}"));
-            let cause = format!("{author} has purged its {what}, which takes effect at {}", time(*due));
+            let purged = id.as_ref().map_or_else(|| "backups".to_owned(), |id| format!("backup {id:.8}"));
+            let cause = format!("{author} has purged its {purged}, which takes effect at {}", time(*due));
             let remedy = format!("`tepui volume purge {volume} --cancel` prevents that");
             Problem::warning(ProblemKind::VolumePurgePending, Subject::new("volume", volume), cause, remedy)
         }
@@ -87,6 +88,7 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
             let team = Path::of_role(&volume.role, None).top_level();
             let name = team.as_str().trim_start_matches('/');
             let is_chosen = table.share_limit(name) == Some(ShareLimit::Unlimited);
+            // Only for teams, and only if no admin has chosen an unlimited share.
             state.policy.grants.team_id(&team)?;
             if is_chosen || table.share(&state.roles.stored, volume).limit.is_some() {
                 return None;
@@ -105,11 +107,13 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
     Some(problem.owned_by(entry.owner()?))
 }
 
+/// Advises a schedule for a volume that is in use, unless it has one or is marked as needing no backups.
 fn lack_of_schedule(state: &State, source: &BackupSource) -> Option<Problem> {
     let Member { volume, schedule, .. } = &source.member;
     if !source.is_in_use || schedule.is_some() || state.volumes.needs_no_backups(volume) {
         return None;
     }
+    // The path for the schedule: that of the volume's app, of a named volume itself, or else of its role.
     let path = volume.instance().map_or_else(|| volume.name.clone(), |(app, _)| app);
     let path = if path.starts_with('/') { path } else { format!("/{}", volume.role) };
     let target_step = if state.volumes.target().is_none() { "`tepui volume target set` and " } else { "" };

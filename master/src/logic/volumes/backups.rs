@@ -165,6 +165,7 @@ impl VolumeTable {
 
     /// The nearest schedule record at or above these paths, tried in order. A former schedule wins over the current one.
     fn coverage_at(&self, paths: &[&str]) -> Option<&BackupEntry> {
+        // Each path and its ancestors. Cutting segments ends at "", so the root is added separately.
         let above = paths
             .iter()
             .flat_map(|path| std::iter::successors(Some(*path), |path| Some(path.rsplit_once('/')?.0)));
@@ -244,10 +245,12 @@ impl VolumeTable {
     }
 }
 
+/// Removes the record that a volume's seal is due.
 fn settle_seal(state: &mut State, settled: &VolumeRef) {
     remove(state, |entry| matches!(entry, BackupEntry::DueSeal { volume, .. } if volume == settled));
 }
 
+/// Records that a volume is to be sealed. Beyond [`MAX_DUE_SEALS`] in its repository, the oldest such record is dropped.
 pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
     let since = unix_secs(state.now.wall);
     let repository = volume.repository();
@@ -261,6 +264,7 @@ pub(super) fn add_due_seal(state: &mut State, volume: VolumeRef) {
     }
 }
 
+/// Changes the history of each member's copy, starting a new one where there is none.
 fn update_statuses(state: &mut State, members: Vec<Member>, update: impl Fn(&Member, &mut History)) {
     for member in members {
         let new_history = || History { since: unix_secs(state.now.wall), ..History::default() };
@@ -274,20 +278,20 @@ fn update_statuses(state: &mut State, members: Vec<Member>, update: impl Fn(&Mem
 fn add_found(state: &mut State, found: BackupStatus) {
     let History { succeeded, was_idle, .. } = found.history;
     let now = unix_secs(state.now.wall);
-    let known = match state.volumes.entry(&status_key(&found.volume, &found.copy)) {
+    let stored = match state.volumes.entry(&status_key(&found.volume, &found.copy)) {
         Some(BackupEntry::Status(status)) => status.history.clone(),
         _ => History { since: now, ..History::default() },
     };
     let time = Timestamp::ZERO + Duration::from_secs(succeeded.unwrap_or_default().min(now));
     let team = Path::of_role(&found.volume.role, None).top_level();
     let is_valid = found.volume.is_valid() && found.copy.len() <= MAX_COPY;
-    if is_valid && known.succeeded < succeeded && !state.policy.grants.is_of_deleted_team(&team, time) {
+    if is_valid && stored.succeeded < succeeded && !state.policy.grants.is_of_deleted_team(&team, time) {
         let is_new = state.volumes.statuses_of(&found.volume).next().is_none();
-        let is_foreign = known.is_foreign || (is_new && !was_idle && found.volume.path().is_none());
+        let is_foreign = stored.is_foreign || (is_new && !was_idle && found.volume.path().is_none());
         if is_new && found.volume.path().is_some() {
             await_restore(state, &found);
         }
-        let history = History { succeeded, was_idle, is_foreign, ..known };
+        let history = History { succeeded, was_idle, is_foreign, ..stored };
         put(state, BackupEntry::Status(BackupStatus { history, ..found }));
     }
 }
@@ -304,10 +308,12 @@ fn await_restore(state: &mut State, found: &BackupStatus) {
     }
 }
 
+/// Removes the records of a named volume that stand only for its backups, as [`await_restore`] adds them.
 fn stop_awaiting(state: &mut State, path: &str) {
     state.change_volume(path, |copies| copies.retain(|copy| !copy.is_only_backed_up()));
 }
 
+/// Changes the histories of all copies of a volume.
 fn update_volume(state: &mut State, volume: &VolumeRef, update: impl Fn(&mut History)) {
     for mut status in Vec::from_iter(state.volumes.statuses_of(volume).cloned()) {
         update(&mut status.history);
@@ -347,6 +353,7 @@ fn on_purged(state: &mut State, volume: &VolumeRef, before_ms: u64) {
     }
 }
 
+/// Sets or removes the backup target. The results of repository checks are dropped even if its URL stays the same.
 fn set_target(state: &mut State, target: Option<StoredTarget>) {
     // The results concern the old target, so they are reset. The statuses keep their volume names: the old target's
     // backups still exist, and it may be set again.
@@ -379,6 +386,7 @@ fn trim_statuses(state: &mut State, repository: &str) {
         sources.iter().map(|source| (&source.member.volume, &source.member.copy)).collect();
     past.retain(|status| !live.contains(&(&status.volume, &status.copy)));
     past.sort_by_key(|status| status.history.ended.max(status.history.since));
+    // Sorted oldest first, so this skips the newest ones, which are kept.
     let oldest = past.iter().rev().skip(MAX_PAST_STATUSES);
     let keys: BTreeSet<String> = oldest.map(|status| status_key(&status.volume, &status.copy)).collect();
     remove(state, |entry| keys.contains(&entry.key()));
@@ -409,6 +417,7 @@ pub(in crate::logic) fn on_stack_deleted(state: &mut State, stack: &Path) {
     });
 }
 
+/// Applies a change, and answers when it is stored. The caller counts as admin by the path of a schedule, or else by `/`.
 pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, change: BackupChange) {
     let subject = call.caller.subject();
     let path = if let BackupChange::Schedule(path, _) = &change { path.clone() } else { Path::of("/") };
@@ -437,6 +446,7 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
         }
         BackupChange::Ended(members, error) => {
             update_statuses(state, members, |member, history| {
+                // A replaced volume that is in use again no longer counts as replaced.
                 history.is_replaced &= member.is_idle;
                 if error.is_none() {
                     history.was_idle = member.is_idle;
@@ -483,6 +493,7 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
                 put(state, BackupEntry::Usage { volume, bytes });
             }
         }
+        // `u64::MAX`: the backups of all times are gone.
         BackupChange::Purged(volume) => on_purged(state, &volume, u64::MAX),
         BackupChange::DelayPurge { volume, id, author } => {
             protection::delay_purge(state, volume, id, &author)?;

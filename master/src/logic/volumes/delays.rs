@@ -84,11 +84,13 @@ pub(in crate::logic) fn review(state: &mut State) {
     let waiting: Vec<(u64, BackupEntry)> =
         entries.filter_map(|entry| Some((stored_secs(entry, date)?, entry.clone()))).collect();
     let mut ends = BTreeMap::new();
-    for (stored, entry) in waiting {
+    for (stored_left, entry) in waiting {
         let key = entry.key();
-        let end = known_ends.get(&key).copied().unwrap_or(now + Duration::from_secs(stored));
+        let end = known_ends.get(&key).copied().unwrap_or(now + Duration::from_secs(stored_left));
+        // Rounded up to whole seconds, so that a delay never ends early.
         let left = end.since(now);
         let left = left.as_secs() + u64::from(left.subsec_micros() > 0);
+        // A purge whose delay is over keeps its record, which is then due.
         if left == 0 && !matches!(entry, BackupEntry::Purge(_)) {
             remove(state, |other| *other == entry);
         } else if let Some(entry) = updated(&entry, date, left) {

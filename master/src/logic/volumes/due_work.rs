@@ -16,6 +16,7 @@ impl VolumeTable {
             // A volume that has come into use is due at once, so that the target shows it as a live one.
             let history = self.history(&source.member);
             let history = history.filter(|last| !last.was_idle || source.member.is_idle || last.failures > 0);
+            // Without a history, the time 0 makes it due first.
             Some((history.map_or(0, |history| history.due(now, every)), source))
         });
         let mut waiting: Vec<_> = timed.filter(|(due, _)| *due <= now).collect();

@@ -168,14 +168,15 @@ impl VolumeTable {
     }
 
     pub fn operation(&self, id: &str) -> Option<&Operation> {
-        if let BackupEntry::Operation(found) = self.entry(&format!("operation {id}"))? {
-            Some(found)
+        if let BackupEntry::Operation(operation) = self.entry(&format!("operation {id}"))? {
+            Some(operation)
         } else {
             None
         }
     }
 }
 
+/// Adds or replaces a record at once, restarts its countdown if it has one, and queues it for this step's registry write.
 pub(super) fn put(state: &mut State, entry: BackupEntry) {
     state.volume_work.delays.restart(&entry.key());
     state.volume_work.has_new_entries = true;
@@ -183,9 +184,10 @@ pub(super) fn put(state: &mut State, entry: BackupEntry) {
     state.volumes.backups.insert(entry.key(), entry);
 }
 
+/// Removes all matching records at once, and queues that for this step's registry write.
 pub(super) fn remove(state: &mut State, is_removed: impl Fn(&BackupEntry) -> bool) {
-    let before = state.volumes.backups.clone();
-    for (key, _) in before.iter().filter(|(_, entry)| is_removed(entry)) {
+    let snapshot = state.volumes.backups.clone();
+    for (key, _) in snapshot.iter().filter(|(_, entry)| is_removed(entry)) {
         state.volume_work.has_new_entries = true;
         state.volumes.backups.remove(key);
         state.volume_work.unwritten.backups.insert(key.clone(), None);

@@ -108,6 +108,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
     Err(refusal(context, &why))
 }
 
+/// The status of a task that can't run on the offered agent.
 fn refusal(context: LaunchContext<'_>, why: &str) -> StatusUpdate {
     // The scheduler's copy of the records may just be behind, so it should try another offer.
     let message = format!("The task can't run on {}: {why}", context.agent.info.hostname);
@@ -116,11 +117,12 @@ fn refusal(context: LaunchContext<'_>, why: &str) -> StatusUpdate {
 
 /// Records that a task uses its volumes on an agent, adds the records of new ones, and labels the task with their ids.
 pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand, task: &mut v1::TaskInfo) {
+    // Only the master sets this label, so one from the scheduler is removed.
     if let Some(labels) = &mut task.labels {
         labels.labels.retain(|label| label.key != IDS_LABEL);
     }
     let mut expected = ExpectedVolumes::new();
-    for (path, creates) in &demand.mounts {
+    for (path, may_create) in &demand.mounts {
         let new_record = VolumeRecord {
             path: path.clone(),
             agent_id: agent.to_string(),
@@ -131,10 +133,11 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
             ..VolumeRecord::default()
         };
         let copies = state.volumes.map.copies(path);
-        let known = demand.copy_on(copies, agent.as_str());
-        let Some(index) = known.or(creates.then_some(copies.len())) else { continue };
+        let existing = demand.copy_on(copies, agent.as_str());
+        // The agent's existing copy, or else the position of the new one if this mount may create it.
+        let Some(index) = existing.or(may_create.then_some(copies.len())) else { continue };
         state.change_volume(path, |copies| {
-            if known.is_none() {
+            if existing.is_none() {
                 copies.push(new_record);
             }
             demand.bind(copies, index);
@@ -156,10 +159,10 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
     task.labels.get_or_insert_default().labels.push(v1::Label { key: IDS_LABEL.to_owned(), value });
     // The launch waits until the registry has all changed records, including those that this step will write.
     let work = &mut state.volume_work;
-    let write = work.requested + u64::from(!work.unwritten.records.is_empty());
-    if write > work.finished
+    let write_number = work.requested + u64::from(!work.unwritten.records.is_empty());
+    if write_number > work.finished
         && let Some(link) = state.agents.link_of(agent)
     {
-        work.gates.insert(link, write);
+        work.gates.insert(link, write_number);
     }
 }

@@ -138,6 +138,7 @@ pub(crate) fn demand_of(map: &VolumeMap, task: &Task, framework: &Framework) -> 
     Some(map.demand(workload.as_str(), task.role().map_or("*", Role::as_str), &volumes, terms))
 }
 
+/// The named volumes of each live task on an agent.
 fn demands_on(state: &State, agent: &AgentId) -> Vec<Demand> {
     let demand =
         |task: &Arc<Task>| demand_of(&state.volumes.map, task, state.frameworks.get(&task.framework)?);
@@ -172,6 +173,7 @@ fn is_up(state: &State, agent: &str) -> bool {
 pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     let is_restored = state.restored_at() > 0;
     let work = &mut state.volume_work;
+    // A registry without the list of unlisted agents is new, upgraded or restored, so it adopts what the agents report.
     work.has_census = stored.unlisted.is_some();
     work.is_adopting = !work.has_census;
     work.last_number = stored.records.keys().next_back().copied().unwrap_or_default();
@@ -221,8 +223,8 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
 }
 
 /// Whether a record is dropped when its agent is removed. An only copy may belong to an older scheduler, which states no terms.
-fn is_disposable(copy: &VolumeRecord, copies: usize) -> bool {
-    copy.origin == Origin::PerHost && copies > 1
+fn is_disposable(copy: &VolumeRecord, copy_count: usize) -> bool {
+    copy.origin == Origin::PerHost && copy_count > 1
 }
 
 /// Whether a named volume would be missing without this agent.
@@ -237,7 +239,9 @@ pub(super) fn has_needed_copy(state: &State, agent: &AgentId) -> bool {
 pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     state.volumes.awaited.remove(agent);
     state.volumes.inventories.remove(agent);
+    // The empty list clears the agent's outdated copies.
     replacements::note_outdated(state, agent, &[]);
+    // An agent that is still in the registry, such as an unreachable one, keeps its records as they are.
     if state.agents.is_member(agent) {
         return;
     }
@@ -255,8 +259,8 @@ pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
 }
 
 /// Drops a record, so that the next launch creates an empty volume.
-pub(super) fn forget(state: &mut State, call: CallId, wanted: &ForgottenVolume) {
-    let ForgottenVolume { path, id, agent_id } = wanted;
+pub(super) fn forget(state: &mut State, call: CallId, request: &ForgottenVolume) {
+    let ForgottenVolume { path, id, agent_id } = request;
     let mut copies = state.volumes.map.copies(path).iter();
     let Some(record) = copies.find(|copy| copy.id == *id && copy.agent_id == *agent_id) else {
         return state.answer(call, Ok(()));
@@ -272,6 +276,7 @@ pub(super) fn forget(state: &mut State, call: CallId, wanted: &ForgottenVolume) 
     write(state, Some(call));
 }
 
+/// Sets the timer for the next review, unless it is set.
 fn plan_review(state: &mut State) {
     if !std::mem::replace(&mut state.volume_work.is_review_due, true) {
         state.timers.set(state.now + REVIEW_INTERVAL, Timer::Volumes);
@@ -323,6 +328,7 @@ pub(super) fn finish_step(state: &mut State) {
     watchers::publish(state, has_new_entries);
 }
 
+/// Starts the registry write of all unwritten changes. Writes are numbered, so that messages can wait for one.
 fn write(state: &mut State, call: Option<CallId>) {
     state.volume_work.requested += 1;
     let change = RegistryOperation::ChangeVolumes(take(&mut state.volume_work.unwritten));

@@ -55,6 +55,7 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
     }
     let describe = |copies: &[VolumeRecord]| {
         let volume: VolumePath = copies.first()?.path.parse().ok()?;
+        // Skips volumes that no stack owns.
         state.stacks.get(volume.stack_name()).filter(|stack| stack.owns(&volume))?;
         let stack = Path::of(volume.directory());
         let (user, grant) = copies.iter().flat_map(|copy| &copy.workloads).find_map(|user| {
@@ -75,6 +76,7 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
     state.volumes.map.paths.values().filter_map(|copies| describe(copies)).collect()
 }
 
+/// The problem of a lost copy: advice if only a backup has the volume, and otherwise critical.
 fn missing(state: &State, copy: &VolumeRecord) -> Problem {
     if copy.is_only_backed_up() {
         let cause = "only the backup target has it, and workloads that mount it wait";

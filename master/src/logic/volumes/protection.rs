@@ -96,6 +96,7 @@ fn delay(state: &State) -> (u64, Option<u64>) {
     (unix_secs(state.now.wall + delay), Some(delay.as_secs()))
 }
 
+/// Bounds a new team's backups by its disk quota.
 pub(in crate::logic) fn on_team_created(state: &mut State, team: &str) {
     put(state, BackupEntry::Share { team: team.to_owned(), limit: ShareLimit::DiskQuota });
 }
@@ -157,30 +158,31 @@ pub(super) fn set_coverage(
         (_, None) => check_room(state, path, "schedule")?,
         (_, Some(_)) => {}
     }
-    let text = path.as_str().to_owned();
-    let before = state.volumes.schedule_at(&text);
+    let path_text = path.as_str().to_owned();
+    // The schedule in force, which may be inherited or be a former one that still counts.
+    let old_schedule = state.volumes.schedule_at(&path_text);
     match coverage {
         Coverage::Schedule(schedule) => {
             schedule.check(author.is_member).map_err(|why| why.to_string())?;
             put(
                 state,
-                BackupEntry::Schedule { path: text.clone(), schedule, since: unix_secs(state.now.wall) },
+                BackupEntry::Schedule { path: path_text.clone(), schedule, since: unix_secs(state.now.wall) },
             );
         }
-        Coverage::Unneeded => put(state, BackupEntry::Unneeded { path: text.clone() }),
+        Coverage::Unneeded => put(state, BackupEntry::Unneeded { path: path_text.clone() }),
         Coverage::Inherited => remove(state, |entry| entry.key() == key),
     }
-    let former = former_key(&text);
+    let former = former_key(&path_text);
     remove(state, |entry| entry.key() == former);
     if author.is_admin {
         return Ok(());
     }
-    let Some((schedule, since)) = before else { return Ok(()) };
-    let after = state.volumes.schedule_at(&text);
-    if after.is_none_or(|(after, _)| after.is_weaker_than(&schedule)) {
+    let Some((schedule, since)) = old_schedule else { return Ok(()) };
+    let new_schedule = state.volumes.schedule_at(&path_text);
+    if new_schedule.is_none_or(|(new_schedule, _)| new_schedule.is_weaker_than(&schedule)) {
         let author = author.name.to_owned();
         let (due, left_secs) = delay(state);
-        put(state, BackupEntry::FormerSchedule { path: text, schedule, since, due, left_secs, author });
+        put(state, BackupEntry::FormerSchedule { path: path_text, schedule, since, due, left_secs, author });
     }
     Ok(())
 }

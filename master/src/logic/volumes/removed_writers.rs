@@ -28,6 +28,7 @@ impl VolumeTable {
         })
     }
 
+    /// The fence that agents apply: the IPv4 addresses of all removed writers, and the ports that stay open to them.
     pub fn fence(&self, open_ports: &BTreeSet<u16>) -> HostFence {
         let hosts = self.removed_writers().filter_map(|writer| match writer.address? {
             IpAddr::V4(address) => Some(address),
@@ -37,6 +38,7 @@ impl VolumeTable {
     }
 }
 
+/// The IP address of a registered or unreachable agent, or else one from its certificate.
 fn address_of(state: &State, agent: &AgentId) -> Option<IpAddr> {
     let registered = state.agents.get(agent).map(|row| &row.facts.address);
     let socket = registered.or_else(|| state.agents.unreachable().get(agent).map(|lost| &lost.address));
@@ -80,6 +82,7 @@ pub(in crate::logic) fn before_removal(state: &mut State, agent: &AgentId) {
         return;
     }
     let address = address_of(state, agent);
+    // No record is needed if another agent has registered at the same address.
     let is_successor =
         |other: &AgentId| other != agent && address.is_some() && address_of(state, other) == address;
     let volumes: Vec<VolumeRef> = volumes_in_use(state, agent).into_iter().take(MAX_VOLUMES).collect();

@@ -17,6 +17,7 @@ use crate::logic::state::State;
 /// Maximum number of replaced copies that a record remembers.
 const MAX_REPLACED: usize = 64;
 
+/// Whether one of the copies has replaced the copy with this id.
 pub(super) fn is_replaced(copies: &[VolumeRecord], id: &str) -> bool {
     copies.iter().any(|copy| copy.replaces.iter().any(|old| old == id))
 }
@@ -52,6 +53,7 @@ pub(in crate::logic) fn replace(state: &mut State, call: CallId, replacements: &
     write(state, Some(call));
 }
 
+/// Makes a replacement: the new copy takes over the old one's workloads and backups, and the old one is listed as outdated.
 pub(super) fn apply(state: &mut State, replacement: &Replacement) {
     tracing::info!(
         volume = replacement.path,
@@ -97,6 +99,7 @@ pub(super) fn adopt_claims(state: &mut State, agent: &AgentId, held: &HeldVolume
     }
 }
 
+/// Appends an id, or moves it to the end. Only the last [`MAX_REPLACED`] are kept.
 fn remember(ids: &mut Vec<String>, id: &str) {
     ids.retain(|known| known != id);
     ids.push(id.to_owned());
@@ -131,10 +134,10 @@ pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement)
 }
 
 /// Moves the old copy's workloads and history to the new one, and drops its record. Returns the agent that still has it.
-fn hand_over(copies: &mut Vec<VolumeRecord>, wanted: &Replacement) -> Option<AgentId> {
-    let old = copies.iter().find(|copy| copy.id == wanted.old)?.clone();
+fn hand_over(copies: &mut Vec<VolumeRecord>, replacement: &Replacement) -> Option<AgentId> {
+    let old = copies.iter().find(|copy| copy.id == replacement.old)?.clone();
     let holder = (!old.is_lost()).then(|| AgentId::from(old.agent_id.as_str()));
-    let new = copies.iter_mut().find(|copy| copy.id == wanted.new)?;
+    let new = copies.iter_mut().find(|copy| copy.id == replacement.new)?;
     new.generation = new.generation.max(old.generation + 1);
     new.origin = Origin::Created;
     new.is_restored |= old.is_restored;
@@ -142,7 +145,7 @@ fn hand_over(copies: &mut Vec<VolumeRecord>, wanted: &Replacement) -> Option<Age
     for id in old.replaces.iter().chain([&old.id]) {
         remember(&mut new.replaces, id);
     }
-    copies.retain(|copy| copy.id != wanted.old);
+    copies.retain(|copy| copy.id != replacement.old);
     holder
 }
 

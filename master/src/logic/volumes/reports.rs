@@ -38,14 +38,14 @@ struct Reporter<'a> {
 pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &HeldVolumes, is_polled: bool) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let is_first = state.volumes.awaited.remove(&agent).is_some();
-    let known = state.volumes.inventories.get(&agent).map(|known| **known);
+    let previous = state.volumes.inventories.get(&agent).map(|previous| **previous);
     // A late poll result must not replace a report that the agent has sent itself.
-    if is_polled && !is_first && known.is_some_and(|known| !known.is_polled) {
+    if is_polled && !is_first && previous.is_some_and(|previous| !previous.is_polled) {
         return;
     }
     let follows_restore = takeovers::is_returning(state, &agent);
     let inventory = Inventory { link, is_polled, has_trash: report.has_trash };
-    if known != Some(inventory) {
+    if previous != Some(inventory) {
         state.volumes.inventories.insert(agent.clone(), inventory);
     }
     let reporter = Reporter {
@@ -68,8 +68,8 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
     let last_restored = state.volume_work.last_restored;
     for path in &paths {
         let held = held.get(path).copied();
-        let found = held.and_then(|held| reporter.find_record(state, held));
-        state.change_volume(path, |copies| reporter.update(copies, held, found));
+        let record_index = held.and_then(|held| reporter.find_record(state, held));
+        state.change_volume(path, |copies| reporter.update(copies, held, record_index));
         if let Some(held) = held {
             adopt_claims(state, &agent, held);
         }
@@ -106,6 +106,7 @@ impl Reporter<'_> {
         let is_unconfirmed = |copy: &VolumeRecord| {
             is_on_this_agent(copy) && (lacks_id(copy) || copy.state == Presence::Creating)
         };
+        // In this order: this agent's record with that id, its record that has no confirmed id yet, or another agent's.
         copies
             .iter()
             .position(has_same_id)
@@ -113,6 +114,7 @@ impl Reporter<'_> {
             .or_else(|| copies.iter().position(has_moved))
     }
 
+    /// Whether a copy's agent was on the reporter's host: they have the same hostname, or a common certificate name.
     fn is_on_host_of(&self, state: &State, copy: &VolumeRecord) -> bool {
         let names =
             |agent: &str| state.agents.owners().get(agent).map_or(&[][..], |owner| owner.names.as_slice());
@@ -121,11 +123,11 @@ impl Reporter<'_> {
     }
 
     /// Updates the copies of one path, of which the agent has at most one.
-    fn update(&self, copies: &mut Vec<VolumeRecord>, held: Option<&HeldVolume>, found: Option<usize>) {
-        let mut current = None;
+    fn update(&self, copies: &mut Vec<VolumeRecord>, held: Option<&HeldVolume>, record_index: Option<usize>) {
+        let mut reported_number = None;
         if let Some(held) = held {
-            let index = found.unwrap_or(copies.len());
-            if found.is_none() {
+            let index = record_index.unwrap_or(copies.len());
+            if record_index.is_none() {
                 copies.push(VolumeRecord {
                     path: held.path.clone(),
                     origin: self.origin,
@@ -135,14 +137,14 @@ impl Reporter<'_> {
                 });
             }
             self.confirm(&mut copies[index], held);
-            current = Some(copies[index].number);
+            reported_number = Some(copies[index].number);
         }
         copies.retain_mut(|copy| {
             if copy.agent_id != self.agent.as_str() {
                 return true;
             }
             copy.host.clone_from(&self.host);
-            if current == Some(copy.number) {
+            if reported_number == Some(copy.number) {
                 return true;
             }
             // The agent did not report this copy, so it is deleted or missing.
@@ -153,7 +155,7 @@ impl Reporter<'_> {
                 return held.is_none() && !copy.workloads.is_empty();
             }
             // An unused copy that only stood in for the reported one, such as the empty mount point of a detached disk.
-            let was_stand_in = found.is_some() && copy.workloads.is_empty() && !copy.is_lost();
+            let was_stand_in = record_index.is_some() && copy.workloads.is_empty() && !copy.is_lost();
             if copy.state != Presence::Creating {
                 copy.state = Presence::Missing;
                 copy.containers = 0;
@@ -162,6 +164,7 @@ impl Reporter<'_> {
         });
     }
 
+    /// Updates a record from what the agent reports, and makes it this agent's if it was another's.
     fn confirm(&self, copy: &mut VolumeRecord, held: &HeldVolume) {
         if copy.agent_id != self.agent.as_str() {
             copy.agent_id = self.agent.to_string();
@@ -187,6 +190,7 @@ fn drop_recreated(copies: &mut Vec<VolumeRecord>, last_restored: u64, is_being_r
     // `newest` is 0 if no copy is present. Once one is, a record that stands only for a backup is dropped, unless an
     // operation is about to replace it.
     copies.retain(|copy| !copy.is_only_backed_up() || newest == 0 || is_being_replaced);
+    // A deleted record goes once a present copy is newer than both it and the restored backup.
     copies.retain(|copy| copy.state != Presence::Deleted || newest <= copy.number.max(last_restored));
 }
 

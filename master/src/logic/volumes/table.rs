@@ -40,6 +40,7 @@ pub struct Inventory {
 }
 
 impl VolumeTable {
+    /// Whether both tables are unchanged clones of each other. Contents are not compared.
     pub fn is_same(&self, other: &VolumeTable) -> bool {
         self.map.paths.is_same(&other.map.paths)
             && Arc::ptr_eq(&self.map.context, &other.map.context)
@@ -95,16 +96,19 @@ impl State {
         path: &str,
         change: impl FnOnce(&mut Vec<VolumeRecord>),
     ) {
-        let before = self.volumes.map.copies(path);
-        let mut copies = before.to_vec();
+        let old_copies = self.volumes.map.copies(path);
+        let mut copies = old_copies.to_vec();
         change(&mut copies);
-        if copies == before {
+        if copies == old_copies {
             return;
         }
         let work = &mut self.volume_work;
-        let mut stale: BTreeMap<u64, &VolumeRecord> = before.iter().map(|copy| (copy.number, copy)).collect();
+        // Starts with all old records. Those that are unchanged are taken out, so changed and removed ones remain.
+        let mut stale: BTreeMap<u64, &VolumeRecord> =
+            old_copies.iter().map(|copy| (copy.number, copy)).collect();
         let mut written = Vec::new();
         for copy in &mut copies {
+            // The number 0 marks a new copy.
             if copy.number == 0 {
                 work.last_number += 1;
                 copy.number = work.last_number;
@@ -126,6 +130,7 @@ impl State {
         if !stale.is_empty() || !written.is_empty() {
             work.unpublished.insert(path.to_owned());
         }
+        // A changed record is removed here and added again below, since its agent may have changed.
         for (number, old) in stale {
             work.unwritten.records.insert(number, None);
             if copies.iter().all(|copy| copy.agent_id != old.agent_id)

@@ -28,6 +28,7 @@ pub(in crate::logic) fn watched_paths(framework: &Framework) -> Option<&str> {
 /// Sends all records to a framework that asks for them.
 pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId, stream: StreamId) {
     let Some(watched) = state.frameworks.get(framework).and_then(|row| watched_paths(row)) else { return };
+    // The label is `*` for all volumes, or has one path per line.
     let paths = (watched != "*").then(|| watched.lines().map(str::to_owned).collect());
     let watchers = &mut state.volume_work.watchers;
     watchers.retain(|stream, _| state.frameworks.by_stream().contains_key(stream));
@@ -78,6 +79,7 @@ fn update_low_disks(state: &mut State) -> bool {
     let changed: Vec<AgentId> = state.changed_agents.iter().filter(has_changed).cloned().collect();
     for agent in &changed {
         let listed = &mut Arc::make_mut(&mut state.volumes.map.context).low_on_disk;
+        // Toggles the entry, which is known to be wrong.
         if !listed.remove(agent.as_str()) {
             listed.insert(agent.to_string());
         }
@@ -130,7 +132,7 @@ fn updates<'a>(
     has_new_context: bool,
 ) -> Vec<Effect> {
     let framework = state.frameworks.by_stream().get(&stream).and_then(|id| state.frameworks.get(id));
-    let Some((framework, wanted)) = framework.zip(state.volume_work.watchers.get(&stream)) else {
+    let Some((framework, watched)) = framework.zip(state.volume_work.watchers.get(&stream)) else {
         return Vec::new();
     };
     let rights = state.policy.rights(state.subject_of(framework));
@@ -141,11 +143,11 @@ fn updates<'a>(
         sees_all || {
             let directory = Path::of(directory);
             let is_above = framework_paths.iter().any(|path| directory.covers(path));
-            (is_above && (wanted.is_some() || !directory.is_root()))
+            (is_above && (watched.is_some() || !directory.is_root()))
                 || rights.may(Action::ViewApp, &Object::at(directory))
         }
     };
-    let paths = paths.filter(|path| wanted.as_ref().is_none_or(|wanted| wanted.contains(*path)));
+    let paths = paths.filter(|path| watched.as_ref().is_none_or(|watched| watched.contains(*path)));
     let paths: Vec<&String> =
         paths.filter(|path| may_view(path.rsplit_once('/').unwrap_or_default().0)).collect();
     let map = &state.volumes.map;

@@ -67,6 +67,7 @@ pub(in crate::logic) struct Tracker {
 }
 
 impl Tracker {
+    /// Adds an agent as a member without images, replacing what was known about its link.
     fn join(&mut self, link: LinkId, peer: Peer) {
         self.leave(link);
         self.members.insert(link, Member { peer: Arc::new(peer), images: BTreeSet::new() });
@@ -113,6 +114,7 @@ impl Tracker {
         }
     }
 
+    /// Applies an agent's report of removed images, added images and finished pulls, in this order.
     fn report(&mut self, link: LinkId, report: link::SharedImages) {
         let Some(peer) = self.peer(link) else { return };
         for id in report.removed {
@@ -137,10 +139,10 @@ impl Tracker {
     fn find_parent(
         &mut self,
         link: LinkId,
-        wanted: link::ImageWanted,
+        request: link::ImageWanted,
         is_responding: &dyn Fn(LinkId) -> bool,
     ) -> Option<link::ImageParent> {
-        let link::ImageWanted { id, is_private, not_from, .. } = wanted;
+        let link::ImageWanted { id, is_private, not_from, .. } = request;
         let child = self.peer(link)?;
         let key = self.intern(link, ImageKey::new(id?, &child))?;
         self.update(link, &key, |swarm| swarm.start_pull(link, &child));
@@ -157,6 +159,7 @@ impl Tracker {
     fn look_up(&self, link: LinkId, lookup: &link::ImageLookup) -> Option<link::KnownImage> {
         let id = link::ImageId { repository: lookup.repository.clone(), digest: lookup.digest.clone() };
         let first_key = Arc::new(ImageKey::new(id, &self.members.get(&link)?.peer));
+        // A lookup by tag has an empty digest, which sorts first, so the range covers all images of the repository.
         let by_tag = first_key.digest.is_empty();
         let swarms = self.swarms.range(first_key.clone()..).take_while(|(key, _)| {
             key.repository == first_key.repository

@@ -29,6 +29,7 @@ impl Peer {
         }
     }
 
+    /// Whether the agent serves images to others. One that doesn't announces no ticket key.
     pub(super) fn is_serving(&self) -> bool {
         !self.announced.ticket_key.is_empty()
     }
@@ -36,15 +37,16 @@ impl Peer {
     /// Whether the child can reach and verify this agent, and the connection is safe enough for the image.
     pub(super) fn can_serve(&self, child: &Peer, is_private: bool) -> bool {
         let parent = &self.announced;
-        let other = &child.announced;
+        let receiver = &child.announced;
         let is_loopback = !parent.loopback_address.is_empty();
-        if is_loopback && parent.host_id != other.host_id {
+        if is_loopback && parent.host_id != receiver.host_id {
             return false;
         }
         if parent.uses_tls {
-            return other.uses_tls;
+            return receiver.uses_tls;
         }
-        !is_private || is_loopback || (parent.insecure && other.insecure)
+        // Without TLS, a private image travels only within one host, or between two agents that are both `insecure`.
+        !is_private || is_loopback || (parent.insecure && receiver.insecure)
     }
 
     pub(super) fn as_parent(&self, repository: &str, digest: &str) -> link::ImageParent {

@@ -66,6 +66,7 @@ impl World {
         }
     }
 
+    /// Applies a random `choice` to an agent: 0 restarts it, 1 cancels its pull, 2 to 4 fail its parent, others go on normally.
     fn step(&mut self, number: u64, choice: u64) {
         match (self.agents[&number], choice) {
             (_, 0) => self.join(number),

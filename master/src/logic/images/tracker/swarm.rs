@@ -109,12 +109,13 @@ impl Swarm {
             return;
         }
         resolutions.retain(|known| !is_same(known));
-        let place =
+        let position =
             resolutions.partition_point(|known| known.resolution.resolved_at > resolution.resolved_at);
-        resolutions.insert(place, KnownResolution { resolution, agent: reporter.hostname.clone() });
+        resolutions.insert(position, KnownResolution { resolution, agent: reporter.hostname.clone() });
         resolutions.truncate(MAX_RESOLUTIONS);
     }
 
+    /// Records that an agent has the image. New holders beyond [`MAX_HOLDERS`] are ignored.
     pub(super) fn add_holder(&mut self, link: LinkId, peer: &Arc<Peer>, stage: Stage) {
         let is_holder = self.nodes.get(&link).is_some_and(|node| node.stage != Stage::Pulling);
         if is_holder || self.holders < MAX_HOLDERS {
@@ -163,25 +164,32 @@ impl Swarm {
         Some(self.nodes.get(&parent.link)?.peer.clone())
     }
 
-    /// The best candidate that has the image, or has joined before this position.
-    fn best(&self, zone: &Zone, before: u64, is_usable: &dyn Fn(&Candidate) -> bool) -> Option<Candidate> {
-        let mut from = Candidate { load: 0, stage: Stage::Complete, order: 0, link: LinkId(0) };
+    /// The best usable candidate in a zone that has the image, or has joined before the child.
+    fn best(
+        &self,
+        zone: &Zone,
+        child_order: u64,
+        is_usable: &dyn Fn(&Candidate) -> bool,
+    ) -> Option<Candidate> {
+        let mut rank_start = Candidate { load: 0, stage: Stage::Complete, order: 0, link: LinkId(0) };
         loop {
-            let entries = self.ranking.range((zone.clone(), from)..).take_while(|entry| entry.0 == *zone);
+            let entries =
+                self.ranking.range((zone.clone(), rank_start)..).take_while(|entry| entry.0 == *zone);
             let mut candidates = entries.map(|entry| entry.1).peekable();
             let first = *candidates.peek()?;
             let same_rank = candidates
                 .take_while(|candidate| candidate.load == first.load && candidate.stage == first.stage);
             let allowed = same_rank
-                .take_while(|candidate| candidate.stage != Stage::Pulling || candidate.order < before);
+                .take_while(|candidate| candidate.stage != Stage::Pulling || candidate.order < child_order);
             if let Some(found) = allowed.take(MAX_EXAMINED).find(is_usable) {
                 return Some(found);
             }
             // Skips to the next rank: the next combination of load and stage.
-            from = Candidate { order: u64::MAX, ..first };
+            rank_start = Candidate { order: u64::MAX, ..first };
         }
     }
 
+    /// Adds an agent as pulling, at the end of the order, unless it is in the swarm already.
     fn add(&mut self, link: LinkId, peer: &Arc<Peer>) {
         if !self.contains(link) {
             self.next_order += 1;
@@ -199,6 +207,7 @@ impl Swarm {
         self.change(parent.link, |node| node.children -= u32::from(node.order == parent.order));
     }
 
+    /// Changes a node by taking it out and putting it back, so that the ranking and the count of holders follow.
     fn change(&mut self, link: LinkId, change: impl FnOnce(&mut Node)) {
         if let Some(mut node) = self.take(link) {
             change(&mut node);

@@ -110,23 +110,25 @@ pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
     }
 }
 
+/// Updates an agent's subscription from the needs that it has reported. A new or changed one gets a snapshot.
 pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
     let wants_hosts = sources::stated_needs(state, agent).is_some_and(|needs| needs.wants_hosts);
     state.networks.hosts.on_needs(agent, wants_hosts);
     if state.networks.isolation.active.is_none() {
         return;
     }
-    let wanted = sources::stated_needs(state, agent).filter(|needs| !needs.teams.is_empty()).map(|needs| {
-        Subscription { teams: needs.teams.iter().cloned().collect(), generation: needs.generation }
-    });
+    let subscription =
+        sources::stated_needs(state, agent).filter(|needs| !needs.teams.is_empty()).map(|needs| {
+            Subscription { teams: needs.teams.iter().cloned().collect(), generation: needs.generation }
+        });
     let Some(active) = &mut state.networks.isolation.active else { return };
     active.touched.insert(Source::Agent(agent.clone()));
-    let before = active.subscribers.remove(agent);
-    if let Some(wanted) = wanted {
-        if before.as_ref() != Some(&wanted) {
+    let old_subscription = active.subscribers.remove(agent);
+    if let Some(subscription) = subscription {
+        if old_subscription.as_ref() != Some(&subscription) {
             active.waiting.insert(agent.clone());
         }
-        active.subscribers.insert(agent.clone(), wanted);
+        active.subscribers.insert(agent.clone(), subscription);
     }
 }
 
@@ -164,6 +166,7 @@ pub(in crate::logic) fn finish_step(state: &mut State) {
 impl Active {
     /// Starts or continues a round if one is due, and sets the timer for the next work.
     fn proceed(&mut self, state: &mut State) {
+        // Recovery ends after a pause for gateways or, while agents of the registry are missing, after `RECOVERY_PAUSE`.
         let recovery_end =
             state.elected + if state.agents.recovered().is_empty() { GATEWAY_PAUSE } else { RECOVERY_PAUSE };
         if !self.is_recovered && recovery_end <= state.now {
@@ -245,6 +248,7 @@ impl Active {
         self.due = if self.recipients.is_empty() { self.next_round } else { state.now + STEP_PAUSE };
     }
 
+    /// Merges this round's changes for all teams with the port changes of these teams.
     fn changes_for(&self, teams: &BTreeSet<String>) -> link::Isolation {
         let mut message = self.changes.get(table::ALL_TEAMS).cloned().unwrap_or_default();
         for team_changes in teams.iter().filter_map(|team| self.changes.get(team)) {

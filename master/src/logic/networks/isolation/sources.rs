@@ -50,17 +50,21 @@ pub(super) fn all(state: &State) -> BTreeSet<Source> {
     [Source::Servers].into_iter().chain(agents).chain(tasks).chain(vips).collect()
 }
 
-/// The current entries of a source. `before` are its previous ones.
-pub(super) fn entries(state: &State, source: &Source, before: Option<&BTreeSet<Entry>>) -> BTreeSet<Entry> {
-    let found = match source {
+/// Computes the current entries of a source; empty if it no longer exists.
+pub(super) fn entries(
+    state: &State,
+    source: &Source,
+    old_entries: Option<&BTreeSet<Entry>>,
+) -> BTreeSet<Entry> {
+    let new_entries = match source {
         Source::Servers => {
             state.networks.isolation.servers.as_ref().map(|servers| of_servers(state, servers))
         }
-        Source::Agent(agent) => of_agent(state, agent, before),
+        Source::Agent(agent) => of_agent(state, agent, old_entries),
         Source::Task(key) => of_task(state, key),
         Source::Vip(port) => of_vip(state, port),
     };
-    found.unwrap_or_default()
+    new_entries.unwrap_or_default()
 }
 
 /// The needs that an agent has reported on its current link.
@@ -69,6 +73,7 @@ pub(super) fn stated_needs<'a>(state: &'a State, agent: &AgentId) -> Option<&'a 
     state.networks.needs.get(agent).filter(|needs| needs.link == link)?.message.isolation.as_deref()
 }
 
+/// Blocks the servers' addresses and opens the gateways' ports. A gateway with a `sender` opens only those of that host.
 fn of_servers(state: &State, servers: &ClusterServers) -> BTreeSet<Entry> {
     let mut entries: BTreeSet<Entry> = servers.hosts.iter().copied().map(Entry::Blocked).collect();
     for GatewayPorts { ingress: IngressPorts { host, addresses, ports }, sender } in &servers.gateways {
@@ -100,7 +105,11 @@ fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -
 }
 
 /// Blocks the known addresses of an agent. Until it reports them on its current link, its earlier entries stay.
-fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) -> Option<BTreeSet<Entry>> {
+fn of_agent(
+    state: &State,
+    agent: &AgentId,
+    old_entries: Option<&BTreeSet<Entry>>,
+) -> Option<BTreeSet<Entry>> {
     let registered = state.agents.get(agent).map(|row| vec![&row.facts.address, &row.facts.info.hostname]);
     let lost = || state.agents.unreachable().get(agent).map(|row| vec![&row.address, &row.hostname]);
     let recovered = || state.agents.recovered().get(agent).map(|info| vec![&info.hostname]);
@@ -108,7 +117,7 @@ fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) ->
     let stated = stated_needs(state, agent);
     let mut entries = BTreeSet::new();
     if stated.is_none() {
-        entries.extend(before.into_iter().flatten().cloned());
+        entries.extend(old_entries.into_iter().flatten().cloned());
         // The registry stores no agent addresses except the endpoints of VXLAN devices.
         let members = state.networks.table.values().filter_map(|network| network.agents.get(agent));
         names.extend(members.map(|member| &member.endpoint));
@@ -125,6 +134,7 @@ fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) ->
 fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
     let task = state.tasks.get(key)?;
     let mut mappings = mappings_of(state, task).peekable();
+    // A task without port mappings has no entries.
     mappings.peek()?;
     let endpoint = task.endpoint(&state.agents, state.agents.unreachable());
     if endpoint.status == EndpointStatus::Down {
@@ -163,6 +173,7 @@ fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
     Some(open.chain((!range.contains(address)).then_some(Entry::Blocked(address))).collect())
 }
 
+/// The top-level path of a task.
 fn team_of(state: &State, key: &TaskKey) -> Option<String> {
     let task = state.tasks.find(key)?;
     Some(task.object(&state.frameworks.get(&key.framework)?.info).path.top_level().to_string())

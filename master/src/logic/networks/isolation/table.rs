@@ -72,9 +72,10 @@ impl Table {
         self.sources.get(source)
     }
 
+    /// Replaces the entries of a source. An entry counts as changed when it gets its first source or loses its last.
     pub(super) fn set(&mut self, source: Source, entries: BTreeSet<Entry>) {
-        let before = self.sources.remove(&source).unwrap_or_default();
-        for old in before.difference(&entries) {
+        let old_entries = self.sources.remove(&source).unwrap_or_default();
+        for old in old_entries.difference(&entries) {
             match self.counts.get_mut(old) {
                 Some(count) if *count > 1 => *count -= 1,
                 _ => {
@@ -83,7 +84,7 @@ impl Table {
                 }
             }
         }
-        for new in entries.difference(&before) {
+        for new in entries.difference(&old_entries) {
             let count = self.counts.entry(new.clone()).or_default();
             *count += 1;
             if *count == 1 {
@@ -121,6 +122,7 @@ impl Table {
             opened: self.open_ports(teams),
             ..link::Isolation::default()
         };
+        // `Blocked` sorts before `Open`.
         let hosts = self.counts.keys().take_while(|entry| matches!(entry, Entry::Blocked(_)));
         hosts.for_each(|entry| entry.write(true, &mut message));
         message
@@ -130,6 +132,7 @@ impl Table {
     pub(super) fn open_ports(&self, teams: &BTreeSet<String>) -> Vec<link::OpenPort> {
         let mut message = link::Isolation::default();
         for team in [ALL_TEAMS].into_iter().chain(teams.iter().map(String::as_str)) {
+            // Open ports sort by team first, so this is the smallest entry of the team.
             let first = Entry::Open(OpenPort { team: team.to_owned(), ..OpenPort::default() });
             let entries = self.counts.range(first..).map(|(entry, _)| entry);
             entries

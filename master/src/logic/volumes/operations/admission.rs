@@ -24,7 +24,7 @@ pub(in crate::logic::volumes) fn silence(state: &State, agent: &str, volume: &st
     )
 }
 
-/// Returns the first state of each part.
+/// Checks that a plan is valid, conflicts with no running operation, and can start now. Returns each part's first state.
 pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String> {
     if !is_well_formed(plan) {
         return Err(format!("the plan is invalid; an operation has 1 to {MAX_PARTS} volumes"));
@@ -57,6 +57,7 @@ pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String
     plan.parts.iter().map(first_state).collect()
 }
 
+/// Whether a plan has a valid id, distinct valid volumes, bounded texts, and a handover exactly if it has successors.
 fn is_well_formed(plan: &Plan) -> bool {
     let is_valid = |part: &Part| {
         let is_source_valid = match &part.source {

@@ -99,7 +99,7 @@ enum Next {
 fn store(state: &mut State, operation: Operation) {
     let id = operation.plan.id.clone();
     state.volumes.orders.remove(&id);
-    let is_same_phase = state.volumes.operation(&id).is_some_and(|known| known.phase == operation.phase);
+    let is_same_phase = state.volumes.operation(&id).is_some_and(|stored| stored.phase == operation.phase);
     let work = &mut state.volume_work;
     if operation.phase == Phase::Ended {
         work.operations.remove(&id);
@@ -123,9 +123,10 @@ pub(super) fn on_elected(state: &mut State) {
     state.volume_work.operations.extend(open.map(|operation| (operation.plan.id.clone(), watch)));
 }
 
+/// Starts an operation, and drops earlier results that it supersedes. Repeating the same plan succeeds without effect.
 pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), String> {
-    if let Some(known) = state.volumes.operation(&plan.id) {
-        return if known.plan == plan { Ok(()) } else { Err("another operation has this id".to_owned()) };
+    if let Some(existing) = state.volumes.operation(&plan.id) {
+        return if existing.plan == plan { Ok(()) } else { Err("another operation has this id".to_owned()) };
     }
     let states = admission::admit(state, &plan)?;
     let repository = plan.parts[0].volume.repository();
@@ -159,6 +160,7 @@ pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), S
     Ok(())
 }
 
+/// Undoes an operation that has not reached Install. Succeeds without effect if it has failed already.
 pub(super) fn cancel(state: &mut State, id: &str, author: &str) -> Result<(), String> {
     let operation = state.volumes.operation(id).cloned().ok_or("there is no such operation")?;
     if operation.phase < Phase::Install {
@@ -169,10 +171,12 @@ pub(super) fn cancel(state: &mut State, id: &str, author: &str) -> Result<(), St
     Ok(())
 }
 
+/// Stores an operation at the first step of a phase.
 fn enter(state: &mut State, operation: Operation, phase: Phase) {
     store(state, Operation { phase, step: 0, since: unix_secs(state.now.wall), ..operation });
 }
 
+/// Records why an operation has failed, and starts to undo it.
 fn fail(state: &mut State, mut operation: Operation, mut cause: String) {
     let phase = operation.phase;
     let old = operation.plan.parts.iter().find_map(|part| part.old.as_ref());
@@ -261,6 +265,7 @@ fn next_phase(operation: &Operation) -> Phase {
     later.find(|phase| *phase > operation.phase && is_needed(*phase)).unwrap_or(Ended)
 }
 
+/// Does the work of the current phase, and tells whether to wait, move on or fail.
 fn examine(state: &mut State, operation: &Operation) -> Next {
     let watch = state.volume_work.operations.get(&operation.plan.id);
     let elapsed = watch.map_or(Duration::ZERO, |watch| state.now.since(watch.phase_began));
@@ -272,6 +277,7 @@ fn examine(state: &mut State, operation: &Operation) -> Next {
             if let Some(watch) = state.volume_work.operations.get_mut(&operation.plan.id) {
                 watch.next_check = state.now + START_CHECK_INTERVAL;
             }
+            // `START_TIME` is the minimum and the maximum length of this phase.
             let is_over = elapsed >= START_TIME.0 && (!has_users || users::has_new_user(state, operation));
             if is_over || elapsed >= START_TIME.1 { Next::Phase } else { Next::Wait }
         }
@@ -384,6 +390,7 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let named_parts = || parts().filter(|(part, _)| part.successor.is_none());
     let replaced_copies: Vec<Replacement> =
         parts().filter_map(|(part, part_state)| orders::replacement(part, part_state)).collect();
+    // The destination must have reported each new named copy, before the replacements are checked.
     let unreported = named_parts().find(|(part, part_state)| {
         let copies = state.volumes.map.copies(&part.volume.name);
         !copies.iter().any(|copy| copy.id == part_state.installed && copy.state == Presence::Present)

@@ -131,6 +131,7 @@ impl Item<'_> {
         Some(Work::Run(self.job(&old.agent_id, purpose), step))
     }
 
+    /// The purpose in the names of the jobs that copy this part's data.
     fn data_purpose(&self) -> &'static str {
         if self.state.is_copied_whole { TAR } else { DATA }
     }
@@ -169,6 +170,7 @@ impl Item<'_> {
         vec![work]
     }
 
+    /// The rounds that undo this part: reopen the old copy, cancel the transfer at both ends, and trash a new copy.
     fn undo(&self) -> Vec<Option<Work>> {
         let may_be_sealed =
             self.operation.failure.as_ref().is_some_and(|failure| failure.phase >= Phase::Seal);
