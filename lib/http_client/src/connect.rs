@@ -39,6 +39,7 @@ impl Connector {
     /// Opens a connection, with the TLS handshake done.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
         let to = HostPort { host: host.to_owned(), port };
+        // The first gateway's address stands for all gateways, so that the connection can fail over.
         if self.gateways.first() == Some(&to) {
             return self.gateways.connect(|gateway| self.connect_to(gateway)).await;
         }
@@ -70,11 +71,12 @@ impl tower::Service<Uri> for Connector {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, to: Uri) -> Connecting {
+    fn call(&mut self, uri: Uri) -> Connecting {
         let connector = self.clone();
         Box::pin(async move {
-            let host = to.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-            let port = to.port_u16().unwrap_or_default();
+            // A URI has brackets around an IPv6 address.
+            let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
+            let port = uri.port_u16().unwrap_or_default();
             connector.connect(host, port).await.map(TokioIo::new)
         })
     }

@@ -43,6 +43,7 @@ impl EventStream {
         Err(redirect_error(&to, &request.path, "the same again").into())
     }
 
+    /// Accepts the response to SUBSCRIBE if it has status 200 and the requested content type.
     async fn new(
         response: StreamingResponse,
         media: ContentType,

@@ -28,17 +28,17 @@ impl Gateways {
         F: Future<Output = io::Result<T>>,
     {
         let start = self.preferred.load(Ordering::Relaxed);
-        let mut failure = io::ErrorKind::NotFound.into();
+        let mut last_error = io::ErrorKind::NotFound.into();
         for index in (start..self.addresses.len()).chain(0..start) {
             match connect(self.addresses[index].clone()).await {
                 Ok(connection) => {
                     self.preferred.store(index, Ordering::Relaxed);
                     return Ok(connection);
                 }
-                Err(error) => failure = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failure)
+        Err(last_error)
     }
 }
 

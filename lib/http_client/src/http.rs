@@ -234,6 +234,7 @@ impl HttpClient {
         HttpClient { prefix, ..self.clone() }
     }
 
+    /// Prepends the client's path prefix if `to` is the gateway.
     pub(crate) fn full_path(&self, to: &HostPort, path: &str) -> String {
         format!("{}{path}", if self.gateway() == Some(to) { self.prefix } else { "" })
     }
@@ -277,8 +278,8 @@ impl HttpClient {
 
     /// Proxies a client's request: it keeps its own credentials, and redirects are returned to the caller.
     pub async fn forward(&self, to: &HostPort, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
-        let plain = self.without_login();
-        with_timeout(to, request, plain.send_once(to, &request.path, request)).await
+        let anonymous = self.without_login();
+        with_timeout(to, request, anonymous.send_once(to, &request.path, request)).await
     }
 
     /// As [`HttpClient::forward`], for a response of any length, whose body is streamed. The timeout applies to its
@@ -288,11 +289,12 @@ impl HttpClient {
         to: &HostPort,
         request: &HttpRequest,
     ) -> Result<Response<StreamedBody>, HttpError> {
-        let plain = self.without_login();
-        let response = with_timeout(to, request, plain.send_for_head(to, &request.path, request)).await?;
+        let anonymous = self.without_login();
+        let response = with_timeout(to, request, anonymous.send_for_head(to, &request.path, request)).await?;
         Ok(response.map(|body| StreamedBody::new(body, request.timeout)))
     }
 
+    /// Sends a request and follows redirects. The caller applies the timeout.
     async fn send_following(&self, to: &HostPort, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut to = to.clone();
         let mut path = request.path.clone();
@@ -371,8 +373,9 @@ async fn with_timeout<T>(
     request: &HttpRequest,
     exchange: impl Future<Output = Result<T, HttpError>>,
 ) -> Result<T, HttpError> {
-    let late = || HttpError::Late { to: to.to_string(), path: request.path.clone(), limit: request.timeout };
-    tokio::time::timeout(request.timeout, exchange).await.map_err(|_| late())?
+    let timed_out =
+        || HttpError::Late { to: to.to_string(), path: request.path.clone(), limit: request.timeout };
+    tokio::time::timeout(request.timeout, exchange).await.map_err(|_| timed_out())?
 }
 
 pub(crate) fn redirect_error(to: &HostPort, path: &str, location: &str) -> HttpError {
@@ -425,6 +428,7 @@ fn target(scheme: &str, location: &str) -> Option<(HostPort, String)> {
     Some((host.parse().ok()?, path.to_owned()))
 }
 
+/// Reads a whole body of at most `limit` bytes, skipping trailers. `to` and `path` are only for error messages.
 pub(crate) async fn read_body(
     to: &HostPort,
     path: &str,

@@ -38,6 +38,7 @@ impl Body for StreamedBody {
             this.sleep = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
+        // The timeout starts when the body first has no data ready. Each frame resets it.
         let sleep = this.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(this.timeout)));
         sleep.as_mut().poll(cx).map(|()| Some(Err("the rest of the response did not arrive".into())))
     }

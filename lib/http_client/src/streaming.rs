@@ -118,6 +118,7 @@ async fn connect_and_send(
         http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(to, path, error))?;
     // The task ends when the body is dropped. Errors of the connection also appear in the body.
     background::spawn(connection);
+    // The request was built with an absolute URI, but the request line must have only the path.
     *request.uri_mut() = http.full_path(to, path).parse().map_err(|error| HttpError::Invalid {
         to: to.to_string(),
         path: path.to_owned(),
