@@ -55,18 +55,20 @@ pub struct Reply {
 
 /// Whether a message belongs to an authentication, by the full name of its type.
 pub fn is_authentication(name: &str) -> bool {
+    // Matches both `AuthenticateMessage` and `Authentication…Message`.
     short_name(name).starts_with("Authenticat")
 }
 
 impl Authentications {
-    /// Handles a message. `nonce` must be random.
+    /// Advances the CRAM-MD5 exchange with a driver's `helper` process by one message: mechanisms, then challenge, then result.
+    /// `nonce` becomes the challenge and must be random.
     ///
     /// # Errors
     /// The reason why the message gets no reply.
     pub fn step(
         &mut self,
         (now, nonce): (Instant, u128),
-        logins: &CramMd5Credentials,
+        credentials: &CramMd5Credentials,
         helper: &Peer,
         (name, body): (&str, Bytes),
     ) -> Result<Reply, InvalidInput> {
@@ -91,7 +93,7 @@ impl Authentications {
                 step
             }
             ("AuthenticationStepMessage", Some(Attempt { driver, challenge: Some(challenge), .. })) => {
-                let Some(login) = logins.verify(&challenge, &text) else {
+                let Some(login) = credentials.verify(&challenge, &text) else {
                     return Ok(Reply {
                         message: message("AuthenticationFailedMessage", &()),
                         is_refusal: true,
@@ -115,6 +117,7 @@ impl Authentications {
         Ok(Reply { message, is_refusal: false })
     }
 
+    /// Records a new attempt by the `helper` process on behalf of `driver`, unless too many are in progress.
     fn start(&mut self, now: Instant, helper: &Peer, driver: Pid) -> Result<(), String> {
         if driver.address() != helper.pid.address() {
             return Err("it names a driver at another address".to_owned());
@@ -129,7 +132,7 @@ impl Authentications {
         Ok(())
     }
 
-    /// The recent authentication of a driver. It is kept for longer, since the driver may have to repeat its SUBSCRIBE.
+    /// Looks up a driver's authentication and restarts its timeout, since the driver may have to repeat its SUBSCRIBE.
     pub fn login(&mut self, now: Instant, driver: &Peer) -> Option<AuthenticatedPrincipal> {
         let (login, since) = self.logins.get_mut(driver).filter(|(_, since)| now - *since < LOGIN_TIMEOUT)?;
         *since = now;

@@ -54,13 +54,17 @@ impl FromExecutor {
                 }
             }
             "StatusUpdateMessage" => {
-                let old = decode::<messages::Update>(body)?.update;
-                let mut status = decode_v1(&old.status)?;
-                complete(&mut status, &old);
+                let v0_update = decode::<messages::Update>(body)?.update;
+                let mut status = decode_v1(&v0_update.status)?;
+                complete(&mut status, &v0_update);
                 let update = Some(call::Update { status });
                 Call {
                     update,
-                    ..base_call(call::Type::Update, old.framework_id, old.executor_id.unwrap_or_default())
+                    ..base_call(
+                        call::Type::Update,
+                        v0_update.framework_id,
+                        v0_update.executor_id.unwrap_or_default(),
+                    )
                 }
             }
             "ExecutorToFrameworkMessage" => {
@@ -76,6 +80,7 @@ impl FromExecutor {
     }
 }
 
+/// Builds a SUBSCRIBE with the tasks and updates that a reregistering driver reports as unacknowledged.
 fn unacknowledged(reregistration: &messages::ReregisterExecutor) -> Result<call::Subscribe, String> {
     if reregistration.tasks.len() + reregistration.updates.len() > MAX_UNACKNOWLEDGED {
         return Err(format!("more than {MAX_UNACKNOWLEDGED} tasks and updates are unacknowledged"));
@@ -87,13 +92,13 @@ fn unacknowledged(reregistration: &messages::ReregisterExecutor) -> Result<call:
         updates.iter().map(|update| messages::V1Update { status: update.status.clone() }).collect();
     let combined = messages::V1Subscribe { tasks: reregistration.tasks.clone(), updates: statuses };
     let mut subscribe: call::Subscribe = decode_v1(&prost::Message::encode_to_vec(&combined))?;
-    for (update, old) in subscribe.unacknowledged_updates.iter_mut().zip(&updates) {
-        complete(&mut update.status, old);
+    for (update, v0_update) in subscribe.unacknowledged_updates.iter_mut().zip(&updates) {
+        complete(&mut update.status, v0_update);
     }
     Ok(subscribe)
 }
 
-/// Mesos: the agent fills in a status from the update around it.
+/// Copies the UUID and executor id from the enclosing v0 update into `status`, and sets its source, as Mesos' agent does.
 fn complete(status: &mut v1::TaskStatus, update: &messages::StatusUpdate) {
     status.uuid.clone_from(&update.uuid);
     status.executor_id.clone_from(&update.executor_id);
@@ -123,7 +128,7 @@ impl ToExecutor {
         ToExecutor { is_again, subscribed: None }
     }
 
-    /// The message for an event; none if the protocol has no such event.
+    /// The message for an event. `None` if the protocol has no such event, or before SUBSCRIBED (except for SHUTDOWN).
     pub fn message(&mut self, event: Event) -> Option<Message> {
         let kind = event.r#type();
         if kind == event::Type::Shutdown {
@@ -137,6 +142,7 @@ impl ToExecutor {
         let (framework_id, agent_id) = (framework_info.id.clone()?, agent_info.id.clone()?);
         Some(match kind {
             event::Type::Subscribed => {
+                // Appending an encoded field to a protobuf message sets that field.
                 let agent_info = [&encode_v1(agent_info)[..], &AGENT_CHECKPOINTS].concat().into();
                 if self.is_again {
                     let reregistered = messages::ExecutorReregistered { agent_id, agent_info };

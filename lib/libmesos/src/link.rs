@@ -69,6 +69,7 @@ impl Connector {
         self.connect_socket(socket, (peer.source, peer.pid.address().port()).into(), peer, local_pid).await
     }
 
+    /// Connects `socket` to `address`, with TLS if the peer's own connection has it.
     async fn connect_socket(
         &self,
         socket: TcpSocket,
@@ -117,6 +118,7 @@ impl Link {
             requests.write_all(&request).await?;
             requests.flush().await
         };
+        // `discard` only returns when the driver has closed the connection.
         tokio::select! {
             // Responses first: otherwise they would pile up in the driver while many messages are sent.
             biased;

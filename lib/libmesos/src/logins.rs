@@ -39,7 +39,7 @@ impl CramMd5Credentials {
     /// Reads the file of `--credentials`.
     pub fn load(path: PathBuf) -> Result<HotReload<CramMd5Credentials>, SecretError> {
         let files = vec![path.clone()];
-        let read = move || read_list("credentials", &path).map(|all| CramMd5Credentials::new(&all));
+        let read = move || read_list("credentials", &path).map(|list| CramMd5Credentials::new(&list));
         HotReload::load("credentials for libmesos", move || files.clone(), read)
     }
 
@@ -59,6 +59,7 @@ impl CramMd5Credentials {
         // For constant timing, an unknown principal is checked against the keys of another principal.
         let keys = principal_keys.or_else(|| self.0.values().next()).into_iter().flatten();
         let is_right = |key: &Key| key.clone().chain_update(challenge).verify_slice(digest).is_ok();
+        // Unlike `any`, this checks every key, so the timing doesn't reveal which one matched.
         keys.fold(false, |found, key| found | is_right(key)) && principal_keys.is_some()
     }
 }

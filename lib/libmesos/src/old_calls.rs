@@ -90,7 +90,7 @@ pub(crate) fn decode_old(name: &str, body: Bytes) -> Result<Option<FromScheduler
                 ..new_call(framework_id, call::Type::Reconcile)
             }
         }
-        // Mesos: the allocator ignores the requests.
+        // Mesos: the allocator ignores the requests. `Deactivate` decodes only the framework id.
         "ResourceRequestMessage" => Call {
             request: Some(call::Request::default()),
             ..new_call(decode::<Deactivate>(body)?.framework_id, call::Type::Request)
@@ -104,6 +104,7 @@ fn new_call(framework: v1::FrameworkId, kind: call::Type) -> Call {
     Call { framework_id: Some(framework), r#type: Some(kind.into()), ..Call::default() }
 }
 
+/// Builds a SUBSCRIBE call from an encoded `FrameworkInfo`.
 fn subscribe(framework: &[u8]) -> Result<Call, String> {
     let mut framework_info: v1::FrameworkInfo = decode_v1(framework)?;
     // Mesos: an empty id is no id.

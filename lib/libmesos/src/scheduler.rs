@@ -55,23 +55,24 @@ impl FromScheduler {
     }
 }
 
-/// Whether a message is SUBSCRIBE. It takes no memory for the message's parts.
+/// Whether a message is SUBSCRIBE or one of its older equivalents. Nested messages are not decoded, which saves memory.
 pub fn is_subscribe(name: &str, body: Bytes) -> bool {
     let kind = || decode::<messages::CallHead>(body).ok()?.kind;
     matches!(short_name(name), REGISTER | REREGISTER)
         || name == CALL && kind() == Some(call::Type::Subscribe.into())
 }
 
+/// Decodes a `mesos.scheduler.Call`. It has the encoding of v1, except for `subscribe`, whose field numbers differ.
 fn decode_call(body: &Bytes) -> Result<FromScheduler, String> {
     let head: messages::CallHead = decode(body.clone())?;
     let Some(subscribe) = head.subscribe else {
         return Ok(FromScheduler::Call { call: Box::new(decode_v1(body)?), takes_over: false });
     };
-    let old: messages::Subscribe = decode(subscribe)?;
+    let v0_subscribe: messages::Subscribe = decode(subscribe)?;
     let subscribe = call::Subscribe {
-        framework_info: decode_v1(&old.framework_info)?,
-        suppressed_roles: old.suppressed_roles,
-        offer_constraints: old.offer_constraints.as_deref().map(decode_v1).transpose()?,
+        framework_info: decode_v1(&v0_subscribe.framework_info)?,
+        suppressed_roles: v0_subscribe.suppressed_roles,
+        offer_constraints: v0_subscribe.offer_constraints.as_deref().map(decode_v1).transpose()?,
     };
     let call = Call {
         framework_id: head.framework_id,
@@ -79,7 +80,7 @@ fn decode_call(body: &Bytes) -> Result<FromScheduler, String> {
         subscribe: Some(subscribe),
         ..Call::default()
     };
-    Ok(FromScheduler::Call { call: call.into(), takes_over: old.force })
+    Ok(FromScheduler::Call { call: call.into(), takes_over: v0_subscribe.force })
 }
 
 /// Confirms a subscription. `is_again` is only for a driver that was registered before: any other one would abort.
