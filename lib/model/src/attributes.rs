@@ -26,6 +26,7 @@ fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
     }
     let mut attribute = v1::Attribute { name: name.to_owned(), ..Default::default() };
     if value.starts_with(['[', '{']) {
+        // Ranges and sets have the syntax of resources, so the value is parsed as a resource with a dummy name.
         let parsed = parse_resources(&format!("x:{value}"), &Role::star()).unwrap_or_default().to_wire();
         let resource = parsed.into_iter().next().ok_or_else(|| {
             format!("'{part}' is not a valid attribute; expected ranges such as [1-5,7-9], or a set such as {{a,b}}")

@@ -89,13 +89,13 @@ impl Moment {
         self.instant.since(earlier)
     }
 
-    /// When the wall clock shows `time`, if nobody sets it.
+    /// Converts a wall-clock time to the monotonic clock, assuming that nobody sets the wall clock.
     pub fn instant_of(self, time: Timestamp) -> Instant {
         Instant(self.instant.0.saturating_add(time.micros().saturating_sub(self.wall.micros())))
     }
 
-    /// When something happened that an earlier process has stored. That is never in the future, even if the wall clock
-    /// was ahead then.
+    /// Like `instant_of`, for a past event that an earlier process has stored. The result is never in the future, even if the
+    /// wall clock was ahead then.
     pub fn past_instant_of(self, time: Timestamp) -> Instant {
         self.instant_of(time).min(self.instant)
     }
@@ -153,25 +153,26 @@ pub struct Jumps {
 }
 
 impl Jumps {
-    /// Compares a reading with the one before, and returns that one if the wall clock was set in between.
+    /// Records a reading, and returns the previous one if the wall clock has jumped in either direction since then. Only
+    /// forward jumps are added to `skipped`.
     pub fn observe(&mut self, now: Moment) -> Option<Moment> {
-        let before = self.last_reading.replace(now)?;
-        let expected = before.wall_of(now.instant);
-        let forward = now.wall.since(expected);
-        if forward >= MIN_JUMP {
-            self.skipped = self.skipped.saturating_add(forward);
+        let previous = self.last_reading.replace(now)?;
+        let expected = previous.wall_of(now.instant);
+        let jump_forward = now.wall.since(expected);
+        if jump_forward >= MIN_JUMP {
+            self.skipped = self.skipped.saturating_add(jump_forward);
             self.skipped_at = now.instant;
         } else if expected.since(now.wall) < MIN_JUMP {
             return None;
         }
-        Some(before)
+        Some(previous)
     }
 
     /// The time that has passed for certain since `stored` was read from the wall clock.
     pub fn age(&self, now: Moment, stored: Timestamp) -> Duration {
-        let apparent = now.wall.since(stored);
+        let apparent_age = now.wall.since(stored);
         // A time from after the last jump is exact. An earlier one is at least as old as that jump.
-        apparent.min(apparent.saturating_sub(self.skipped).max(now.since(self.skipped_at)))
+        apparent_age.min(apparent_age.saturating_sub(self.skipped).max(now.since(self.skipped_at)))
     }
 }
 

@@ -93,7 +93,7 @@ pub fn split(name: &str) -> Option<(&str, &str)> {
     Some((repository, digest.unwrap_or(tag)))
 }
 
-/// Checks that a workload with this path may use an image of any registry.
+/// Checks that a workload with this path may use an image. Images of registries other than [`HOST`] always pass.
 pub fn check_use(image: &str, workload: &str) -> Result<(), InvalidInput> {
     split(image).map_or(Ok(()), |(repository, _)| repository.parse::<Repository>()?.check_use(workload))
 }

@@ -64,6 +64,7 @@ impl<K, V> CowMap<K, V> {
     /// Frees rows from the end that no other clone has, at most a chunk of them, and returns whether there are more.
     /// This spreads the work of dropping a large map. The map must not be used for lookups afterwards.
     pub fn reclaim_chunk(&mut self) -> bool {
+        // If a clone shares the whole list of chunks, there are no rows to free.
         let Some(chunks) = Arc::get_mut(&mut self.chunks) else {
             *self = CowMap::new();
             return false;
@@ -149,9 +150,11 @@ impl<K: Ord + Clone, V> CowMap<K, V> {
         }
     }
 
+    /// Inserts a new row at a vacant position from `find`, and splits the chunk if it overflows.
     fn put(&mut self, position: Position, key: K, row: Arc<V>) {
         self.len += 1;
         let chunks = Arc::make_mut(&mut self.chunks);
+        // Only an empty map has no chunk at that position.
         let Some(chunk) = chunks.get_mut(position.chunk) else {
             Arc::make_mut(&mut self.starts).push(key.clone());
             chunks.push(Arc::new(vec![(key, row)]));
@@ -209,6 +212,7 @@ impl<K: Ord + Clone, V> CowMap<K, V> {
         })
     }
 
+    /// Like `binary_search`: `Ok` is the position of the key's row, `Err` the position at which to insert it.
     fn find<Q>(&self, key: &Q) -> Result<Position, Position>
     where
         K: Borrow<Q>,
@@ -217,7 +221,7 @@ impl<K: Ord + Clone, V> CowMap<K, V> {
         // The last chunk whose lower bound is not greater than the key.
         let chunk = self.starts.partition_point(|start| start.borrow() <= key).saturating_sub(1);
         let Some(rows) = self.chunks.get(chunk) else { return Err(Position { chunk, row: 0 }) };
-        match rows.binary_search_by(|(have, _)| have.borrow().cmp(key)) {
+        match rows.binary_search_by(|(row_key, _)| row_key.borrow().cmp(key)) {
             Ok(row) => Ok(Position { chunk, row }),
             Err(row) => Err(Position { chunk, row }),
         }

@@ -76,7 +76,7 @@ impl EndpointStatus {
     const BY_RANK: [EndpointStatus; 5] =
         [Self::Ready, Self::Silent, Self::Unreachable, Self::NotReady, Self::Draining];
 
-    /// Its number in messages to agents.
+    /// The number for this status in messages to agents. `Down` is `u32::MAX`.
     pub fn rank(self) -> u32 {
         (0..).zip(Self::BY_RANK).find(|(_, status)| *status == self).map_or(u32::MAX, |(rank, _)| rank)
     }
@@ -101,7 +101,7 @@ impl Endpoint {
     pub const DOWN: Endpoint =
         Endpoint { status: EndpointStatus::Down, host: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
-    /// Rates a task.
+    /// Decides whether a task can take traffic, from its own state and the reachability of its agent.
     pub fn of(task: &TaskFacts) -> Endpoint {
         let task_status = match task.state {
             TaskState::Running if task.is_being_killed => EndpointStatus::Draining,
@@ -130,7 +130,8 @@ impl Endpoint {
     }
 }
 
-/// The status of those tasks of a service that get new traffic; none if no task does.
+/// The best status among a service's tasks; the tasks with that status get new traffic. `None` if even the best is
+/// `NotReady` or worse.
 pub fn serving_status(tasks: impl IntoIterator<Item = EndpointStatus>) -> Option<EndpointStatus> {
     tasks.into_iter().min().filter(|best| *best <= EndpointStatus::Unreachable)
 }

@@ -148,11 +148,12 @@ impl ImageInfo {
     /// Maximum size of its JSON.
     pub const MAX_BYTES: usize = 32 * 1024;
 
-    /// The name by which agents get exactly this image.
+    /// Appends this image's digest to `name`, as `repository:tag@digest`. A name that can't be pinned is returned unchanged.
     pub fn pin(&self, name: &str) -> String {
         if self.digest.is_empty() || !is_tag(name) {
             return name.to_owned();
         }
+        // A colon before the last slash belongs to the registry's port.
         let has_tag = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
         format!("{name}{}@{}", if has_tag { "" } else { ":latest" }, self.digest)
     }
@@ -175,12 +176,14 @@ pub struct ImageChoice {
 }
 
 impl Resolution {
-    /// Chooses between this and the workload's current image of that name, which only the registry's answer replaces.
+    /// Chooses between the resolved image and the workload's `current` image of that name. Only an answer of the registry,
+    /// which has an empty `message`, replaces the current image; an agent's stored copy doesn't.
     pub fn choose(self, name: &str, current: Option<ImageInfo>) -> ImageChoice {
         let Resolution { image, message, is_outage, .. } = self;
         let is_refused = image.is_none() && !message.is_empty() && !is_outage;
-        let differs = image.as_ref().zip(current.as_ref()).is_some_and(|(new, old)| new.digest != old.digest);
-        let is_moved = differs && message.is_empty();
+        let digest_differs =
+            image.as_ref().zip(current.as_ref()).is_some_and(|(new, old)| new.digest != old.digest);
+        let is_moved = digest_differs && message.is_empty();
         let image = if is_moved { image } else { current.or(image) };
         let warning = (!message.is_empty()).then(|| match &image {
             Some(image) if !is_refused => {
@@ -234,7 +237,7 @@ impl AgentPull {
 }
 
 impl PullSummary {
-    /// Summarizes the pulls that are waited for, of `agents` in all.
+    /// Summarizes the unfinished pulls in `waiting`. `agents` is the total number of agents.
     pub fn new<'a>(image: &str, agents: usize, waiting: impl Iterator<Item = &'a AgentPull>) -> PullSummary {
         let (waiting, sum) =
             waiting.fold((0_usize, 0_u64), |(count, sum), pull| (count + 1, sum + pull.percent()));

@@ -59,6 +59,7 @@ pub enum VolumeError {
     },
 }
 
+/// Escapes and truncates a user's text for an error message.
 fn quoted(text: &str) -> String {
     text.escape_debug().take(MAX_QUOTED).collect()
 }
@@ -79,8 +80,8 @@ pub fn is_volume_id(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The directory of a workload's volumes whose names have none: its team, top-level group or role. Apps and jobs
-/// outside of groups share `/`, with the tasks of the role `*`, whose path is only their principal.
+/// The default directory of a workload's volumes: its team, top-level group or role, such as `/shop` for `/shop/web`.
+/// Apps and jobs outside of groups use `/`. So do tasks of the role `*`, whose path is only their principal.
 pub fn home<'a>(workload: &'a str, role: &str, is_restricted: bool) -> &'a str {
     match workload.match_indices('/').nth(1) {
         Some((end, _)) => &workload[..end],
@@ -177,7 +178,8 @@ impl NamedVolume {
         self.is_file && self.creates
     }
 
-    /// Like [`NamedVolume::new`], but also for a path as `tepui volume list` prints it. Plain names are in `home`.
+    /// Like [`NamedVolume::new`], but also accepts an absolute path, as `tepui volume list` prints it. A path directly below
+    /// `/` is refused unless `home`, the workload's default directory, is `/`.
     pub fn at(text: &str, home: &str) -> Result<NamedVolume, VolumeError> {
         let Some(name) = text.trim().strip_prefix('/') else { return NamedVolume::new(text) };
         if home != "/" && !name.contains('/') {

@@ -138,7 +138,8 @@ pub enum Verdict {
     Conflict,
 }
 
-/// Compares the hashes of a file: as it was copied last, as the volume has it, and as the project has it.
+/// Decides by a three-way comparison of hashes what happens to a file. `last` is the hash as it was last copied, `current`
+/// the one in the volume, and `new` the one in the project.
 pub fn judge(last: Option<&str>, current: Option<&str>, new: &str) -> Verdict {
     match current {
         _ if last == Some(new) || current == Some(new) => Verdict::Keep,
@@ -184,7 +185,7 @@ impl Owner {
         Owner { uid, gid, ..Owner::default() }
     }
 
-    /// Likewise for a directory, with its mode.
+    /// The owner that a directory has in the project, with its mode.
     pub fn of_directory(uid: u32, gid: u32, mode: u32) -> Owner {
         Owner { directory_mode: Some(mode & DIRECTORY_BITS), ..Owner::new(uid, gid) }
     }

@@ -34,6 +34,7 @@ impl SeededRng {
     /// A number in [0, 1).
     #[allow(clippy::cast_precision_loss)]
     pub fn unit(&mut self) -> f64 {
+        // Takes the top 53 bits, which an `f64` holds exactly.
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 

@@ -7,7 +7,8 @@ const PREFIX: &str = "anon.";
 /// Maximum number of characters of a service's name, and of a mount point, in the name of a volume.
 const MAX_PART: usize = 40;
 
-/// A text with dots for slashes. It ends with a hash if other texts could give the same result.
+/// Encodes a service name or mount point for a volume's name, with dots for slashes. If the text is truncated or has other
+/// special characters, a hash is appended to keep the result unique.
 fn name_part(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let part: String = text.chars().take(MAX_PART).map(|c| if is_plain(c) { c } else { '.' }).collect();
@@ -30,7 +31,7 @@ pub fn volume_path(app: &str, target: &str) -> String {
     format!("{}{}.1", prefix_of(app), name_part(target.trim_matches('/')))
 }
 
-/// The number of the replica that has a volume; `None` for other volumes.
+/// The replica number `N` in a volume path of the form `…/anon.SERVICE_TARGET.N`; `None` for other volumes.
 pub fn replica_of(volume: &str) -> Option<u32> {
     let (_, rest) = volume.rsplit('/').next()?.strip_prefix(PREFIX)?.split_once('_')?;
     rest.rsplit_once('.')?.1.parse().ok()

@@ -33,7 +33,7 @@ pub fn is_reserved_port(port: u16) -> bool {
     port < 1024 || CLUSTER_PORTS.contains(&port)
 }
 
-/// The DNS domain of a stack's apps.
+/// The DNS domain of a stack's apps: `web.shop.marathon.mesos` for `shop/web`.
 pub fn stack_domain(stack: &str) -> String {
     format!("{}.marathon.mesos", stack.rsplit('/').collect::<Vec<_>>().join("."))
 }
@@ -43,7 +43,7 @@ pub fn label<'a>(labels: Option<&'a v1::Labels>, key: &str) -> Option<&'a str> {
     labels?.labels.iter().rfind(|label| label.key == key).map(v1::Label::value)
 }
 
-/// Whether a Docker parameter asks for the bare names of a stack's services. Compose services of all versions have it.
+/// Whether a Docker parameter adds the stack's domain to the DNS search list. Compose services of all versions have it.
 pub fn searches_stack(stack: &str, key: &str, value: &str) -> bool {
     key == "dns-search" && value == stack_domain(stack)
 }
@@ -58,7 +58,7 @@ pub fn stack_of<'a>(
     parameters.any(|parameter| searches_stack(stack, &parameter.key, &parameter.value)).then_some(stack)
 }
 
-/// Whether a service meets other stacks in the network with this index.
+/// Whether a service shares its network at `index` with other stacks. The first network is shared only if a label says so.
 pub fn is_external_network(labels: Option<&v1::Labels>, index: usize) -> bool {
     index > 0 || label(labels, EXTERNAL_NETWORK_LABEL) == Some("true")
 }
@@ -84,7 +84,7 @@ impl Publication {
 
     /// The published ports of a task.
     pub fn of_task(discovery: Option<&v1::DiscoveryInfo>) -> impl Iterator<Item = (Publication, &v1::Port)> {
-        let ports = discovery.into_iter().flat_map(|info| &info.ports).flat_map(|all| &all.ports);
+        let ports = discovery.into_iter().flat_map(|info| &info.ports).flat_map(|list| &list.ports);
         ports
             .filter_map(|port| Some((Publication::parse(label(port.labels.as_ref(), PUBLISH_LABEL)?)?, port)))
     }
@@ -94,7 +94,7 @@ impl Publication {
         SocketAddrV4::new(self.address.unwrap_or(Ipv4Addr::UNSPECIFIED), self.port)
     }
 
-    /// Whether a host can't have both with the same protocol.
+    /// Whether both would conflict on one host with the same protocol: the port is equal, and the addresses overlap.
     pub fn overlaps(self, other: Publication) -> bool {
         let [address, other_address] = [self, other].map(|publication| *publication.socket().ip());
         self.port == other.port

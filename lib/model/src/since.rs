@@ -23,15 +23,17 @@ pub fn parse(text: &str, now: i64) -> Option<i64> {
     Some(time.timestamp().as_millisecond())
 }
 
-/// Milliseconds of one duration, or the sum of several in a row.
+/// Parses a duration of one or more parts, such as `10m` or `1h30m`, into milliseconds.
 fn ago(text: &str) -> Option<i64> {
     let (mut rest, mut sum) = (text, 0);
     while !rest.is_empty() {
-        let unit = rest.find(|c: char| !(c.is_ascii_digit() || c == '.'))?;
-        let length = rest[unit..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |next| unit + next);
-        let duration = parse_duration(&rest[..length]).ok()?;
+        let unit_start = rest.find(|c: char| !(c.is_ascii_digit() || c == '.'))?;
+        let part_end = rest[unit_start..]
+            .find(|c: char| c.is_ascii_digit())
+            .map_or(rest.len(), |next| unit_start + next);
+        let duration = parse_duration(&rest[..part_end]).ok()?;
         sum = i64::try_from(duration.as_millis()).ok()?.checked_add(sum)?;
-        rest = &rest[length..];
+        rest = &rest[part_end..];
     }
     (!text.is_empty()).then_some(sum)
 }

@@ -7,16 +7,16 @@ const UNITS: [(&str, u32); 5] = [("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10),
 /// beyond 2^64.
 pub fn parse_bytes(text: &str) -> Option<u64> {
     let text = text.trim();
-    let split = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(split);
+    let unit_start = text.find(|c: char| !c.is_ascii_digit())?;
+    let (number, unit) = text.split_at(unit_start);
     let (_, shift) = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit.trim_start()))?;
     number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
 /// Formats a size in the largest unit that is exact, as in Mesos' messages.
 pub fn format_bytes(bytes: u64) -> String {
-    let fits = |shift: u32| bytes != 0 && bytes.trailing_zeros() >= shift;
-    let (unit, shift) = UNITS.into_iter().find(|(_, shift)| fits(*shift)).unwrap_or(("B", 0));
+    let is_multiple = |shift: u32| bytes != 0 && bytes.trailing_zeros() >= shift;
+    let (unit, shift) = UNITS.into_iter().find(|(_, shift)| is_multiple(*shift)).unwrap_or(("B", 0));
     format!("{}{unit}", bytes >> shift)
 }
 

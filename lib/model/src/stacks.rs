@@ -64,18 +64,19 @@ impl StackRecord {
 
     /// Whether the last `apply` has defined this app or pod below the stack's path.
     pub fn has_app(&self, id: &str) -> bool {
-        let below = id.strip_prefix('/').and_then(|id| id.strip_prefix(&self.name)?.strip_prefix('/'));
-        let Some(name) = below else { return false };
+        let relative_id = id.strip_prefix('/').and_then(|id| id.strip_prefix(&self.name)?.strip_prefix('/'));
+        let Some(name) = relative_id else { return false };
         // The id of a Compose service differs from its name in case and punctuation, and in a suffix for reserved words.
-        let letters = |name: &str| -> String {
+        let normalize = |name: &str| -> String {
             let name = name.strip_suffix("-service").unwrap_or(name);
             name.chars()
                 .filter(char::is_ascii_alphanumeric)
                 .map(|letter| letter.to_ascii_lowercase())
                 .collect()
         };
-        let name_letters = letters(name);
-        let is_service = |service: &String| !service.contains('/') && letters(service) == name_letters;
+        let normalized_name = normalize(name);
+        let is_service = |service: &String| !service.contains('/') && normalize(service) == normalized_name;
+        // Native definitions are recorded by id. Compose services are recorded by name, and lie directly below the stack.
         self.origin.services.contains(id)
             || (!name.contains('/') && self.origin.services.iter().any(is_service))
     }

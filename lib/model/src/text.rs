@@ -1,12 +1,13 @@
 //! Helpers for texts that users type: suggestions for misspelled names, and quoting for the shell.
 
-/// The most similar name, if its edit distance is small for its length. Two swapped letters count as one edit.
-pub fn nearest<'a>(name: &str, among: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+/// The most similar name, if it needs at most about one edit per three characters. Two swapped letters count as one edit.
+pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let length = name.chars().count();
     // The distance is at least the difference of the lengths. A text of megabytes would be slow to compare.
-    let among = among.filter(|candidate| length.saturating_sub(candidate.chars().count()) * 3 <= length + 1);
+    let candidates =
+        candidates.filter(|candidate| length.saturating_sub(candidate.chars().count()) * 3 <= length + 1);
     let (distance, closest) =
-        among.map(|candidate| (strsim::osa_distance(name, candidate), candidate)).min()?;
+        candidates.map(|candidate| (strsim::osa_distance(name, candidate), candidate)).min()?;
     (distance * 3 <= length + 1).then_some(closest)
 }
 

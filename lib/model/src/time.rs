@@ -98,11 +98,11 @@ pub fn parse_millis(text: &str) -> Option<i64> {
     utc.duration_since(EPOCH).as_millis().try_into().ok()
 }
 
-/// Chronos and older versions of Marathon accept single digits in the date and time, as in `2017-6-3T4:05:06Z`.
+/// Pads one-digit fields with a zero. Chronos and older versions of Marathon accept them, as in `2017-6-3T4:05:06Z`.
 fn zero_padded(text: &str) -> String {
     let mut padded = String::with_capacity(text.len());
     for (index, field) in text.split_inclusive(|c: char| !c.is_ascii_digit()).enumerate() {
-        // From the month to the seconds, each with the separator after it.
+        // Fields 1 to 5 are the month to the seconds. Each includes its separator, so two bytes mean a single digit.
         if let (1..=5, [b'0'..=b'9', b'-' | b'T' | b':' | b'.' | b'Z' | b'+']) = (index, field.as_bytes()) {
             padded.push('0');
         }
@@ -118,11 +118,11 @@ fn zero_padded(text: &str) -> String {
 /// A message that describes the expected format.
 pub fn parse_duration(text: &str) -> Result<Duration, InvalidInput> {
     let text = text.trim();
-    let split = text.find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '-')).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let bad = || format!("'{text}' is not a duration such as 10secs, 500ms or 1weeks");
-    let number: f64 = number.parse().map_err(|_| bad())?;
-    let seconds = match unit.trim_start().to_ascii_lowercase().as_str() {
+    let unit_start = text.find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '-')).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
+    let invalid = || format!("'{text}' is not a duration such as 10secs, 500ms or 1weeks");
+    let number: f64 = number.parse().map_err(|_| invalid())?;
+    let unit_seconds = match unit.trim_start().to_ascii_lowercase().as_str() {
         "ns" => 1e-9,
         "us" => 1e-6,
         "ms" => 1e-3,
@@ -131,9 +131,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, InvalidInput> {
         "hrs" | "hr" | "h" => 3600.0,
         "days" | "day" | "d" => 86400.0,
         "weeks" | "week" | "w" => 604_800.0,
-        _ => return Err(bad().into()),
+        _ => return Err(invalid().into()),
     };
-    Ok(Duration::try_from_secs_f64(number * seconds).map_err(|_| bad())?)
+    Ok(Duration::try_from_secs_f64(number * unit_seconds).map_err(|_| invalid())?)
 }
 
 /// Formats a duration as Mesos' flags do, in the largest unit that divides it.

@@ -7,8 +7,8 @@ pub const UNUSABLE_USER_LABEL: &str = "tepui.unusable_user";
 ///
 /// Mesos: the command's user takes precedence even if it is an empty text. No user has that name, so the task fails. Here an
 /// empty text means that no user is set, so the framework's user applies; it never means root.
-pub fn of_task<'a>(command: Option<&'a str>, framework: &'a str) -> &'a str {
-    command.filter(|user| !user.is_empty()).unwrap_or(framework)
+pub fn of_task<'a>(command_user: Option<&'a str>, framework_user: &'a str) -> &'a str {
+    command_user.filter(|user| !user.is_empty()).unwrap_or(framework_user)
 }
 
 /// Whether a user, given as `NAME`, `UID`, `NAME:GROUP` or `UID:GID`, is root or empty.

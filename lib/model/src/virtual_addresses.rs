@@ -65,7 +65,7 @@ impl From<&str> for VirtualName {
     }
 }
 
-/// Whether a port's labels name a VIP (keys that begin with VIP, any letter case).
+/// Whether a label's key names a VIP: it begins with `VIP`, in any letter case.
 pub fn is_label(key: &str) -> bool {
     strip_start(key, LABEL).is_some()
 }
@@ -86,15 +86,16 @@ pub fn of_task(
 ) -> Vec<(VirtualPort, usize)> {
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
     let ports = ports.map(|ports| ports.ports.as_slice()).unwrap_or_default();
-    let mut found = Vec::new();
+    let mut virtual_ports = Vec::new();
     for (index, port) in ports.iter().enumerate() {
         let texts = labels_of(port.labels.as_ref()).filter(|(key, _)| is_label(key)).map(|(_, text)| text);
         for (name, number) in texts.filter_map(|text| parse(text, framework)) {
             for is_udp in protocols(port.protocol.as_deref()) {
-                found.push((VirtualPort { name: name.clone(), port: number, is_udp }, index));
+                virtual_ports.push((VirtualPort { name: name.clone(), port: number, is_udp }, index));
             }
         }
     }
+    // The older form is a label of the task, such as `VIP_PORT0` = `tcp://11.1.2.3:80`.
     let from_task_labels = labels_of(labels).filter_map(|(key, text)| {
         let index =
             strip_start(key, TASK_LABEL)?.parse::<usize>().ok().filter(|index| *index < ports.len())?;
@@ -107,11 +108,11 @@ pub fn of_task(
         let (name, port) = parse(text, framework)?;
         Some((VirtualPort { name, port, is_udp }, index))
     });
-    found.extend(from_task_labels);
+    virtual_ports.extend(from_task_labels);
     // Two labels may name the same port.
-    found.sort_unstable();
-    found.dedup();
-    found
+    virtual_ports.sort_unstable();
+    virtual_ports.dedup();
+    virtual_ports
 }
 
 /// Whether a task may have virtual ports. Cheaper than [`of_task`].
@@ -122,18 +123,18 @@ pub fn may_have_labels(discovery: Option<&v1::DiscoveryInfo>, labels: Option<&v1
 }
 
 fn labels_of(labels: Option<&v1::Labels>) -> impl Iterator<Item = (&str, &str)> {
-    let all = labels.into_iter().flat_map(|labels| &labels.labels);
-    all.map(|label| (label.key.as_str(), label.value.as_deref().unwrap_or_default()))
+    let list = labels.into_iter().flat_map(|labels| &labels.labels);
+    list.map(|label| (label.key.as_str(), label.value.as_deref().unwrap_or_default()))
 }
 
-/// The rest of a text that starts with `start` in any letter case.
-fn strip_start<'a>(text: &'a str, start: &str) -> Option<&'a str> {
-    let (found, rest) = text.split_at_checked(start.len())?;
-    found.eq_ignore_ascii_case(start).then_some(rest)
+/// Like `strip_prefix`, but ignores ASCII case.
+fn strip_start<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (head, rest) = text.split_at_checked(prefix.len())?;
+    head.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
-/// Whether a port is one of TCP (false), UDP (true) or both. Endpoints of pods may also name protocols that use TCP,
-/// such as `http`.
+/// Converts a comma-separated list of protocols to the distinct values of `is_udp`. Anything but `udp` counts as TCP, since
+/// endpoints of pods may also name protocols such as `http`.
 fn protocols(text: Option<&str>) -> Vec<bool> {
     let mut udp_flags: Vec<bool> =
         text.unwrap_or_default().split(',').map(|name| name.trim().eq_ignore_ascii_case("udp")).collect();
@@ -167,7 +168,7 @@ fn dns_name(label: &str, framework: &str) -> Option<String> {
     let [label, framework] = [label, framework].map(dns_labels);
     let name = format!("{label}.{framework}");
     let is_complete = !label.is_empty() && !framework.is_empty();
-    // Four numbers are an address.
+    // A name such as `1.2.3.4` would be read back as a fixed address.
     let is_address = name.parse::<IpAddr>().is_ok();
     (is_complete && !is_address && name.len() + 1 + DOMAIN.len() <= MAX_DNS_NAME).then_some(name)
 }

@@ -178,12 +178,12 @@ impl AuditFilter {
         })
     }
 
-    /// Returns an entry if it matches. `visible` reduces it to what the reader may see. The user, path and words are
+    /// Returns an entry if it matches. `redact` reduces it to what the reader may see. The user, path and words are
     /// compared with that part, so that a search can't reveal the rest.
     pub fn select(
         &self,
         entry: AuditEntry,
-        visible: &dyn Fn(AuditMatch) -> Option<AuditMatch>,
+        redact: &dyn Fn(AuditMatch) -> Option<AuditMatch>,
     ) -> Option<AuditMatch> {
         let is_selected = match self.selection {
             Selection::Changes => !is_routine(&entry),
@@ -194,28 +194,29 @@ impl AuditFilter {
         if !is_selected || entry.time < self.since || is_too_new {
             return None;
         }
-        let found = visible(AuditMatch { paths: paths::of(&entry), entry, host: String::new() })?;
-        let is_match = (self.user.is_empty() || found.entry.who.as_ref() == Some(&self.user))
-            && (self.path.is_empty() || found.paths.iter().any(|path| paths::covers(&self.path, path)))
-            && self.has_words(&found);
-        is_match.then_some(found)
+        let candidate = redact(AuditMatch { paths: paths::of(&entry), entry, host: String::new() })?;
+        let is_match = (self.user.is_empty() || candidate.entry.who.as_ref() == Some(&self.user))
+            && (self.path.is_empty() || candidate.paths.iter().any(|path| paths::covers(&self.path, path)))
+            && self.has_words(&candidate);
+        is_match.then_some(candidate)
     }
 
-    fn has_words(&self, found: &AuditMatch) -> bool {
+    /// Whether each word of the search occurs in some field or path of the entry, ignoring case.
+    fn has_words(&self, candidate: &AuditMatch) -> bool {
         if self.words.is_empty() {
             return true;
         }
-        let entry = &found.entry;
-        let always = [&entry.time, &entry.server, &entry.from, &entry.action];
+        let entry = &candidate.entry;
+        let required = [&entry.time, &entry.server, &entry.from, &entry.action];
         let optional = [&entry.who, &entry.forwarded_for, &entry.target, &entry.summary];
-        let texts = always.into_iter().chain(optional.into_iter().flatten()).chain(&found.paths);
+        let texts = required.into_iter().chain(optional.into_iter().flatten()).chain(&candidate.paths);
         let text = texts.map(String::as_str).collect::<Vec<_>>().join("\n").to_lowercase();
         self.words.split_whitespace().all(|word| text.contains(word))
     }
 }
 
-/// Whether an entry is part of the work of a scheduler or server. Root on a server has the servers' principal, so that
-/// alone doesn't decide.
+/// Whether an entry records routine work of a scheduler or server, which searches hide by default. The principal alone
+/// doesn't decide this, since root on a server has the servers' principal too.
 fn is_routine(entry: &AuditEntry) -> bool {
     let target = entry.target.as_deref().unwrap_or_default();
     let summary = entry.summary.as_deref().unwrap_or_default();
@@ -224,7 +225,7 @@ fn is_routine(entry: &AuditEntry) -> bool {
         && match entry.action.as_str() {
             "ACCEPT" => !summary.starts_with(RUN_SUMMARY),
             "KILL" | "SHUTDOWN" | "UPDATE_FRAMEWORK" => true,
-            // The operator's call of this name has the status 200.
+            // 202 marks a scheduler's call; the operator API answers its TEARDOWN with 200.
             "TEARDOWN" => entry.status == Some(202),
             // A `tepui run` is shown by its ACCEPT entry, so its subscription is routine.
             "SUBSCRIBE" => {
@@ -253,6 +254,7 @@ impl AuditResults {
             Ok(results) => results,
             Err(failure) => return self.add_missing(source, &failure.to_string()),
         };
+        // An older version has ignored the filter, so it is applied here. Passing `Some` redacts nothing.
         if !results.is_filtered {
             let problem = if results.has_more {
                 format!("runs an older version, so only its newest {} entries were searched", filter.limit)
@@ -261,14 +263,17 @@ impl AuditResults {
             };
             self.add_missing(source, &problem);
             results.has_more = false;
-            results.entries =
-                results.entries.into_iter().filter_map(|found| filter.select(found.entry, &Some)).collect();
+            results.entries = results
+                .entries
+                .into_iter()
+                .filter_map(|matched| filter.select(matched.entry, &Some))
+                .collect();
         }
         if let Some(problem) = &results.problem {
             self.add_missing(source, problem);
         }
-        for found in results.entries.iter_mut().filter(|found| found.host.is_empty()) {
-            found.host.clone_from(&source.host);
+        for matched in results.entries.iter_mut().filter(|matched| matched.host.is_empty()) {
+            matched.host.clone_from(&source.host);
         }
         self.entries.append(&mut results.entries);
         self.entries.sort_by(|a, b| b.entry.time.cmp(&a.entry.time));

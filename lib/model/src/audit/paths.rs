@@ -7,14 +7,14 @@
 use super::SERVER;
 use crate::overview::AuditEntry;
 
-/// The paths of an entry, without `/`.
+/// The paths that an entry is about, normalized and sorted. The root path `/` is left out.
 pub(super) fn of(entry: &AuditEntry) -> Vec<String> {
-    let mut found = listed(entry.summary.as_deref().unwrap_or_default());
-    found.extend(of_target(entry));
-    if found.is_empty() {
-        found.extend(of_url(&entry.action));
+    let mut raw_paths = listed(entry.summary.as_deref().unwrap_or_default());
+    raw_paths.extend(of_target(entry));
+    if raw_paths.is_empty() {
+        raw_paths.extend(of_url(&entry.action));
     }
-    let mut paths: Vec<String> = found.iter().map(|path| normalize(path)).collect();
+    let mut paths: Vec<String> = raw_paths.iter().map(|path| normalize(path)).collect();
     paths.retain(|path| !path.is_empty());
     paths.sort();
     paths.dedup();
@@ -26,6 +26,7 @@ pub(super) fn normalize(path: &str) -> String {
     path.split('/').filter(|segment| !segment.is_empty()).flat_map(|segment| ["/", segment]).collect()
 }
 
+/// Whether `path` is `outer` or below it.
 pub(super) fn covers(outer: &str, path: &str) -> bool {
     path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -39,9 +40,9 @@ fn items(text: &str) -> impl Iterator<Item = &str> {
 /// Extracts the path at the end of each list item, or the app's path if the item ends with a volume id.
 fn listed(text: &str) -> Vec<String> {
     let path = |item: &str| {
-        let start = if item.starts_with('/') { Some(0) } else { item.find(" /").map(|blank| blank + 1) };
-        let Some(start) = start else { return app_of_volume(item.rsplit(' ').next()?) };
-        let path = &item[start..];
+        let path_start = if item.starts_with('/') { Some(0) } else { item.find(" /").map(|blank| blank + 1) };
+        let Some(path_start) = path_start else { return app_of_volume(item.rsplit(' ').next()?) };
+        let path = &item[path_start..];
         // Port forwarding appends the port.
         if item.starts_with("forward to")
             && let Some((without_port, _)) = path.rsplit_once(':')
@@ -53,7 +54,7 @@ fn listed(text: &str) -> Vec<String> {
     items(text).filter_map(path).collect()
 }
 
-/// The ids of Marathon's persistent volumes are `APP#NAME#UUID`.
+/// The app's path in the id of a Marathon persistent volume, `APP#NAME#UUID`, where `_` stands for `/`.
 fn app_of_volume(id: &str) -> Option<String> {
     let (app, rest) = id.split_once('#')?;
     rest.contains('#').then(|| app.replace('_', "/"))
@@ -71,6 +72,7 @@ fn of_target(entry: &AuditEntry) -> Vec<String> {
         return items(target).map(str::to_owned).collect();
     }
     if entry.action == "KILL" && entry.who.as_deref() == Some(SERVER) {
+        // A task's id begins with the path of its app, with `_` for `/`.
         let app = |task: &str| Some(task.split_once(".instance-")?.0.replace('_', "/"));
         return items(target).filter_map(app).collect();
     }
@@ -89,7 +91,8 @@ fn of_target(entry: &AuditEntry) -> Vec<String> {
     }
 }
 
-/// For secrets, and for requests that were refused before they had a target.
+/// Extracts the path of a secret, app, pod or group from an action of the form `METHOD URL`. This is the fallback for
+/// secrets, and for requests that were refused before they had a target.
 fn of_url(action: &str) -> Option<String> {
     let url = wire::query::decode(action.split_once(' ')?.1, false)?;
     if let Some(secret) = url.strip_prefix("/master").unwrap_or(&url).strip_prefix("/secrets/") {

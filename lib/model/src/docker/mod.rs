@@ -99,51 +99,53 @@ impl RunOptions {
     /// # Errors
     /// The reason why the parameter is invalid.
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let bad = |expected: &str| format!("'{value}' is not a valid value for '{key}'; expected {expected}");
+        let invalid =
+            |expected: &str| format!("'{value}' is not a valid value for '{key}'; expected {expected}");
         match option_name(key).as_str() {
             "env" => {
                 let (name, value) = value
                     .split_once('=')
                     .filter(|(name, _)| !name.is_empty())
-                    .ok_or_else(|| bad("NAME=value"))?;
+                    .ok_or_else(|| invalid("NAME=value"))?;
                 self.env.push((name.to_owned(), value.to_owned()));
             }
             "hostname" => {
                 let name = value.trim();
                 let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
                 if name.is_empty() || name.len() > 63 || !name.chars().all(is_name) {
-                    return Err(bad("a host name such as web-1"));
+                    return Err(invalid("a host name such as web-1"));
                 }
                 self.hostname = Some(name.to_owned());
             }
             "user" => match value.trim() {
-                "" => return Err(bad("a user such as nobody")),
+                "" => return Err(invalid("a user such as nobody")),
                 user => self.user = Some(user.to_owned()),
             },
             "workdir" => match value.trim() {
                 path if path.starts_with('/') => self.workdir = Some(path.to_owned()),
-                _ => return Err(bad("an absolute path such as /app")),
+                _ => return Err(invalid("an absolute path such as /app")),
             },
             "ulimit" => {
-                let ulimit = ulimit(value.trim()).ok_or_else(|| bad("a limit such as nofile=1024:2048"))?;
+                let ulimit =
+                    ulimit(value.trim()).ok_or_else(|| invalid("a limit such as nofile=1024:2048"))?;
                 self.ulimits.retain(|earlier| earlier.r#type != ulimit.r#type);
                 self.ulimits.push(ulimit);
             }
             "shm-size" => {
-                let size = megabytes(value.trim()).ok_or_else(|| bad("a size such as 256m"))?;
+                let size = megabytes(value.trim()).ok_or_else(|| invalid("a size such as 256m"))?;
                 self.shm_megabytes = Some(size);
             }
             "cap-add" => {
                 let capability = values::capability(value.trim());
-                self.capabilities.push(capability.ok_or_else(|| bad("a capability such as NET_ADMIN"))?);
+                self.capabilities.push(capability.ok_or_else(|| invalid("a capability such as NET_ADMIN"))?);
             }
             "volume" => {
                 let volume = mounts::volume(value.trim());
-                self.volumes.push(volume.ok_or_else(|| bad("/on/the/host:/in/the/container or …:ro"))?);
+                self.volumes.push(volume.ok_or_else(|| invalid("/on/the/host:/in/the/container or …:ro"))?);
             }
             "tmpfs" => {
                 let tmpfs = mounts::tmpfs(value.trim());
-                self.tmpfs.push(tmpfs.ok_or_else(|| bad("a path such as /run:size=64m"))?);
+                self.tmpfs.push(tmpfs.ok_or_else(|| invalid("a path such as /run:size=64m"))?);
             }
             _ if RunOptions::is_without_effect(key) => {}
             _ => {
@@ -207,6 +209,7 @@ fn megabytes(text: &str) -> Option<u32> {
     u32::try_from(bytes(text)?.div_ceil(1 << 20)).ok().filter(|size| *size > 0)
 }
 
+/// Parses a number of bytes with an optional binary unit, such as `512`, `64k`, `256mb` or `1G`.
 fn bytes(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let text = text.strip_suffix('b').unwrap_or(&text);

@@ -38,11 +38,11 @@ impl fmt::Display for Tmpfs {
 /// Parses `/on/the/host:/in/the/container` or `name:/in/the/container`, with `:ro` at its end for a read-only mount.
 pub(super) fn volume(text: &str) -> Option<Volume> {
     let (host, rest) = text.split_once(':')?;
-    let (container, words) = rest.split_once(':').unwrap_or((rest, "rw"));
+    let (container, options) = rest.split_once(':').unwrap_or((rest, "rw"));
     let mut mode = Mode::Rw;
     let mut copies = true;
-    for word in words.split(',') {
-        match word.trim() {
+    for option in options.split(',') {
+        match option.trim() {
             "ro" => mode = Mode::Ro,
             "nocopy" => copies = false,
             // Relabelling for SELinux (`z`, `Z`) has no effect, since containers have no SELinux labels.
@@ -111,6 +111,7 @@ pub(super) fn short_form(text: &str) -> Option<(&'static str, String)> {
         }
     }
     let options = if options.is_empty() { "rw".to_owned() } else { options.join(",") };
+    // The source of a bind mount must be an absolute path, and that of a volume must be a name.
     match (kind, source) {
         ("tmpfs", None) => Some(("tmpfs", format!("{}:{options}", target?))),
         ("bind" | "volume", Some(source)) if source.starts_with('/') == (kind == "bind") => {

@@ -26,14 +26,14 @@ pub enum NetworkError {
     AddressWithoutNetwork,
 }
 
-/// Makes `docker.network` and `network_infos` agree, and moves the parameters `network` and `ip` into them. `exists`
+/// Makes `docker.network` and `network_infos` agree, and moves the parameters `network` and `ip` into them. `network_exists`
 /// tells whether there is an overlay or CNI network with a name: such a network hides Docker's built-in one.
 ///
 /// # Errors
 /// The settings don't fit the network.
 pub fn resolve_network(
     container: &mut v1::ContainerInfo,
-    exists: impl Fn(&str) -> bool,
+    network_exists: impl Fn(&str) -> bool,
 ) -> Result<(), NetworkError> {
     if container.r#type() != Type::Docker {
         return Ok(());
@@ -58,10 +58,11 @@ pub fn resolve_network(
     if uses_names
         && let [only] = infos.as_slice()
         && let Some(mode) = built_in(only.name())
-        && !exists(only.name())
+        && !network_exists(only.name())
     {
         docker.set_network(mode);
     }
+    // Remove the network names that the mode doesn't use. `None` means that no mode is set.
     match docker.network.map(|_| docker.network()) {
         None | Some(Network::User) => {}
         Some(Network::Bridge) => {

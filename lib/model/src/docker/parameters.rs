@@ -172,6 +172,7 @@ impl Given<'_> {
         quoted(self.key)
     }
 
+    /// Returns the parsed value, or an error that says what was `expected`. Never panics.
     fn expect<T>(&self, parsed: Option<T>, expected: &'static str) -> Result<T, ParameterError> {
         parsed.ok_or_else(|| ParameterError::Invalid { key: self.key(), value: quoted(self.value), expected })
     }
@@ -184,12 +185,13 @@ impl Given<'_> {
         self.expect(values::word(self.value), expected)
     }
 
-    /// Docker: 0 and -1 mean no limit.
+    /// Like `expect`, for a limit. As in Docker, 0 and -1 mean no limit and give `None`.
     fn limit(&self, parsed: Option<u64>, expected: &'static str) -> Result<Option<u64>, ParameterError> {
         let limit = self.expect(parsed.or((self.value == "-1").then_some(0)), expected)?;
         Ok((limit > 0).then_some(limit))
     }
 
+    /// Appends a value of a repeatable option, unless the list is full.
     fn push<T>(&self, list: &mut Vec<T>, item: T) -> Result<(), ParameterError> {
         self.check_count(list.len())?;
         list.push(item);
@@ -201,11 +203,12 @@ impl Given<'_> {
     }
 }
 
-/// The SDK accepts and drops this option, but agents need it.
+/// Whether a key is `init`, which [`RunOptions`] accepts and drops, but which agents need.
 fn is_init(key: &str) -> bool {
     option_name(key) == "init"
 }
 
+/// Escapes and truncates a user's text for an error message.
 fn quoted(text: &str) -> String {
     text.escape_debug().take(MAX_QUOTED).collect()
 }
@@ -257,7 +260,7 @@ impl Parameters {
         })
     }
 
-    /// Returns whether the option belongs to this group, as do the other `add` functions.
+    /// Parses an option about the container's main process. Returns false if `name` is not such an option.
     fn add_process(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
         let value = parameter.value;
         match name {
@@ -286,6 +289,7 @@ impl Parameters {
         Ok(true)
     }
 
+    /// Parses an option about privileges, namespaces, mounts or devices. Returns false if `name` is not such an option.
     fn add_isolation(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
         let value = parameter.value;
         let is_host = || {
@@ -353,6 +357,7 @@ impl Parameters {
         Ok(())
     }
 
+    /// Parses an option about the network or name resolution. Returns false if `name` is not such an option.
     fn add_network(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
         let names = &mut self.names;
         let address =
@@ -404,6 +409,7 @@ impl Parameters {
 }
 
 impl LimitOptions {
+    /// Parses an option for a cgroup limit. Returns false if `name` is not such an option.
     fn add(&mut self, name: &str, parameter: &Given<'_>) -> Result<bool, ParameterError> {
         let value = parameter.value;
         let number = value.parse().ok();
@@ -430,11 +436,13 @@ pub fn split<'a>(
     parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> (RunOptions, Vec<v1::Parameter>) {
     let mut options = RunOptions::default();
-    let others =
+    // The filter also fills `options`: it keeps only `init` and the parameters that `add` rejects.
+    let for_agent =
         parameters.into_iter().filter(|(key, value)| is_init(key) || options.add(key, value).is_err());
-    let others =
-        others.map(|(key, value)| v1::Parameter { key: key.to_owned(), value: value.to_owned() }).collect();
-    (options, others)
+    let for_agent = for_agent
+        .map(|(key, value)| v1::Parameter { key: key.to_owned(), value: value.to_owned() })
+        .collect();
+    (options, for_agent)
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl ExtraHost {
     }
 }
 
-/// An option without a value is true.
+/// Parses a boolean. An option without a value is true.
 pub(super) fn flag(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "" | "true" | "1" => Some(true),

@@ -208,6 +208,7 @@ impl<T: FlagValue> Member for T {
             "--{} needs a valid default",
             flag.name
         );
+        // With its default resolved, the flag is listed like an optional one.
         Option::<T>::declare(Flag { default, ..flag }, table);
     }
 

@@ -62,7 +62,8 @@ pub(super) struct Budget<'a> {
     pub is_late: &'a dyn Fn() -> bool,
 }
 
-/// Visits the lines of a range until the budget is used up, or `visit` refuses one by returning false.
+/// Visits the lines of a range from last to first, until the budget is used up or `visit` returns false. Returns where and
+/// why it stopped early, or `None` if it has visited all stored lines.
 pub(super) fn walk_back(
     file: &dyn StoredFile,
     range: Range<u64>,
@@ -86,6 +87,7 @@ pub(super) fn walk_back(
         }
         let is_first_block = block.data.len() < BLOCK_SIZE || block.offset == range.start;
         let mut rest = block.data.as_slice();
+        // The last byte is skipped, since it may be the newline that ends the line itself.
         while let Some((_, before_last)) = rest.split_last() {
             let newline = before_last.iter().rposition(|byte| *byte == b'\n');
             let has_start = newline.is_some() || is_first_block;

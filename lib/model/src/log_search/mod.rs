@@ -180,7 +180,7 @@ impl LogSearch {
         Ok(Matches { lines, end, stop })
     }
 
-    /// Looks up when the lines of a result were written. `file` is their index in [`crate::sandbox::FILES`]. Lines
+    /// Looks up when the lines of a result were written. `file_index` is their index in [`crate::sandbox::FILES`]. Lines
     /// whose marks are beyond the limits get no time.
     ///
     /// # Errors
@@ -188,7 +188,7 @@ impl LogSearch {
     pub fn add_times(
         &self,
         matches: &mut Matches,
-        file: usize,
+        file_index: usize,
         times: &dyn StoredFile,
         is_late: &dyn Fn() -> bool,
     ) -> io::Result<()> {
@@ -199,7 +199,7 @@ impl LogSearch {
         walk_back(times, 0..times.end(), &Budget { bytes: self.bytes, is_late }, &mut |piece| {
             // The keeper may be in the middle of the last line.
             let line = piece.data.strip_suffix(b"\n").and_then(|line| std::str::from_utf8(line).ok());
-            if let Some(mark) = line.and_then(Mark::parse).filter(|mark| mark.file == file) {
+            if let Some(mark) = line.and_then(Mark::parse).filter(|mark| mark.file == file_index) {
                 while let Some(line) = untimed.next_if(|line| line.offset >= mark.offset) {
                     line.millis = Some(mark.millis);
                     line.order = Some(piece.offset);

@@ -61,21 +61,22 @@ impl Pattern {
         let mut visible = String::new();
         for_each_visible(line, |c| visible.push(c));
         let mut lowercase = String::new();
-        let found = self.find(line, &mut lowercase).unwrap_or(0);
-        // A character may have another length in lower case.
+        let lowercase_offset = self.find(line, &mut lowercase).unwrap_or(0);
+        // Map the offset in the lowercase text back to `visible`: a character may have another length in lower case.
         lowercase.clear();
         let reaches_match = |(_, c): &(usize, char)| {
             push_lowercase(&mut lowercase, *c);
-            lowercase.len() > found
+            lowercase.len() > lowercase_offset
         };
         let at = visible.char_indices().find(reaches_match).map_or(0, |(at, _)| at);
         let boundary = |from: usize| (0..=from).rfind(|at| visible.is_char_boundary(*at)).unwrap_or(0);
         let is_near_start = at + self.text.len() <= length;
+        // An excerpt from further in begins with a little context before the match.
         let start = if is_near_start { 0 } else { boundary(at.saturating_sub(length / 8)) };
         let end = boundary((start + length).min(visible.len()));
-        let before = if start == 0 && has_start { "" } else { "…" };
-        let after = if end == visible.len() && has_end { "" } else { "…" };
-        format!("{before}{}{after}", &visible[start..end])
+        let prefix = if start == 0 && has_start { "" } else { "…" };
+        let suffix = if end == visible.len() && has_end { "" } else { "…" };
+        format!("{prefix}{}{suffix}", &visible[start..end])
     }
 }
 

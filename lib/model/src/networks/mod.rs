@@ -88,20 +88,20 @@ pub fn wanted(container: Option<&v1::ContainerInfo>) -> Vec<WantedInterface> {
     let infos = container.network_infos.iter();
     let wanted: Vec<WantedInterface> =
         infos.filter_map(|info| Some(WantedInterface::new(info.name.as_deref()?, info))).collect();
-    let is_user = container.docker.as_ref().is_some_and(|docker| docker.network() == DockerNetwork::User);
+    let is_user_mode =
+        container.docker.as_ref().is_some_and(|docker| docker.network() == DockerNetwork::User);
     match wanted.as_slice() {
-        [] if is_user => vec![WantedInterface::default()],
+        // Mode USER without a name gives an unnamed request, which `check` refuses.
+        [] if is_user_mode => vec![WantedInterface::default()],
         [only] if only.network == BUILT_IN_NETWORK => Vec::new(),
         _ => wanted,
     }
 }
 
 /// Interface names, with the default ones filled in: eth0, eth1 ... by position.
-pub fn interface_names(wanted: &[WantedInterface]) -> Vec<String> {
-    let names = wanted.iter().enumerate();
-    names
-        .map(|(number, request)| request.interface.clone().unwrap_or_else(|| format!("eth{number}")))
-        .collect()
+pub fn interface_names(interfaces: &[WantedInterface]) -> Vec<String> {
+    let names = interfaces.iter().enumerate();
+    names.map(|(index, request)| request.interface.clone().unwrap_or_else(|| format!("eth{index}"))).collect()
 }
 
 /// Checks the name of a network that an operator creates.
@@ -130,19 +130,21 @@ pub fn check_name(name: &str) -> Result<(), InvalidInput> {
 ///
 /// # Errors
 /// The reason, for users.
-pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), InvalidInput> {
-    if wanted.len() > MAX_INTERFACES {
-        return Err(
-            format!("{} networks exceed the limit of {MAX_INTERFACES} per container", wanted.len()).into()
-        );
+pub fn check(interfaces: &[WantedInterface], existing: &Networks) -> Result<(), InvalidInput> {
+    if interfaces.len() > MAX_INTERFACES {
+        return Err(format!(
+            "{} networks exceed the limit of {MAX_INTERFACES} per container",
+            interfaces.len()
+        )
+        .into());
     }
-    check_interfaces(&interface_names(wanted))?;
+    check_interfaces(&interface_names(interfaces))?;
     let mut joined: Vec<(&str, Option<Subnet>)> = Vec::new();
-    for interface in wanted {
+    for interface in interfaces {
         let name = interface.network.as_str();
-        let network = known.networks.iter().find(|network| network.name == name);
-        if network.is_none() && !known.cni.contains(&interface.network) {
-            return Err(unknown(name, known).into());
+        let network = existing.networks.iter().find(|network| network.name == name);
+        if network.is_none() && !existing.cni.contains(&interface.network) {
+            return Err(unknown(name, existing).into());
         }
         if joined.iter().any(|(other, _)| *other == name) {
             return Err(format!("a container can have only one interface in network '{name}'").into());
@@ -163,9 +165,10 @@ pub fn check(wanted: &[WantedInterface], known: &Networks) -> Result<(), Invalid
     Ok(())
 }
 
+/// Checks that the interface names are valid in Linux and distinct.
 fn check_interfaces(names: &[String]) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    for (number, name) in names.iter().enumerate() {
+    for (index, name) in names.iter().enumerate() {
         let shown = name.escape_default();
         if name.is_empty() {
             return Err(format!("the label {INTERFACE_NAME} is empty; give a name such as eth0"));
@@ -179,7 +182,7 @@ fn check_interfaces(names: &[String]) -> Result<(), String> {
         if !name.chars().all(is_allowed) || RESERVED_INTERFACES.contains(&name.as_str()) {
             return Err(format!("'{shown}' is not a valid interface name; choose one such as eth0"));
         }
-        if names.iter().take(number).any(|other| other == name) {
+        if names.iter().take(index).any(|other| other == name) {
             return Err(format!(
                 "two interfaces have the name '{shown}'; unnamed interfaces default to eth0, eth1 ..."
             ));
@@ -200,26 +203,26 @@ fn check_address(text: &str, network: &OverlayNetwork, subnet: Subnet) -> Result
     if !subnet.contains(address) {
         return Err(format!("{address} is not in the subnet {subnet} of network '{name}'"));
     }
-    let owner = match address {
+    let purpose = match address {
         _ if network.gateway == address.to_string() => "gateway",
         _ if address < subnet.first() => "network",
         _ if address > subnet.last() => "broadcast",
         _ => return Ok(()),
     };
-    Err(format!("{address} is the {owner} address of network '{name}'; choose another one"))
+    Err(format!("{address} is the {purpose} address of network '{name}'; choose another one"))
 }
 
 /// Explains that a network doesn't exist, and lists those that do.
-fn unknown(name: &str, known: &Networks) -> String {
+fn unknown(name: &str, existing: &Networks) -> String {
     if name.is_empty() {
         return "docker.network USER needs the name of a network in network_infos".to_owned();
     }
     if name == BUILT_IN_NETWORK {
         return format!("a container in '{name}', the bridge network, can't join other networks");
     }
-    let names = known.networks.iter().map(|network| &network.name).chain(&known.cni);
+    let names = existing.networks.iter().map(|network| &network.name).chain(&existing.cni);
     let listed: Vec<&str> = names.clone().take(MAX_LISTED).map(String::as_str).collect();
-    let others = match names.count() {
+    let existing_text = match names.count() {
         0 => "none exists yet".to_owned(),
         count if count > listed.len() => {
             format!("there are {} and {} more", listed.join(", "), count - listed.len())
@@ -229,9 +232,9 @@ fn unknown(name: &str, known: &Networks) -> String {
     let shown = name.escape_default();
     match check_name(name) {
         Ok(()) => format!(
-            "unknown network '{shown}' ({others}); `tepui network create {shown} --subnet=CIDR` creates it"
+            "unknown network '{shown}' ({existing_text}); `tepui network create {shown} --subnet=CIDR` creates it"
         ),
-        Err(_) => format!("unknown network '{shown}' ({others})"),
+        Err(_) => format!("unknown network '{shown}' ({existing_text})"),
     }
 }
 

@@ -53,8 +53,10 @@ pub use crate::services::STACK_LABEL;
 pub const ALL_STACKS: &str = "*";
 
 /// Reads `null` like a missing field.
-pub fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
-    Ok(Option::deserialize(from)?.unwrap_or_default())
+pub fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// The parameters `q`, `state`, `stack`, `offset` and `limit` of a list.
@@ -99,10 +101,10 @@ impl ListQuery {
         self.stack.is_empty() || self.stack == stack || (self.stack == ALL_STACKS && !stack.is_empty())
     }
 
-    /// The requested part of a list, and its offset.
-    pub fn page<'a, T>(&self, all: &'a [T]) -> (usize, &'a [T]) {
-        let start = self.offset.min(all.len());
-        (start, &all[start..all.len().min(start + self.limit)])
+    /// Returns the offset, limited to the length of the list, and the page of rows that starts there.
+    pub fn page<'a, T>(&self, rows: &'a [T]) -> (usize, &'a [T]) {
+        let start = self.offset.min(rows.len());
+        (start, &rows[start..rows.len().min(start + self.limit)])
     }
 }
 

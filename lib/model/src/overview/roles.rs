@@ -97,6 +97,7 @@ pub fn amount_text(name: &str, value: f64) -> String {
 /// Formats amounts for people: `2 cpus, 1.5 GiB mem, 10 GiB disk`. Cpus and memory come first.
 pub fn amounts_text(amounts: &NamedAmounts) -> String {
     let mut sorted: Vec<_> = amounts.iter().collect();
+    // `false` sorts first. The sort is stable, so the other resources stay in alphabetical order.
     sorted.sort_by_key(|(name, _)| (*name != "cpus", *name != "mem"));
     sorted.into_iter().map(|(name, value)| amount_text(name, *value)).collect::<Vec<_>>().join(", ")
 }

@@ -44,6 +44,7 @@ pub enum VolumeState {
 
 impl fmt::Display for VolumeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A `Formatter` is a serde serializer that writes the variant's name as in JSON, without quotes.
         self.serialize(f)
     }
 }

@@ -150,6 +150,7 @@ impl Problem {
         if difference <= MAX_CLOCK_SKEW {
             return None;
         }
+        // Round to minutes. From 2 hours on show hours, and from 2 days on show days.
         let amount = match (difference + 30) / 60 {
             minutes @ ..120 => format!("{minutes} minutes"),
             minutes @ ..2880 => format!("{} hours", minutes / 60),
@@ -174,7 +175,7 @@ impl Problem {
         Problem { agent_id: Some(id.to_string()), ..self }
     }
 
-    /// Names the host that has reported the problem.
+    /// Records the reporting host: as the subject's name if that is [`Subject::this_host`], else as the only entry of `hosts`.
     #[must_use]
     pub fn seen_on(mut self, host: &str) -> Problem {
         self.hosts.clear();
@@ -207,6 +208,7 @@ impl Problem {
         format!("{}{hosts}{separator}{}", self.cause, self.remedy)
     }
 
+    /// The order of a list, most severe first. Problems with equal keys are duplicates, so `hosts` is left out.
     fn sort_key(&self) -> (Reverse<Severity>, &str, &Subject, [&str; 2], Option<&str>) {
         (
             Reverse(self.severity),

@@ -53,12 +53,12 @@ impl Conversion {
     /// The operation isn't one on reservations or volumes, has an invalid resource, or would change the resources that
     /// the agent has by its flags.
     pub fn of(operation: &Operation, role: Option<&Role>) -> Result<Vec<Conversion>, String> {
-        let messages = resources_of_operation(&mut operation.clone())
+        let resources = resources_of_operation(&mut operation.clone())
             .ok_or_else(|| format!("{} is not an operation on resources", operation.r#type().as_str_name()))?
             .into_iter()
             .map(|message| Ok(Resource::from_wire(message)?.allocated_to(role)))
             .collect::<Result<Vec<Resource>, super::BadResource>>();
-        let steps = steps(operation, messages.map_err(|bad| bad.to_string())?);
+        let steps = steps(operation, resources.map_err(|bad| bad.to_string())?);
         let configured =
             |resources: &Resources| resources.iter().cloned().map(Resource::as_configured).collect();
         let keeps_total = |step: &Conversion| {
@@ -84,6 +84,7 @@ fn steps(operation: &Operation, mut resources: Vec<Resource>) -> Vec<Conversion>
     match (operation.r#type(), reserve, resources.as_slice()) {
         (Type::Reserve, Some(reserve), _) => {
             let source = resources.split_off(reserve.resources.len());
+            // A RESERVE with `source` changes an existing reservation in a single step.
             vec![Conversion::new(source, resources)]
         }
         (Type::GrowVolume, _, [volume, addition]) => {
@@ -103,6 +104,7 @@ fn steps(operation: &Operation, mut resources: Vec<Resource>) -> Vec<Conversion>
                 Type::Reserve => Conversion::new([resource.clone().without_last_reservation()], [resource]),
                 Type::Unreserve => Conversion::new([resource.clone()], [resource.without_last_reservation()]),
                 Type::Create => Conversion::new([resource.clone().without_volume()], [resource]),
+                // DESTROY.
                 _ => Conversion::new([resource.clone()], [resource.without_volume()]),
             };
             resources.into_iter().map(step).collect()
@@ -114,7 +116,7 @@ impl Resources {
     /// The resources after all steps of an operation.
     ///
     /// # Errors
-    /// A step needs resources that aren't there. Mesos: this text.
+    /// A step needs resources that aren't there. The message is the same as in Mesos.
     pub fn converted(&self, steps: &[Conversion]) -> Result<Resources, String> {
         let mut result = self.clone();
         for Conversion { taken, given } in steps {

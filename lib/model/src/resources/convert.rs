@@ -52,10 +52,12 @@ thread_local! {
     static LAST_KIND: RefCell<Arc<ResourceKind>> = RefCell::default();
 }
 
+/// Interns the common resource names; allocates any other.
 fn shared_name(name: &str) -> Arc<str> {
-    NAMES.iter().find(|known| ***known == *name).map_or_else(|| name.into(), Arc::clone)
+    NAMES.iter().find(|interned| ***interned == *name).map_or_else(|| name.into(), Arc::clone)
 }
 
+/// Wraps a kind in an `Arc`, reusing that of this thread's previous conversion if the kinds are equal.
 fn shared_kind(kind: ResourceKind) -> Arc<ResourceKind> {
     // Large kinds aren't cached, since the cache lives as long as the thread.
     if kind.disk.is_some() || kind.provider.is_some() || !kind.reservations.is_empty() {
@@ -174,6 +176,7 @@ impl Resource {
         let mut message = self.to_wire();
         let reservation = message.reservations.pop();
         message.role = Some(self.reserved_for().to_string());
+        // In this format `role` alone means a static reservation. A dynamic one also has `reservation`, without type and role.
         if let Some(mut reservation) = reservation
             && self.kind.reservations.iter().any(|r| r.dynamic)
         {
@@ -218,6 +221,7 @@ fn amount(message: &v1::Resource) -> Result<Amount, BadResource> {
     }
 }
 
+/// `None` if there are too many ranges, or if one is reversed or overlaps another.
 fn parse_ranges(message: &WireRanges) -> Option<Amount> {
     if message.range.len() > MAX_RANGES {
         return None;
@@ -251,6 +255,7 @@ fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, String> {
     }
 }
 
+/// Validates a stack of reservations, outermost first: each must refine the previous one, and only the first may be static.
 fn parse_reservations(messages: &[ReservationInfo]) -> Result<Vec<Reservation>, String> {
     if messages.len() > 64 {
         return Err("more than 64 reservations".to_owned());

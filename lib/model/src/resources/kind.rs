@@ -125,10 +125,10 @@ impl Resources {
 
     /// Whether there is a volume with the role and id of this one.
     pub fn has_volume(&self, volume: &Resource) -> bool {
-        self.iter().any(|have| have.is_same_volume(volume))
+        self.iter().any(|entry| entry.is_same_volume(volume))
     }
 
-    /// The total of an agent that has these resources by its flags, and `checkpointed` on disk.
+    /// Applies an agent's checkpointed reservations and volumes to `self`, the resources from its flags, and returns the total.
     ///
     /// # Errors
     /// The first checkpointed resource that isn't a part of these, or that needs no checkpoint.

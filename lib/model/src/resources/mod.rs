@@ -111,7 +111,7 @@ impl Resource {
             && std::mem::discriminant(&self.amount) == std::mem::discriminant(&other.amount)
     }
 
-    /// Whether `other` is subtracted from this entry.
+    /// Whether `other` can be subtracted from this entry. An indivisible entry requires exactly the same amount.
     fn is_source_of(&self, other: &Resource) -> bool {
         self.is_like(other) && (!self.is_indivisible() || self.amount == other.amount)
     }
@@ -169,6 +169,7 @@ impl Resources {
     /// The entries without further copies of shared volumes.
     fn distinct(&self) -> &[Resource] {
         let mut entries = self.0.as_slice();
+        // Further copies are always at the end of the list.
         while let [before @ .., last] = entries
             && last.kind.shared
             && before.contains(last)
@@ -179,7 +180,7 @@ impl Resources {
     }
 
     fn copies_of(&self, resource: &Resource) -> usize {
-        self.0.iter().filter(|have| *have == resource).count()
+        self.0.iter().filter(|entry| *entry == resource).count()
     }
 
     /// The same resources with one copy of each shared volume.
@@ -196,6 +197,7 @@ impl Resources {
         let Some(entry) =
             self.0.iter_mut().find(|entry| entry.is_like(resource) && !resource.is_indivisible())
         else {
+            // There is no entry to merge with. Further copies of shared volumes go last, and anything else before them.
             let is_copy = resource.kind.shared && self.0.contains(resource);
             let at = if is_copy { self.0.len() } else { self.distinct().len() };
             self.0.insert(at, resource.clone());
@@ -233,6 +235,7 @@ impl Resources {
         }
     }
 
+    /// Subtracts as much of `resource` as is there. It searches from the end, so further copies of a shared volume go first.
     fn subtract_one(&mut self, resource: &Resource) {
         let Some(at) = self.0.iter().rposition(|entry| entry.is_source_of(resource)) else { return };
         match (&mut self.0[at].amount, &resource.amount) {
@@ -364,11 +367,11 @@ impl Resources {
 
 impl FromIterator<Resource> for Resources {
     fn from_iter<I: IntoIterator<Item = Resource>>(items: I) -> Self {
-        let mut all = Resources::none();
+        let mut resources = Resources::none();
         for item in items {
-            all.add_one(&item);
+            resources.add_one(&item);
         }
-        all
+        resources
     }
 }
 

@@ -35,23 +35,24 @@ pub fn names(text: &str) -> BTreeSet<String> {
 pub fn parse(text: &str, default_role: &Role) -> Result<Resources, ParseResourcesError> {
     let mut resources = Resources::none();
     for part in text.split(';').map(str::trim).filter(|p| !p.is_empty()) {
-        let bad = |why: &str| ParseResourcesError { part: part.to_owned(), why: why.to_owned() };
-        let (head, value) = part.split_once(':').ok_or_else(|| bad("has no ':'"))?;
-        let (name, role) = name_and_role(head.trim(), default_role).map_err(|why| bad(&why))?;
+        let invalid = |why: &str| ParseResourcesError { part: part.to_owned(), why: why.to_owned() };
+        let (head, value) = part.split_once(':').ok_or_else(|| invalid("has no ':'"))?;
+        let (name, role) = name_and_role(head.trim(), default_role).map_err(|why| invalid(&why))?;
         let resource =
-            Resource { name: name.into(), amount: amount(value.trim()).map_err(bad)?, kind: kind(role) };
+            Resource { name: name.into(), amount: amount(value.trim()).map_err(invalid)?, kind: kind(role) };
         let has_type_conflict = resources.iter().any(|earlier| {
             earlier.name == resource.name
                 && std::mem::discriminant(&earlier.amount) != std::mem::discriminant(&resource.amount)
         });
         if has_type_conflict {
-            return Err(bad("has a different value type than an earlier entry"));
+            return Err(invalid("has a different value type than an earlier entry"));
         }
         resources.add_one(&resource);
     }
     Ok(resources)
 }
 
+/// Parses `name` or `name(role)`.
 fn name_and_role<'a>(head: &'a str, default_role: &Role) -> Result<(&'a str, Role), String> {
     let (name, role) = match head.split_once('(') {
         Some((name, rest)) => {
@@ -63,6 +64,7 @@ fn name_and_role<'a>(head: &'a str, default_role: &Role) -> Result<(&'a str, Rol
     if name.is_empty() { Err("has no name".to_owned()) } else { Ok((name, role)) }
 }
 
+/// The kind of a resource that is statically reserved for `role`, or unreserved if that is `*`.
 fn kind(role: Role) -> Arc<ResourceKind> {
     if role == Role::star() {
         return Arc::default();
@@ -90,6 +92,7 @@ fn amount(text: &str) -> Result<Amount, &'static str> {
     }
 }
 
+/// Parses the text between the brackets of `[1-5, 7]`.
 fn ranges(inner: &str) -> Result<Ranges, &'static str> {
     let mut pairs = Vec::new();
     for part in inner.split(',').map(str::trim).filter(|p| !p.is_empty()) {

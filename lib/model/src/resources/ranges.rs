@@ -51,6 +51,7 @@ impl Ranges {
     /// Removes the numbers of `other`.
     pub fn subtract(&mut self, other: &Ranges) {
         let mut remaining = Vec::with_capacity(self.0.len() + other.0.len());
+        // Both lists are sorted, so one pass suffices. `begin` moves past each cut within the current range.
         let mut cuts = other.0.iter().peekable();
         for &(mut begin, end) in &self.0 {
             let mut has_tail = true;
@@ -65,6 +66,7 @@ impl Ranges {
                 if cut_begin > begin {
                     remaining.push((begin, cut_begin - 1));
                 }
+                // This cut removes the rest of the range. It isn't consumed, since it may reach into the next range too.
                 if cut_end >= end {
                     has_tail = false;
                     break;

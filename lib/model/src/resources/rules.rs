@@ -35,6 +35,7 @@ pub fn validate_message(message: &v1::Resource) -> Result<Resource, InvalidInput
     Ok(Resource::from_wire(message).map_err(|bad| bad.to_string())?)
 }
 
+/// Checks that the message has exactly the value field of its type, and that the value is valid.
 fn value(message: &v1::Resource) -> Result<(), &'static str> {
     match (message.r#type(), &message.scalar, &message.ranges, &message.set) {
         (Type::Scalar, Some(scalar), None, None) => match Milli::from_f64(scalar.value) {
@@ -76,6 +77,7 @@ fn disk(message: &v1::Resource) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks the fields `role` and `reservation`, the format before RESERVATION_REFINEMENT.
 fn older_reservation(message: &v1::Resource) -> Result<(), String> {
     let role = Role::new(message.role.as_deref().unwrap_or("*")).map_err(|bad| bad.to_string())?;
     let why = match &message.reservation {
@@ -91,6 +93,7 @@ fn older_reservation(message: &v1::Resource) -> Result<(), String> {
     Err(why.to_owned())
 }
 
+/// Checks the field `reservations`: each entry needs a type and a role, and must dynamically refine the one before it.
 fn reservations(message: &v1::Resource) -> Result<(), String> {
     let mut roles = Vec::new();
     for info in &message.reservations {

@@ -67,11 +67,11 @@ impl Sub for Milli {
 impl fmt::Display for Milli {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.0 < 0 { "-" } else { "" };
-        let (whole, rest) = (self.0.unsigned_abs() / 1000, self.0.unsigned_abs() % 1000);
-        if rest == 0 {
+        let (whole, thousandths) = (self.0.unsigned_abs() / 1000, self.0.unsigned_abs() % 1000);
+        if thousandths == 0 {
             return write!(f, "{sign}{whole}");
         }
-        let decimals = format!("{rest:03}");
+        let decimals = format!("{thousandths:03}");
         write!(f, "{sign}{whole}.{}", decimals.trim_end_matches('0'))
     }
 }

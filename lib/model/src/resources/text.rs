@@ -83,6 +83,7 @@ pub(super) fn labels(labels: &v1::Labels) -> String {
     format!("{{{}}}", labels.labels.iter().map(label).collect::<Vec<_>>().join(", "))
 }
 
+/// Formats a disk as `SOURCE:root,id:host_path:container_path:mode`, without the parts that it lacks.
 fn disk(info: &DiskInfo) -> String {
     let source = info.source.iter().map(|source| {
         let root = match source.r#type() {

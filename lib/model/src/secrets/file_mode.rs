@@ -27,7 +27,7 @@ impl FileMode {
 
     /// The paths and permission bits in a task's labels.
     pub fn of_task(task: &v1::TaskInfo) -> impl Iterator<Item = (&str, u32)> {
-        task.labels.iter().flat_map(|all| &all.labels).filter_map(|label| {
+        task.labels.iter().flat_map(|labels| &labels.labels).filter_map(|label| {
             Some((label.key.strip_prefix(LABEL_PREFIX)?, label.value().parse::<FileMode>().ok()?.0))
         })
     }

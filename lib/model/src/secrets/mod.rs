@@ -56,8 +56,8 @@ fn redact_credentials(container: &mut v1::ContainerInfo) {
     credentials.for_each(|credential| credential.secret = None);
 }
 
-/// Removes the value of a secret. A reference stays, since it is only a name. One that the master has resolved gets its
-/// type back.
+/// Removes the value of a secret. Its reference stays, since that is only a name. If the master has resolved the reference,
+/// the type is reset to REFERENCE.
 fn redact_secret(secret: &mut v1::Secret) {
     secret.value = None;
     if secret.reference.is_some() {

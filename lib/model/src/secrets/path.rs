@@ -20,19 +20,19 @@ impl FromStr for SecretPath {
         if text.len() > MAX_LENGTH {
             return Err(format!("the path of a secret has at most {MAX_LENGTH} characters").into());
         }
-        let names: Vec<&str> = text.trim().split('/').filter(|name| !name.is_empty()).collect();
-        let is_valid = |name: &&str| {
-            *name != "."
-                && !name.starts_with("..")
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        let segments: Vec<&str> = text.trim().split('/').filter(|segment| !segment.is_empty()).collect();
+        let is_valid = |segment: &&str| {
+            *segment != "."
+                && !segment.starts_with("..")
+                && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
         };
         // The text isn't quoted: it may be a value that was given in the wrong place.
-        if names.is_empty() || !names.iter().all(is_valid) {
+        if segments.is_empty() || !segments.iter().all(is_valid) {
             return Err("a secret path must look like /shop/db-password: letters, digits, '-', '_' and '.' \
                         between slashes"
                 .into());
         }
-        Ok(SecretPath(format!("/{}", names.join("/"))))
+        Ok(SecretPath(format!("/{}", segments.join("/"))))
     }
 }
 

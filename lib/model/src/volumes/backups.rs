@@ -127,8 +127,11 @@ impl Default for Schedule {
 impl Schedule {
     /// Whether it backs up less often than another one, or lets backups expire sooner.
     pub fn is_weaker_than(&self, other: &Schedule) -> bool {
-        let span = |schedule: &Schedule| schedule.every_secs.saturating_mul(u64::from(schedule.keep));
-        self.every_secs > other.every_secs || span(self) < span(other) || self.keep_daily < other.keep_daily
+        let retention_secs =
+            |schedule: &Schedule| schedule.every_secs.saturating_mul(u64::from(schedule.keep));
+        self.every_secs > other.every_secs
+            || retention_secs(self) < retention_secs(other)
+            || self.keep_daily < other.keep_daily
     }
 
     /// Checks the limits, which are tighter for members of teams.
@@ -244,20 +247,22 @@ impl History {
 
     /// When the next run is due. Failures are retried with exponential backoff. A last run in the future was dated by a
     /// wrong clock, so the next one is due at once.
-    pub fn due(&self, now: u64, every: u64) -> u64 {
+    pub fn due(&self, now: u64, interval_secs: u64) -> u64 {
         if self.ended > now {
             return 0;
         }
+        // `None` after a success. The delay doubles with each further failure, at most 7 times.
         let backoff = self.failures.checked_sub(1).map(|earlier| FIRST_RETRY << earlier.min(7));
-        self.ended.saturating_add(backoff.unwrap_or(every).min(every))
+        self.ended.saturating_add(backoff.unwrap_or(interval_secs).min(interval_secs))
     }
 
-    /// Whether a whole run was missed under a schedule that exists since `scheduled`.
-    pub fn is_overdue(&self, now: u64, every: u64, scheduled: u64) -> bool {
-        // A time far in the future would hide every missed run until then.
-        let times = [self.succeeded.unwrap_or(self.since), scheduled];
+    /// Whether a whole run was missed: about two intervals have passed since the last success or, if that is later, since the
+    /// schedule was set. Times are seconds since the epoch.
+    pub fn is_overdue(&self, now: u64, interval_secs: u64, scheduled_at: u64) -> bool {
+        // Times far in the future are ignored, since they would hide every missed run until then.
+        let times = [self.succeeded.unwrap_or(self.since), scheduled_at];
         let last = times.into_iter().filter(|time| *time <= now.saturating_add(GRACE)).max().unwrap_or(0);
-        now.saturating_sub(last) > every.saturating_add(every.max(GRACE))
+        now.saturating_sub(last) > interval_secs.saturating_add(interval_secs.max(GRACE))
     }
 }
 

@@ -233,7 +233,7 @@ impl VolumeMap {
             .flat_map(|(_, copies)| copies.iter())
     }
 
-    /// Replaces the copies of one volume.
+    /// Replaces the copies of one volume. An empty list removes the volume.
     pub fn set(&mut self, path: String, copies: Vec<VolumeRecord>) {
         if copies.is_empty() {
             self.paths.remove(&path);
@@ -261,12 +261,14 @@ impl VolumeMap {
             let affects_placement =
                 |copy: &VolumeRecord| !has_regular_volumes || copy.workloads.contains(workload);
             if !volume.is_provisional() || self.copies(&path).iter().any(affects_placement) {
+                // A volume that is mounted several times may be created only if every mount allows that.
                 *mounts.entry(path).or_insert(true) &= volume.creates;
             }
         }
         Demand { workload: workload.to_owned(), mounts, terms }
     }
 
+    /// The directory of a workload's volumes whose names don't include one.
     fn home_of<'a>(&self, workload: &'a str, role: &str) -> &'a str {
         let is_restricted = ["/", workload].into_iter().any(|path| self.context.restricted.contains(path));
         home(workload, role, is_restricted)
@@ -301,7 +303,7 @@ pub fn named_in(container: Option<&v1::ContainerInfo>) -> Vec<NamedVolume> {
 
 /// The JSON in the last label with this key, or the default.
 pub fn read_label<T: DeserializeOwned + Default>(labels: Option<&v1::Labels>, key: &str) -> T {
-    let label = labels.into_iter().flat_map(|all| &all.labels).rfind(|label| label.key == key);
+    let label = labels.into_iter().flat_map(|list| &list.labels).rfind(|label| label.key == key);
     label.and_then(|label| serde_json::from_str(label.value()).ok()).unwrap_or_default()
 }
 
@@ -341,7 +343,7 @@ impl VolumeUpdate {
         }
     }
 
-    /// `None` for the message of an executor.
+    /// Parses the update in a MESSAGE event. `None` for an ordinary message of an executor.
     pub fn from_message(message: &Message) -> Option<VolumeUpdate> {
         if message.executor_id.value != UPDATE_SENDER {
             return None;

@@ -37,8 +37,8 @@ impl StackRecord {
 }
 
 impl VolumeMap {
-    /// The volumes of a workload that a client may mount only if no stack owns them. A volume stays shared with the
-    /// clients that may edit a workload which has used it.
+    /// The volumes of a workload for which a client may edit neither the directory nor any workload that has used them. The
+    /// client may mount these only if no stack owns them.
     pub fn beyond_reach(
         &self,
         workload: &str,

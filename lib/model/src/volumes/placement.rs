@@ -65,6 +65,7 @@ impl Demand {
     /// doesn't count, unless the workload is known to use it.
     pub fn copy_on(&self, copies: &[VolumeRecord], agent: &str) -> Option<usize> {
         let on_agent = copies.iter().enumerate().filter(|(_, copy)| copy.agent_id == agent);
+        // Prefer an intact copy that the workload has used, then a lost one, then any other.
         let best = on_agent.max_by_key(|(_, copy)| (self.has_used(copy) && !copy.is_lost(), copy.is_lost()));
         best.map(|(index, _)| index)
     }
@@ -75,17 +76,18 @@ impl Demand {
         if self.terms.copies.is_some() && copy.origin == Origin::PerHost {
             copy.origin = Origin::Created;
         }
+        // Nothing else changes if the record is full, or if the workload was already bound to this copy.
         if copy.workloads.len() >= MAX_WORKLOADS || !copy.workloads.insert(self.workload.clone()) {
             return;
         }
         let Some(needed) = self.terms.copies else { return };
-        let mut others: Vec<usize> =
+        let mut other_indexes: Vec<usize> =
             (0..copies.len()).filter(|i| *i != index && self.has_used(&copies[*i])).collect();
         // The copies to keep sort first: those on allowed agents, and among them the mounted ones.
-        others.sort_by_key(|i| {
+        other_indexes.sort_by_key(|i| {
             (self.terms.excluded.contains(&copies[*i].agent_id), copies[*i].containers == 0)
         });
-        for i in others.into_iter().skip(needed.saturating_sub(1)) {
+        for i in other_indexes.into_iter().skip(needed.saturating_sub(1)) {
             copies[i].workloads.remove(&self.workload);
         }
     }
@@ -160,12 +162,14 @@ impl fmt::Display for Placement {
     }
 }
 
+/// Joins the first few host names for a message.
 fn list<'a>(hosts: impl Iterator<Item = &'a String>) -> String {
     hosts.take(MAX_NAMED_HOSTS).map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
 impl VolumeMap {
-    /// Rules out the copies on the hosts that a workload's constraints exclude.
+    /// Adds the agents of the copies for which `is_excluded` holds to `demand.terms.excluded`. Does nothing for a workload
+    /// with a copy on each agent.
     pub fn exclude(&self, demand: &mut Demand, is_excluded: impl Fn(&VolumeRecord) -> bool) {
         if demand.terms.copies.is_some() {
             let copies = demand.mounts.keys().flat_map(|path| self.copies(path));
@@ -182,7 +186,7 @@ impl VolumeMap {
         let has_arrived = |arrival: &Arrival, path: &String| {
             let copies = self.copies(path);
             let mut arrived = copies.iter().filter(|copy| copy.agent_id == arrival.agent_id);
-            // A job that has never run is in no record.
+            // A sole copy counts even if it isn't bound to the workload, since a job that has never run is in no record.
             demand.mounts.contains_key(path) && arrived.any(|copy| copies.len() == 1 || demand.has_used(copy))
         };
         let mut arrivals = self.context.arrivals.iter().filter(|arrival| arrival.is_final);
@@ -194,11 +198,11 @@ impl VolumeMap {
     /// The agents on which a workload may run: the intersection of the placements of all its volumes.
     pub fn place(&self, demand: &Demand) -> Result<Placement, Obstacle> {
         let mut common = Placement::default();
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for (path, creates) in &demand.mounts {
             let placement = self.place_one(demand, path, *creates)?;
             if placement.only.is_some() {
-                places.push(format!("{path} on {placement}"));
+                locations.push(format!("{path} on {placement}"));
             }
             common.except.extend(placement.except);
             match (&mut common.only, placement.only) {
@@ -214,7 +218,7 @@ impl VolumeMap {
         }
         let Some(only) = &common.only else { return Ok(common) };
         if only.is_empty() {
-            return Err(Obstacle::Scattered(places.join(", ")));
+            return Err(Obstacle::Scattered(locations.join(", ")));
         }
         let is_unused = |path: &&String| self.copies(path).iter().all(|copy| copy.workloads.is_empty());
         // The choice is a guess if there are more candidate agents than needed, and no workload has used any of the copies.
@@ -234,6 +238,7 @@ impl VolumeMap {
         copies.any(|copy| copy.agent_id == agent && copy.state == Presence::Present)
     }
 
+    /// The obstacle if a move, restore or import holds launches on this copy.
     fn find_operation(&self, copy: &VolumeRecord) -> Option<Obstacle> {
         let hold = self.context.held.get(&copy.id)?;
         Some(Obstacle::Held { path: copy.path.clone(), operation: hold.operation.clone() })
@@ -269,6 +274,7 @@ impl VolumeMap {
         except.extend(
             copies.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))),
         );
+        // Any agent will do if the workload has a copy on each, or if the volume neither exists nor may be created.
         let needed = match demand.terms.copies {
             Some(needed) if creates || !copies.is_empty() => needed,
             _ => return Ok(Placement { only: None, except }),

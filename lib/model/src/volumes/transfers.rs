@@ -35,7 +35,7 @@ impl VolumeRef {
         VolumeRef { role: path.role().to_owned(), name: path.to_string() }
     }
 
-    /// `None` for a persistent volume.
+    /// The path of a named volume; `None` for a persistent volume.
     pub fn path(&self) -> Option<VolumePath> {
         if self.name.starts_with('/') { self.name.parse().ok() } else { None }
     }
