@@ -40,12 +40,12 @@ impl LabelRule {
         };
         let allowed: String = name.chars().filter_map(allowed).collect();
         let allowed = allowed.trim_start_matches(|c: char| c == '-' || (!digits_first && c.is_ascii_digit()));
-        let (start, rest) = allowed.split_at(allowed.len().min(max_length));
-        let mut label = start.trim_end_matches('-').to_owned();
+        let (head, cut_off) = allowed.split_at(allowed.len().min(max_length));
+        let mut label = head.trim_end_matches('-').to_owned();
         // Mesos-DNS: dashes at the end are replaced by the characters that were cut off.
-        let room = start.len() - label.len();
-        let rest = rest.trim_start_matches('-');
-        label.push_str(&rest[..rest.len().min(room)]);
+        let room = head.len() - label.len();
+        let cut_off = cut_off.trim_start_matches('-');
+        label.push_str(&cut_off[..cut_off.len().min(room)]);
         label
     }
 
@@ -79,6 +79,7 @@ pub fn parse_aliases(value: &str) -> Result<Vec<String>, AliasError> {
 /// The parts of a task's aliases before its framework's name: `my_db.shop` for `my_db` and the path `/shop/db`. An
 /// invalid label yields none.
 pub fn alias_names(path: &str, value: &str) -> Vec<String> {
+    // The groups above the task, innermost first as in DNS. The skipped segment is the task's own name.
     let group: Vec<&str> = path.rsplit('/').filter(|name| !name.is_empty()).skip(1).collect();
     let name = |alias: &String| verbatim(&[&[alias.as_str()], group.as_slice()].concat().join("."));
     parse_aliases(value).unwrap_or_default().iter().filter_map(name).collect()
@@ -90,6 +91,7 @@ pub fn is_server_name(label: &str) -> bool {
         || label.trim_end_matches(|c: char| c.is_ascii_digit()) == "master"
 }
 
+/// Maps a character to its form in a DNS label; `None` if it is dropped.
 fn allowed(character: char) -> Option<char> {
     match character {
         'a'..='z' | 'A'..='Z' | '0'..='9' => Some(character.to_ascii_lowercase()),

@@ -41,7 +41,7 @@ impl Claim {
         matches!(self.kind, Kind::Host | Kind::Path)
     }
 
-    /// The path `/` of a path's host name.
+    /// For a path claim, the claim of `/` on the same host. `None` for other kinds.
     fn root_path(&self) -> Option<Claim> {
         if self.kind != Kind::Path {
             return None;
@@ -66,18 +66,21 @@ impl NameHolders {
     /// The name itself, and those that cover it or that it covers.
     pub fn overlapping(&self, name: &Claim) -> Vec<(&Claim, &BTreeSet<NameHolder>)> {
         let covering = name.covering();
-        let upper = [name].into_iter().chain(&covering);
-        let mut found: Vec<_> = upper.filter_map(|other| self.holders.get_key_value(other)).collect();
-        found.extend(self.covered(name));
-        found
+        let name_and_covering = [name].into_iter().chain(&covering);
+        let mut entries: Vec<_> =
+            name_and_covering.filter_map(|other| self.holders.get_key_value(other)).collect();
+        entries.extend(self.covered(name));
+        entries
     }
 
+    /// The held names that `name` covers, with their holders. They sort directly after its stem.
     fn covered(&self, name: &Claim) -> Vec<(&Claim, &BTreeSet<NameHolder>)> {
         let Some(stem) = name.stem() else { return Vec::new() };
         self.holders.range(&stem..).take_while(|(other, _)| other.has_stem(&stem)).collect()
     }
 
-    /// Requires that a client can use a name.
+    /// Fails if `name` or an overlapping name belongs to a stack, and the client may edit none of its holders. `may_edit` tells
+    /// whether the client may edit a path.
     pub fn check(&self, name: &Claim, may_edit: &dyn Fn(&str) -> bool) -> Result<(), OwnedName> {
         let is_in_reach =
             |holders: &BTreeSet<NameHolder>| holders.iter().any(|holder| may_edit(&holder.path));
@@ -85,14 +88,14 @@ impl NameHolders {
             return Ok(());
         }
         // A new name takes requests from the most specific name that covers it, and can get requests for the names it covers.
-        let upper = name.covering().into_iter().chain(name.root_path()).chain([name.clone()]);
-        let upper = upper.filter_map(|other| self.holders.get_key_value(&other));
-        let nearest = upper.max_by_key(|(other, _)| (*other == name, other.name.len()));
-        for (other, holders) in nearest.into_iter().chain(self.covered(name)) {
+        let covering = name.covering().into_iter().chain(name.root_path()).chain([name.clone()]);
+        let covering = covering.filter_map(|claim| self.holders.get_key_value(&claim));
+        let nearest = covering.max_by_key(|(claim, _)| (*claim == name, claim.name.len()));
+        for (claim, holders) in nearest.into_iter().chain(self.covered(name)) {
             if let Some(stack) = holders.iter().find(|holder| holder.is_stack)
                 && !is_in_reach(holders)
             {
-                return Err(OwnedName { name: other.clone(), stack: stack.path.clone() });
+                return Err(OwnedName { name: claim.clone(), stack: stack.path.clone() });
             }
         }
         Ok(())

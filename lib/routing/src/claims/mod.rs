@@ -100,13 +100,13 @@ impl Claim {
         Claim { kind: Kind::Vip, name: name.to_string() }
     }
 
-    /// None for an empty name.
+    /// The claim of a name below `/service/`; `None` if the name is empty.
     pub fn service(name: &str) -> Option<Claim> {
         let name = prefix(name.trim_start_matches('/')).trim_end_matches('/');
         (!name.is_empty()).then(|| Claim { kind: Kind::Service, name: name.to_owned() })
     }
 
-    /// None for a name that can't be queried.
+    /// A claim of a DNS name; `None` if the name is empty or too long for DNS.
     fn in_dns(kind: Kind, name: String) -> Option<Claim> {
         (1..=MAX_DNS_NAME).contains(&name.len()).then_some(Claim { kind, name })
     }
@@ -165,6 +165,7 @@ impl Claim {
         Some(Claim { kind: self.kind, name })
     }
 
+    /// Whether this claim has the kind of `stem`, and ends with it (domains) or starts with it (other kinds).
     pub fn has_stem(&self, stem: &Claim) -> bool {
         let name = &self.name;
         self.kind == stem.kind
@@ -172,12 +173,14 @@ impl Claim {
     }
 }
 
+/// Truncates a text to at most [`MAX_PREFIX`] bytes.
 fn prefix(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_PREFIX)]
 }
 
 impl Ord for Claim {
     fn cmp(&self, other: &Claim) -> Ordering {
+        // Domains are compared from their end, so that all names below a domain are adjacent.
         self.kind.cmp(&other.kind).then_with(|| {
             if self.kind.is_domain() {
                 self.name.bytes().rev().cmp(other.name.bytes().rev())
@@ -219,7 +222,7 @@ impl FromStr for Claim {
 
 fn parse(text: &str) -> Option<Claim> {
     let (kind, name) = text.split_once(':')?;
-    match Kind::ALL.into_iter().find(|known| known.as_str() == kind)? {
+    match Kind::ALL.into_iter().find(|candidate| candidate.as_str() == kind)? {
         Kind::Host => Some(Claim::host(&HostPattern::parse(name).ok()?)),
         Kind::Path => {
             // The path stays as it is: it may have been decoded and cut before.

@@ -76,6 +76,7 @@ impl TaskClaims {
         self.with_limit()
     }
 
+    /// Sets `excess` if there are too many claims. The claims themselves stay.
     fn with_limit(mut self) -> TaskClaims {
         let count = self.explicit.len() + self.implied.len();
         if count > MAX_PER_APP && self.excess.is_none() {
@@ -98,8 +99,8 @@ pub fn service_name(labels: &BTreeMap<String, String>) -> Option<&str> {
 }
 
 /// The DNS names of a task. `discovery` is the name in its `DiscoveryInfo`.
-pub fn of_dns_names(framework: &str, task: &str, discovery: Option<&str>) -> Vec<Claim> {
-    let names = LabelRule::default().task_names(task, discovery.filter(|name| !name.is_empty()));
+pub fn of_dns_names(framework: &str, task_name: &str, discovery: Option<&str>) -> Vec<Claim> {
+    let names = LabelRule::default().task_names(task_name, discovery.filter(|name| !name.is_empty()));
     below_framework(framework, &names)
 }
 
@@ -108,6 +109,7 @@ pub fn of_aliases(framework: &str, path: &str, aliases: &str) -> Vec<Claim> {
     below_framework(framework, &alias_names(path, aliases))
 }
 
+/// The DNS claims `NAME.FRAMEWORK` for these names, without those that are too long.
 fn below_framework(framework: &str, names: &[String]) -> Vec<Claim> {
     let framework = LabelRule::default().labels(framework);
     names.iter().filter_map(|name| Claim::in_dns(Kind::Dns, format!("{name}.{framework}"))).collect()

@@ -24,6 +24,7 @@ pub struct Standing {
 }
 
 impl Standing {
+    /// Reads the master's label. Without a valid one, nothing is restricted.
     pub fn read(labels: &BTreeMap<String, String>) -> Standing {
         labels.get(LABEL).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
@@ -37,6 +38,7 @@ impl Standing {
         self.unowned.is_empty() || !self.unowned.contains(&claim.to_string())
     }
 
+    /// Whether the task or framework owns all of its claims of this kind.
     pub fn owns_all(&self, kind: Kind) -> bool {
         !self.unowned.iter().any(|claim| claim.split(':').next() == Some(kind.as_str()))
     }

@@ -25,7 +25,8 @@ const HARMLESS: &str = "appsession backend backlog balance capture clitimeout co
 const HARMLESS_ACTIONS: [&str; 7] =
     ["add-header", "allow", "cache-", "capture", "set-log-level", "set-var", "track-sc"];
 
-/// Applies a label of a port, whose name lacks `HAPROXY_0_`.
+/// Applies the HAProxy lines in a port's label to `options`, and fails on one that may restrict access. `name` is the
+/// label's key without `HAPROXY_0_`.
 pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result<(), String> {
     let is_template = TEMPLATE_NAMES.iter().any(|part| name.contains(part)) && !VALUE_NAMES.contains(&name);
     // Outside of templates the first line is a plain value, but further lines still end up in HAProxy's configuration.
@@ -97,25 +98,29 @@ fn strips_prefix(words: &[&str]) -> bool {
     ) && words.iter().any(|word| word.contains("{proxypath}"))
 }
 
-/// Applies a `set-header` or `del-header` line, and returns whether the route may stay open.
+/// Applies a `set-header` or `del-header` line, and returns whether the route may stay open. `arguments` are the words after
+/// the header's name. An edit with an empty value removes the header.
 fn edit_header(
     is_request: bool,
     is_set: bool,
     name: &str,
-    rest: &[&str],
+    arguments: &[&str],
     options: &mut RouteOptions,
 ) -> Result<bool, String> {
     // A header that depends on `ssl_fc` reports the scheme. It is removed, so that a client can't forge it.
-    let is_scheme =
-        matches!(rest, [_, "if", "{", "ssl_fc", "}"] | ["http", "if" | "unless", "{" | "!{", "ssl_fc", "}"]);
+    let is_scheme = matches!(
+        arguments,
+        [_, "if", "{", "ssl_fc", "}"] | ["http", "if" | "unless", "{" | "!{", "ssl_fc", "}"]
+    );
     if is_request && is_set && is_scheme {
         return header_edit::add(&mut options.request_headers, name, "").map(|()| true);
     }
-    let is_conditional = rest.iter().any(|word| matches!(*word, "if" | "unless"));
-    if is_conditional || (!is_set && !rest.is_empty()) {
+    let is_conditional = arguments.iter().any(|word| matches!(*word, "if" | "unless"));
+    // Such a line is not applied. That is safe for a response, and for a header that the gateway sets itself.
+    if is_conditional || (!is_set && !arguments.is_empty()) {
         return Ok(!is_request || header_edit::is_managed(name));
     }
-    let value = rest.join(" ").replace("\\ ", " ");
+    let value = arguments.join(" ").replace("\\ ", " ");
     let is_computed = value.contains(['%', '{']);
     match (is_request, is_computed) {
         // The gateway can't compute the value. The app trusts this header, so the client's value is removed.
@@ -140,7 +145,8 @@ fn is_route_test(test: &[&str]) -> bool {
     }
 }
 
-/// Whether a condition consists of such tests, and of the ACLs that marathon-lb defines for them.
+/// Whether a condition of `use_backend` tests only what the gateway routes by: inline as `{ … }`, or through the ACLs that
+/// marathon-lb defines for host, path and app.
 fn is_route_condition(mut words: &[&str]) -> bool {
     while let Some((word, rest)) = words.split_first() {
         words = rest;

@@ -30,7 +30,7 @@ pub(super) fn is_managed(name: &str) -> bool {
     MANAGED.contains(&name.as_str()) || name.starts_with("x-forwarded-")
 }
 
-/// Adds an edit to a list.
+/// Validates an edit and adds it to a list. An empty value removes the header. Edits of managed headers are ignored.
 pub(super) fn add(edits: &mut Vec<HeaderEdit>, name: &str, value: &str) -> Result<(), String> {
     let is_name =
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -88,7 +88,7 @@ pub(super) fn read_traefik(fields: &[(&str, &str)], options: &mut RouteOptions) 
     Ok(())
 }
 
-/// Traefik 1 has all headers in one value: `A:1||B:2`.
+/// Adds a custom header. If `name` is empty, `value` has several in the format of Traefik 1: `A:1||B:2`.
 fn add_custom(edits: &mut Vec<HeaderEdit>, name: &str, value: &str) -> Result<(), String> {
     if !name.is_empty() {
         return add(edits, name, value);

@@ -44,9 +44,10 @@ impl Exposures {
         }
     }
 
-    pub(super) fn exceed(&mut self, limit: usize, what: &str) {
+    /// Records in `excess` that the labels exceed a limit. Only the first such message is kept.
+    pub(super) fn exceed(&mut self, limit: usize, unit: &str) {
         self.excess.get_or_insert_with(|| {
-            format!("the ingress labels ask for more than {limit} {what}, the limit of an app; use wildcards or shorter lists")
+            format!("the ingress labels ask for more than {limit} {unit}, the limit of an app; use wildcards or shorter lists")
         });
     }
 }

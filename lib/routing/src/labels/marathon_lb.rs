@@ -50,10 +50,12 @@ fn non_empty<'a>(labels: &'a BTreeMap<String, String>, key: &str) -> Option<&'a 
     labels.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
+/// Adds the routes of each enabled port that belongs to the gateway's `group`.
 pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, reader: &mut Reader) {
     let index = |(key, _): (&str, &str)| key.strip_prefix(PREFIX)?.split('_').next()?.parse::<usize>().ok();
     let service_ports = parts(non_empty(labels, SERVICE_PORTS).unwrap_or_default());
     let service_ports: Vec<u16> = service_ports.map(|port| port.parse().unwrap_or(0)).collect();
+    // A port counts if a label `HAPROXY_{index}_…` names it, or if it is in the list of service ports.
     let indexes: BTreeSet<usize> =
         with_prefix(labels, PREFIX).filter_map(index).chain(0..service_ports.len()).collect();
     if indexes.len() > MAX_ROUTES {
@@ -76,6 +78,7 @@ fn is_in_group(groups: Option<&str>, balancer_group: &str) -> bool {
     balancer_group == "*" || groups.is_some_and(|groups| parts(groups).any(|group| group == balancer_group))
 }
 
+/// Adds the routes of one app port: by host name if it has `VHOST`, and on a gateway port of its own if it has one.
 fn read_port(port: &PortLabels<'_>, reader: &mut Reader) {
     let mode = port.get("MODE").unwrap_or_default();
     let hosts = if mode.eq_ignore_ascii_case("tcp") { None } else { port.get("VHOST") };
@@ -92,6 +95,7 @@ fn read_port(port: &PortLabels<'_>, reader: &mut Reader) {
     let is_tcp = hosts.is_none() && !mode.eq_ignore_ascii_case("http");
     match own_port(port, is_tcp, options) {
         Ok(exposure) => reader.found.tcp.extend(exposure),
+        // The port is not opened, so only the problem is recorded.
         Err(problem) => _ = reader.found.close(problem),
     }
 }
@@ -137,6 +141,7 @@ fn own_port(
     }))
 }
 
+/// Builds the HTTP route of a port. `hosts` is the value of its label `VHOST`.
 fn exposure(port: &PortLabels<'_>, hosts: &str, options: &RouteOptions) -> Result<Exposure, Problem> {
     let hosts: Result<Vec<HostPattern>, _> = parts(hosts).map(HostPattern::parse).collect();
     let paths = port.get("PATH").map_or_else(|| Ok(vec![PathPattern::any()]), paths);
@@ -159,6 +164,7 @@ fn exposure(port: &PortLabels<'_>, hosts: &str, options: &RouteOptions) -> Resul
     })
 }
 
+/// Reads the options of a port's routes from its plain labels, and then from the HAProxy lines in its templates.
 fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
     let mode = port.get("MODE").unwrap_or("http");
     if !mode.eq_ignore_ascii_case("tcp") && !mode.eq_ignore_ascii_case("http") {
@@ -168,9 +174,9 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
     let allowed: Result<Vec<AllowedNetwork>, _> = networks.split_whitespace().map(str::parse).collect();
     let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
     // HAProxy: `server … ssl verify none alpn h2`, or `server … proto h2`.
-    let server: Vec<&str> =
+    let server_options: Vec<&str> =
         port.get("BACKEND_SERVER_OPTIONS").unwrap_or_default().split_whitespace().collect();
-    let is_http2 = server.windows(2).any(|words| matches!(words, ["proto" | "alpn", "h2"]));
+    let is_http2 = server_options.windows(2).any(|words| matches!(words, ["proto" | "alpn", "h2"]));
     let mut options = RouteOptions {
         redirects_to_https: port.is_on("REDIRECT_TO_HTTPS"),
         is_sticky: port.is_on("STICKY"),
@@ -178,7 +184,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
         allowed: allowed.map_err(|why| port.problem("BACKEND_NETWORK_ALLOWED_ACL", why))?,
         stripped: port.get("HTTP_BACKEND_PROXYPASS_PATH").map(str::to_owned).into_iter().collect(),
         root_redirect: redirect.map_err(|why| port.problem("HTTP_BACKEND_REDIR", why))?,
-        is_app_encrypted: server.contains(&"ssl"),
+        is_app_encrypted: server_options.contains(&"ssl"),
         upstream: UpstreamOptions { response_timeout: None, is_http2 },
         ..RouteOptions::default()
     };
@@ -219,6 +225,7 @@ fn login(text: &str) -> Result<BasicAuth, String> {
     else {
         return Err("expected realm:user:hash".to_owned());
     };
+    // These are the prefixes of SHA-256 and SHA-512 in crypt(3).
     if !["$5$", "$6$"].iter().any(|prefix| hash.starts_with(prefix)) {
         return Err("this hash can't be checked; make one with `mkpasswd --method=sha-512`".to_owned());
     }

@@ -228,6 +228,7 @@ fn parse_timeout(text: &str, unit: &str) -> Result<Duration, String> {
     Ok(if timeout.is_zero() { MAX_RESPONSE_TIMEOUT } else { timeout.min(MAX_RESPONSE_TIMEOUT) })
 }
 
+/// The labels whose keys start with `prefix`, with trimmed values.
 fn with_prefix<'a>(
     labels: &'a BTreeMap<String, String>,
     prefix: &'a str,

@@ -39,8 +39,8 @@ impl<'a> Labels<'a> {
 
     /// The labels with this prefix, with the prefix stripped from their keys.
     fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &'a str)> {
-        let from = self.0.range(prefix.to_owned()..);
-        from.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
+        let entries = self.0.range(prefix.to_owned()..);
+        entries.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
     }
 
     /// The key segments that follow this prefix: `web` in `http.routers.web.rule`.
@@ -49,7 +49,7 @@ impl<'a> Labels<'a> {
     }
 }
 
-/// Traefik: apps are enabled if no label says otherwise.
+/// Adds the routes of an app's frontends and routers. As in Traefik, an app is enabled unless a label says otherwise.
 pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     let prefixed = with_prefix(labels, PREFIX);
     let stripped =
@@ -58,11 +58,12 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     if labels.get("enable").is_some_and(|value| !is_true(value)) {
         return;
     }
+    // Traefik 1 has `frontend.rule` and `SEGMENT.frontend.rule`, so each prefix is empty or `SEGMENT.`.
     let frontends = labels.0.keys().filter_map(|key| key.strip_suffix("frontend.rule"));
     let frontends: Vec<&str> =
         frontends.filter(|prefix| prefix.is_empty() || prefix.matches('.').count() == 1).collect();
-    let names = labels.names("http.routers.");
-    if frontends.len() + names.len() > MAX_ROUTERS {
+    let router_names = labels.names("http.routers.");
+    if frontends.len() + router_names.len() > MAX_ROUTERS {
         return reader.found.exceed(MAX_ROUTERS, "routers");
     }
     let frontends = frontends.into_iter().map(|prefix| Router {
@@ -75,7 +76,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
             .or_else(|| labels.get("frontend.entrypoints")),
         target: frontend(&labels, prefix),
     });
-    let routers = names.into_iter().map(|name| Router {
+    let routers = router_names.into_iter().map(|name| Router {
         label: format!("{PREFIX}http.routers.{name}"),
         rule: labels.get(&format!("http.routers.{name}.rule")).unwrap_or_default(),
         parse: traefik_rule::parse,
@@ -84,7 +85,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         target: router(&labels, name),
     });
     let mut ranks = Vec::new();
-    let first = reader.found.http.len();
+    let first_index = reader.found.http.len();
     for router in frontends.chain(routers) {
         // Traefik: without a priority the longer rule wins.
         let priority = router.priority.and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
@@ -94,9 +95,9 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
             return;
         }
         // Each exposure that this router has added gets its rank.
-        ranks.resize(reader.found.http.len() - first, rank);
+        ranks.resize(reader.found.http.len() - first_index, rank);
     }
-    close_outranked(first, &ranks, reader);
+    close_outranked(first_index, &ranks, reader);
 }
 
 /// A router, or a frontend of Traefik 1.
@@ -123,6 +124,8 @@ struct Rank {
     priority: usize,
 }
 
+/// Adds a route for each alternative of a router's rule. They are closed if the router's target is invalid. With an invalid
+/// rule or entry point the router is skipped.
 fn add_router(router: Router<'_>, reader: &mut Reader) {
     let problem = |why| Problem { label: router.label.clone(), why };
     let entry_points = match entry_points(router.entry_points) {
@@ -159,10 +162,11 @@ fn add_router(router: Router<'_>, reader: &mut Reader) {
     }
 }
 
-/// Closes open routes that would get requests which Traefik gives to a restricted router. The exposures begin at `first`.
-fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
+/// Closes open routes that would get requests which Traefik gives to a restricted router. `ranks` has one entry for each
+/// HTTP exposure from `first_index` on.
+fn close_outranked(first_index: usize, ranks: &[Rank], reader: &mut Reader) {
     for (index, rank) in ranks.iter().enumerate() {
-        let exposures = &reader.found.http[first..];
+        let exposures = &reader.found.http[first_index..];
         let exposure = &exposures[index];
         let winner = exposures.iter().zip(ranks).find(|(other, other_rank)| {
             other_rank.priority > rank.priority
@@ -176,7 +180,7 @@ fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
                  give this router the higher priority, or make their rules distinct",
                 winner.label.escape_default()
             );
-            reader.found.http[first + index].options =
+            reader.found.http[first_index + index].options =
                 reader.found.close(Problem { label: rank.label.clone(), why });
         }
     }
@@ -201,6 +205,7 @@ fn takes_requests(exposure: &Exposure, other: &Exposure) -> bool {
     let has_same_host = exposure.hosts.iter().any(|host| other.hosts.contains(host));
     let has_narrower_host =
         exposure.hosts.iter().any(|host| other.hosts.iter().any(|other| is_narrower(host, other)));
+    // The gateway prefers the narrower host, and for the same host the more specific path.
     (has_same_host && any_paths(|path, other| path != other && other.matches(path.text())))
         || (has_narrower_host
             && any_paths(|path, other| path.matches(other.text()) || other.matches(path.text())))
@@ -248,18 +253,20 @@ fn router(labels: &Labels<'_>, name: &str) -> Result<Target, String> {
     let services = labels.names("http.services.");
     let only_service = if services.len() == 1 { services.first().copied() } else { None };
     let service = get("service").map(own_name).or(only_service).unwrap_or(name).to_ascii_lowercase();
-    let server = format!("http.services.{service}.loadbalancer.");
-    let mut options = protocol_options(labels.get(&format!("{server}server.scheme")))?;
+    let balancer_prefix = format!("http.services.{service}.loadbalancer.");
+    let mut options = protocol_options(labels.get(&format!("{balancer_prefix}server.scheme")))?;
     let mut seen = BTreeSet::new();
     let middlewares = parts(get("middlewares").unwrap_or_default());
     for middleware in middlewares.filter(|name| seen.insert(name.to_ascii_lowercase())) {
         add_middleware(labels, middleware, &mut options)
             .map_err(|why| format!("middleware {}: {why}", middleware.escape_default()))?;
     }
-    let port =
-        labels.get(&format!("{server}server.port")).map_or(Ok(PortChoice::Index(0)), PortChoice::parse)?;
-    options.is_sticky =
-        labels.below(&format!("{server}sticky")).any(|(_, value)| !value.eq_ignore_ascii_case("false"));
+    let port = labels
+        .get(&format!("{balancer_prefix}server.port"))
+        .map_or(Ok(PortChoice::Index(0)), PortChoice::parse)?;
+    options.is_sticky = labels
+        .below(&format!("{balancer_prefix}sticky"))
+        .any(|(_, value)| !value.eq_ignore_ascii_case("false"));
     // Traefik: a router with TLS has no unencrypted requests.
     let has_tls = labels
         .below(&format!("http.routers.{name}.tls"))
@@ -286,6 +293,7 @@ fn own_name(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
+/// Applies the middleware of this name, as the labels define it, to `options`. Fails if it is undefined or unsupported.
 fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -> Result<(), String> {
     let prefix = format!("http.middlewares.{}.", own_name(name).to_ascii_lowercase());
     let get = |field: &str| labels.get(&format!("{prefix}{field}"));
@@ -358,7 +366,7 @@ fn entry_points(names: Option<&str>) -> Result<EntryPoints, String> {
     }
 }
 
-/// Guesses the port from the usual names of entry points.
+/// Guesses the port from the usual names of entry points. `All` stands for an unrecognised name.
 fn entry_point(name: &str) -> EntryPoints {
     match name.to_ascii_lowercase().as_str() {
         "http" | "web" => EntryPoints::Http,

@@ -49,6 +49,7 @@ impl Alternative {
         put(&mut self.paths, paths?, "paths")
     }
 
+    /// Combines two alternatives with `&&`. Fails if both have hosts, or both have paths.
     fn and(&self, other: &Alternative) -> Result<Alternative, String> {
         let mut both = self.clone();
         put(&mut both.hosts, other.hosts.clone(), "hosts")?;
@@ -59,11 +60,11 @@ impl Alternative {
 }
 
 /// Adds the hosts or paths of a matcher. Fails if an earlier matcher of the same alternative has already set them.
-fn put<T>(into: &mut Vec<T>, values: Vec<T>, what: &str) -> Result<(), String> {
-    if !into.is_empty() && !values.is_empty() {
-        return Err(format!("a request can't match two {what} at a time; join them with ||"));
+fn put<T>(list: &mut Vec<T>, values: Vec<T>, noun: &str) -> Result<(), String> {
+    if !list.is_empty() && !values.is_empty() {
+        return Err(format!("a request can't match two {noun} at a time; join them with ||"));
     }
-    into.extend(values);
+    list.extend(values);
     Ok(())
 }
 
@@ -107,12 +108,13 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a token, and returns whether it was there.
-    fn skip(&mut self, sign: &str) -> bool {
-        let rest = self.rest.strip_prefix(sign).map(str::trim_start);
+    fn skip(&mut self, token: &str) -> bool {
+        let rest = self.rest.strip_prefix(token).map(str::trim_start);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
+    /// Parses `a || b || …`. `depth` is the number of open parentheses.
     fn any_of(&mut self, depth: usize) -> Result<Vec<Alternative>, String> {
         let mut alternatives = self.all_of(depth)?;
         while self.skip("||") {
@@ -122,6 +124,7 @@ impl<'a> Parser<'a> {
         Ok(alternatives)
     }
 
+    /// Parses `a && b && …`, and multiplies the operands out: `(a || b) && c` gives `a && c` and `b && c`.
     fn all_of(&mut self, depth: usize) -> Result<Vec<Alternative>, String> {
         let mut alternatives = self.operand(depth)?;
         while self.skip("&&") {
@@ -135,6 +138,7 @@ impl<'a> Parser<'a> {
         Ok(alternatives)
     }
 
+    /// Parses a rule in parentheses, or a matcher such as ``Host(`a`, `b`)``.
     fn operand(&mut self, depth: usize) -> Result<Vec<Alternative>, String> {
         if depth > MAX_DEPTH {
             return Err("the rule has too many parentheses".to_owned());
@@ -177,8 +181,8 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn check_number(alternatives: usize) -> Result<(), String> {
-    if alternatives > MAX_ALTERNATIVES {
+fn check_number(count: usize) -> Result<(), String> {
+    if count > MAX_ALTERNATIVES {
         return Err(format!("the rule has more than {MAX_ALTERNATIVES} alternatives"));
     }
     Ok(())
