@@ -96,7 +96,7 @@ fn leading_master(masters: &MasterLocator, session_timeout: Duration) -> watch::
     let leader = masters.leader();
     background::spawn(async move {
         // Dropping the detector would end the updates about leaders.
-        let _masters = masters;
+        let _detector = masters;
         std::future::pending::<()>().await;
     });
     leader

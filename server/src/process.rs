@@ -150,7 +150,7 @@ impl Running {
     /// Stops all components in the reverse order of their start, so that the master still receives the last calls of
     /// the others. Tasks keep running.
     pub async fn stop(&mut self) -> Result<(), CommandError> {
-        let agents = self.stop_agents().await;
+        let agents_stopped = self.stop_agents().await;
         if let Some(gateway) = self.gateway.take() {
             gateway.stop().await;
         }
@@ -168,7 +168,7 @@ impl Running {
         if let Some(ensemble) = self.ensemble.take() {
             ensemble.stop().await;
         }
-        agents.and(marathon).and(chronos)
+        agents_stopped.and(marathon).and(chronos)
     }
 }
 
@@ -193,6 +193,7 @@ pub fn run(configure: impl FnOnce() -> Result<Config, CommandError>) -> CommandR
 }
 
 async fn start_marathon(part: MarathonPart) -> Result<SchedulerProcess, StartError> {
+    // The console needs Marathon's address, which is known only after the start.
     let (sender, address) = watch::channel(None);
     let config = if part.has_console { console::with_console(part.config, address) } else { part.config };
     let started = marathon::start(config).await?;
@@ -200,6 +201,7 @@ async fn start_marathon(part: MarathonPart) -> Result<SchedulerProcess, StartErr
     Ok(started)
 }
 
+/// Waits until any of the agents exits, forever if there is none.
 async fn first_exit(agents: &mut [agent::Running]) -> Result<(), AgentError> {
     poll_fn(|context| {
         let mut polls = agents.iter_mut().map(|agent| pin!(agent.ended()).poll(context));

@@ -55,25 +55,25 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let (verb, matches) = matches.subcommand().expect("clap asks for a subcommand");
     if verb == "export" {
         let flags = invocation.flags(&EXPORT, matches, Level::Command)?;
-        let from = registry_location(&flags)?;
-        let text = block_on(async { registry::export(&from).await.map_err(failed) })?;
+        let source = registry_location(&flags)?;
+        let text = block_on(async { registry::export(&source).await.map_err(failed) })?;
         print::text(&text).map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
     if verb == "reset-access" {
-        let at = registry_location(&invocation.flags(&EXPORT, matches, Level::Command)?)?;
-        block_on(async { registry::reset_access(&at).await.map_err(failed) })?;
+        let location = registry_location(&invocation.flags(&EXPORT, matches, Level::Command)?)?;
+        block_on(async { registry::reset_access(&location).await.map_err(failed) })?;
         print::line("granted: everyone admin /").map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
     let flags = invocation.flags(&IMPORT, matches, Level::Command)?;
-    let into = registry_location(&flags)?;
+    let destination = registry_location(&flags)?;
     let force = flags.typed::<ImportFlags>().force.get()?;
     let file = matches.try_get_one::<String>("file").ok().flatten().map(PathBuf::from);
     let text = read(file).map_err(failed)?;
-    let agents = block_on(async { registry::import(&into, &text, force).await.map_err(failed) })?;
-    let text = format!("imported a registry of {agents} agents");
-    print::result(flags.json()?, &json!({ "agents": agents }), &text).map_err(failed)?;
+    let agent_count = block_on(async { registry::import(&destination, &text, force).await.map_err(failed) })?;
+    let text = format!("imported a registry of {agent_count} agents");
+    print::result(flags.json()?, &json!({ "agents": agent_count }), &text).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -92,6 +92,7 @@ fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
     }
 }
 
+/// Reads the registry's JSON from `file`, or from standard input if there is none.
 fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
     let mut text = String::new();
     let (source, name): (Box<dyn std::io::Read>, String) = match file {
@@ -102,6 +103,7 @@ fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
             (Box::new(opened), path.display().to_string())
         }
     };
+    // One byte more than the limit shows whether the input exceeds it.
     let length = source.take(MAX_TEXT + 1).read_to_string(&mut text);
     let length = length.with_context(|| format!("can't read {name}"))?;
     if length as u64 > MAX_TEXT {

@@ -45,6 +45,7 @@ pub async fn keep_fence(handle: Handle, has_agent: bool) {
             // A master of an earlier version has no such list.
             && let Ok(fence) = exchange::<HostFence>(handle.client(), &leader, &HttpRequest::get("/volumes?fence=true")).await
         {
+            // This server is on the list itself: tell the master that it is alive.
             if !has_agent && fence.hosts.iter().any(|host| *host == handle.address()) {
                 let request = json_request("/volumes", &json!({"server_alive": handle.address()}));
                 // The next round tries again.

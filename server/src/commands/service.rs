@@ -25,14 +25,14 @@ pub fn warn_of_extra_arguments(matches: &ArgMatches) {
 
 /// Runs the command in `--ip_discovery_command`, if given, and sets `ip` to the address that it prints.
 pub fn discover_ip(
-    flag: &Setting<Option<String>>,
+    command_flag: &Setting<Option<String>>,
     ip: &Setting<IpAddr>,
     values: &mut FlagValues,
 ) -> Result<(), BadFlag> {
-    let Some(line) = flag.text().filter(|line| !line.trim().is_empty()) else { return Ok(()) };
-    let failed = |why: &str| flag.invalid(why);
+    let Some(script) = command_flag.text().filter(|script| !script.trim().is_empty()) else { return Ok(()) };
+    let failed = |why: &str| command_flag.invalid(why);
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", line]).stdin(Stdio::null()).stderr(Stdio::inherit());
+    command.args(["-c", script]).stdin(Stdio::null()).stderr(Stdio::inherit());
     let output = command.output().map_err(|error| failed(&format!("can't be run: {error}")))?;
     if !output.status.success() {
         return Err(failed(&format!("the command failed: {}", output.status)));

@@ -21,12 +21,12 @@ fn name_of(secret: &SecretSize) -> &[u8] {
     secret.path.as_str().rsplit('/').next().unwrap_or_default().as_bytes()
 }
 
-/// Whether an apply in progress may be about to deploy a copy. The apply that needs the room keeps only the copies
-/// that it has written, and writes the others again if it needs them.
-fn is_being_applied(copy: &SecretSize, new: &SecretSize, workloads: &Workloads) -> bool {
-    let Some(since) = workloads.applies.get(copy.path.folder()) else { return false };
-    let is_same_apply = is_copy(new) && new.path.folder() == copy.path.folder();
-    !is_same_apply || (*since..=new.changed).contains(&copy.changed)
+/// Whether an apply in progress may be about to deploy `copy`. The apply that needs the room for `new_secret` keeps only
+/// the copies that it has written, and writes the others again if it needs them.
+fn is_being_applied(copy: &SecretSize, new_secret: &SecretSize, workloads: &Workloads) -> bool {
+    let Some(apply_start) = workloads.applies.get(copy.path.folder()) else { return false };
+    let is_same_apply = is_copy(new_secret) && new_secret.path.folder() == copy.path.folder();
+    !is_same_apply || (*apply_start..=new_secret.changed).contains(&copy.changed)
 }
 
 /// Unused copies go first, and then those of the oldest versions. The result is empty unless it frees enough.
@@ -40,6 +40,7 @@ pub(super) fn choose_evicted(shortage: &SecretShortage, workloads: &Workloads) -
         }
     }
     // A version's copies are evicted together: losing one breaks the version, and the apply's next file needs room too.
+    // The key is the last version that used the copy. `None`, for unused copies, sorts first.
     let mut by_version: BTreeMap<Option<i64>, Vec<&SecretSize>> = BTreeMap::new();
     for copy in shortage.neighbours.iter().filter(|secret| is_copy(secret)) {
         if !needed.contains(name_of(copy)) && !is_being_applied(copy, &shortage.new, workloads) {

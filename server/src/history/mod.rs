@@ -40,6 +40,7 @@ struct Workloads {
 }
 
 impl Workloads {
+    /// Reads the schedulers' records, the live tasks and, for `Scope::Stored`, the stacks. `None` if any of them is unknown.
     async fn read(sources: &dyn Sources, scope: Scope) -> Option<Workloads> {
         let master = sources.master()?;
         let mut workloads = Workloads::default();
@@ -70,6 +71,7 @@ impl Workloads {
         Some(workloads)
     }
 
+    /// Marks the settings of all stacks as needed, and notes the applies in progress. `None` if they can't be read.
     async fn add_stacks(&mut self, master: &Master) -> Option<()> {
         for stack in master.find_stacks("").await.ok()?.into_iter().flatten() {
             self.needed.push(("a stack".to_owned(), serde_json::to_vec(&stack.settings).ok()?));
@@ -81,6 +83,7 @@ impl Workloads {
     }
 
     /// Marks the apps' current versions as needed, including those to which running deployments may roll back.
+    /// `None` if the record of such a version is missing.
     fn add_current_versions(&mut self, state: StoredState, marathon: &StoreContents) -> Option<()> {
         for (id, app) in state.apps {
             let earlier = app
@@ -109,7 +112,7 @@ impl Workloads {
     }
 }
 
-/// None unless all uses are known.
+/// Finds the images that workloads and their history name. `None` unless all uses are known.
 pub(crate) async fn find_image_uses(sources: &dyn Sources, scope: Scope) -> Option<Uses> {
     let workloads = Workloads::read(sources, scope).await?;
     let mut uses = Uses::default();

@@ -42,10 +42,10 @@ const HOST_LIMITS: [(&str, &str); 8] = [
 
 /// Removes the words from the default of `--host_access` that a flag given by the operator already limits.
 fn narrow_host_access(default: &str, values: &FlagValues) -> String {
-    let is_open = |word: &&str| {
+    let is_kept = |word: &&str| {
         !HOST_LIMITS.iter().any(|(flag, limited)| limited == word && values.given(flag).is_some())
     };
-    default.split(',').filter(is_open).collect::<Vec<_>>().join(",")
+    default.split(',').filter(is_kept).collect::<Vec<_>>().join(",")
 }
 
 pub(super) fn find(defaults: &[(&str, &'static str)], flag: &Flag) -> Option<&'static str> {

@@ -14,6 +14,7 @@ use model::flags::{BadFlag, Flag, FlagValues};
 
 use catalog::{DERIVED, Derived, FROM_MESOS_VARIABLES, IMPORTANT, PARTS, Part, SHARED, VAGUE};
 
+/// Whether `name` is in a whitespace-separated list.
 fn has(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|listed| listed == name)
 }
@@ -27,7 +28,7 @@ impl Part {
         (self.table)().iter().filter(|flag| self.accepts(flag.name))
     }
 
-    /// What sets a flag that the server doesn't accept.
+    /// The reason for refusing a flag, which says what sets it instead. `None` if the flag is accepted or not listed.
     fn source_of(&self, name: &str) -> Option<&'static str> {
         let Derived(_, source) =
             self.derived.iter().chain(DERIVED).find(|Derived(names, _)| has(names, name))?;
@@ -45,17 +46,17 @@ impl Part {
     }
 
     /// The server's flags that were given for this component alone.
-    pub fn given_names(&self, server: &FlagValues) -> Vec<String> {
+    pub fn given_names(&self, server_values: &FlagValues) -> Vec<String> {
         let names = self.accepted_flags().map(|flag| self.server_name(flag.name));
-        names.filter(|name| server.given(name).is_some()).collect()
+        names.filter(|name| server_values.given(name).is_some()).collect()
     }
 
     /// This component's share of the server's flags, under its own names.
-    pub fn values(&self, server: &FlagValues, defaults: Defaults) -> FlagValues {
+    pub fn values(&self, server_values: &FlagValues, defaults: Defaults) -> FlagValues {
         let mut values = FlagValues::defaults((self.table)());
         for Flag { name, .. } in self.accepted_flags() {
-            let shared = if has(SHARED, name) { server.given(name) } else { None };
-            if let Some(value) = server.given(&self.server_name(name)).or(shared) {
+            let shared = if has(SHARED, name) { server_values.given(name) } else { None };
+            if let Some(value) = server_values.given(&self.server_name(name)).or(shared) {
                 values.set(name, value);
             }
         }
@@ -64,9 +65,9 @@ impl Part {
     }
 
     /// Makes an error of this component name the server's flag.
-    pub fn rename(&self, server: &FlagValues, error: BadFlag) -> BadFlag {
+    pub fn rename(&self, server_values: &FlagValues, error: BadFlag) -> BadFlag {
         let flag = self.prefixed(&error.flag);
-        if server.given(&flag).is_some() { BadFlag { flag, ..error } } else { error }
+        if server_values.given(&flag).is_some() { BadFlag { flag, ..error } } else { error }
     }
 
     /// The server's declaration of an accepted flag. It is built once, so its texts are leaked.
@@ -77,6 +78,7 @@ impl Part {
             names.extend(component_names());
         }
         names.extend(component_names().map(|name| &*self.prefixed(name).leak()));
+        // The first name is the main one; the rest become aliases.
         let name = names.remove(0);
         let mut flag = with_server_default(flag);
         if has(SHARED, flag.name) {
@@ -122,18 +124,18 @@ fn accepted() -> Vec<ComponentFlag> {
 /// Maps each flag name of the components to the reason for refusing it: the flag is derived, or needs a prefix. A reason
 /// applies unless the server has a flag with that name.
 fn refused() -> BTreeMap<String, String> {
-    let mut sources: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    let mut choices: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut reasons: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut prefixed_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in PARTS {
         for flag in (part.table)() {
             for name in std::iter::once(flag.name).chain(flag.aliases.iter().copied()) {
                 if let Some(source) = part.source_of(flag.name) {
-                    sources.insert(part.prefixed(name), vec![source]);
-                    let texts = sources.entry(name.to_owned()).or_default();
+                    reasons.insert(part.prefixed(name), vec![source]);
+                    let texts = reasons.entry(name.to_owned()).or_default();
                     texts.retain(|other| *other != source);
                     texts.push(source);
                 } else {
-                    choices
+                    prefixed_names
                         .entry(name.to_owned())
                         .or_default()
                         .push(format!("--{}", part.prefixed(flag.name)));
@@ -142,9 +144,11 @@ fn refused() -> BTreeMap<String, String> {
         }
     }
     let derived =
-        sources.into_iter().map(|(name, texts)| (name, format!("can't be given: {}", texts.join("; "))));
-    let ambiguous =
-        choices.into_iter().map(|(name, texts)| (name, format!("is ambiguous; give {}", texts.join(" or "))));
+        reasons.into_iter().map(|(name, texts)| (name, format!("can't be given: {}", texts.join("; "))));
+    let ambiguous = prefixed_names
+        .into_iter()
+        .map(|(name, texts)| (name, format!("is ambiguous; give {}", texts.join(" or "))));
+    // For a name in both lists, the later entry wins.
     derived.chain(ambiguous).collect()
 }
 

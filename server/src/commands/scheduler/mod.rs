@@ -8,10 +8,11 @@ pub fn default_store(master: &str, node: &str) -> String {
     sibling_node(master, node).unwrap_or_else(|| format!("zk://localhost:2181/{node}"))
 }
 
-fn sibling_node(master: &str, node: &str) -> Option<String> {
+/// Replaces the path of each ZooKeeper URL in `master` with `/{node}`. `None` if `master` is not such a URL.
+fn sibling_node(master: &str, node_name: &str) -> Option<String> {
     // While the password is being changed there are two URLs.
     let urls = master.strip_prefix("zk://")?.split("zk://");
-    let urls = urls.map(|url| Some(format!("zk://{}/{node}", url.split_once('/')?.0)));
+    let urls = urls.map(|url| Some(format!("zk://{}/{node_name}", url.split_once('/')?.0)));
     Some(urls.collect::<Option<Vec<_>>>()?.join("\n"))
 }
 

@@ -48,16 +48,16 @@ impl Records<'_> {
 
 /// Checks the operator's values before the host creates or joins a cluster. A server that waits for ZooKeeper starts
 /// most components much later.
-pub fn validate(flags: &ServerFlags, server: &FlagValues) -> Result<(), BadFlag> {
+pub fn validate(flags: &ServerFlags, server_values: &FlagValues) -> Result<(), BadFlag> {
     // The components repeat their warnings when they start.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
     // The server accepts a relative path, but the agent doesn't.
     let work_dir = std::path::absolute(flags.work_dir.non_empty())
         .map_err(|why| flags.work_dir.invalid(why.to_string()))?;
     let check = |part: &Part, parse: fn(&FlagValues) -> Option<BadFlag>| {
-        let mut values = part.values(server, Defaults::Legacy);
+        let mut values = part.values(server_values, Defaults::Legacy);
         values.set(flags.work_dir.name(), work_dir.display().to_string());
-        parse(&values).map_or(Ok(()), |error| Err(part.rename(server, error)))
+        parse(&values).map_or(Ok(()), |error| Err(part.rename(server_values, error)))
     };
     check(&MASTER, |values| master::Config::from_flags(values).err())?;
     check(&MARATHON, |values| marathon::Config::from_flags(&values.into(), HttpClient::new(), None).err())?;
@@ -104,6 +104,7 @@ impl<'a> Components<'a> {
         })
     }
 
+    /// The operator's flags for one component, on top of the cluster's defaults.
     fn flags_of<G: FlagGroup>(&self, part: &Part) -> G {
         G::from(&part.values(self.values, self.defaults))
     }
@@ -201,6 +202,7 @@ impl<'a> Components<'a> {
         records.url(Component::Master).unwrap_or_else(|| local_master.to_string())
     }
 
+    /// Binds a scheduler's API to this server's address, with the cluster's certificates and JWT key.
     fn secure(&self, api: &mut HttpFlags) {
         let layout = self.handle.layout();
         api.address.http_address.set(self.handle.address());
@@ -244,18 +246,21 @@ impl<'a> Components<'a> {
         if self.defaults == Defaults::Production {
             config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());
         }
-        let server = ClusterServer {
+        let cluster_server = ClusterServer {
             masters: self.handle.detector(),
             stored_grants: self.handle.stored_grants(),
             service: SocketAddr::new(self.handle.address(), ports.cluster),
             marathon_port: ports.marathon,
             chronos_port: ports.chronos,
         };
-        Ok(config.with_cluster_server(server).with_console(self.console(ports.gateway, flags.cluster.text())))
+        Ok(config
+            .with_cluster_server(cluster_server)
+            .with_console(self.console(ports.gateway, flags.cluster.text())))
     }
 
     fn certificate_store(&self) -> ClusterStore {
         let handle = self.handle.clone();
+        // The time distinguishes this process from earlier ones at the same address.
         let process = format!("{} {}", handle.address(), authority::now());
         ClusterStore::new(process, self.handle.layout().key(KeyFile::CaKey), move |call| {
             let handle = handle.clone();

@@ -48,9 +48,9 @@ impl<'a> Control<'a> {
         let handle = &components.handle;
         let mut control =
             Control { components, service, access, stores, files: None, plane: Running::default() };
-        let holder = handle.view().borrow().storage.embedded_server();
-        if holder == Some(handle.address()) {
-            // A server that was restored or has moved has a later number.
+        let embedded_server = handle.view().borrow().storage.embedded_server();
+        if embedded_server == Some(handle.address()) {
+            // Only a new cluster's first server has number 1; one that was restored or has moved has a higher number.
             let is_new =
                 handle.view().borrow().servers.iter().all(|server| server.number == 1 && !server.has_started);
             let files = Files::open(handle.layout(), is_new);
@@ -124,6 +124,7 @@ impl<'a> Control<'a> {
         tracing::error!("the disk of {dir} is full; master and schedulers resume when space is freed");
         self.plane = Running::default();
         self.service.set_backend(Backend::Forward).await;
+        // Wait until the service has gone one whole pause without an error. Only store errors are tolerated.
         while let Ok(error) = tokio::time::timeout(FULL_DISK_PAUSE, self.service.ended()).await {
             if !matches!(error, ClusterError::Store(_)) {
                 return Err(failed(error));
@@ -132,6 +133,7 @@ impl<'a> Control<'a> {
         self.start_embedded(files).await
     }
 
+    /// Switches the cluster service to ZooKeeper, where it runs for leader and follows the masters' election.
     async fn join_election(&mut self) -> Result<(), CommandError> {
         let election = |component| {
             let url = self.access.url(component).context("the cluster has no ZooKeeper ensemble");

@@ -77,6 +77,7 @@ struct Options {
 
 impl Options {
     fn from_flags(flags: &ServerFlags, values: &FlagValues) -> Result<Options, CommandError> {
+        // These calls only validate; their results are computed again later.
         flags.given_defaults()?;
         flags.ports.apply(cluster::Ports::default(), true)?;
         components::validate(flags, values)?;
@@ -146,14 +147,15 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         }
         Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
     }));
+    // A server that was removed from the cluster must not leave its tasks running.
     if served.as_ref().is_err_and(removal::is_removal) && flags.agent.get()? {
         let mut agent_values = AGENT.values(&values.values, Defaults::default());
         agent_values
             .set(agent::Flags::from(&agent_values).work_dir.name(), layout.agent().display().to_string());
         let config = agent::Config::from_flags(&agent_values)?;
-        let former = Membership::read(&layout).ok().flatten();
+        let former_membership = Membership::read(&layout).ok().flatten();
         block_on(async {
-            Box::pin(removal::stop_tasks(config, former.as_ref())).await;
+            Box::pin(removal::stop_tasks(config, former_membership.as_ref())).await;
             Ok::<(), CommandError>(())
         })?;
     }
@@ -191,6 +193,7 @@ async fn install(
     print::line(&tokens.instructions(&api, gateway, " --install").await).map_err(failed)
 }
 
+/// Starts all components and background tasks, and runs them until a signal arrives or one of them fails.
 async fn serve(
     values: &FlagValues,
     defaults: Defaults,
@@ -263,6 +266,7 @@ async fn serve(
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),
     }
     background.shutdown().await;
+    // A second signal cuts this graceful shutdown short.
     let shutdown = async {
         if let Some(gateway) = &mut data_plane.gateway {
             gateway.drain().await;
@@ -326,16 +330,17 @@ fn start_service(
     Service::start(config).map_err(failed)
 }
 
+/// Stores the new settings, and warns if a changed port cuts off existing agents or users.
 async fn change_settings(membership: &mut Membership, settings: Settings) -> Result<(), CommandError> {
-    let former = membership.view.settings.ports;
+    let former_ports = membership.view.settings.ports;
     cluster::change_settings(membership, settings).await.map_err(failed)?;
     let has_run = membership.view.servers.iter().any(|server| server.has_started);
-    if has_run && former.cluster != settings.ports.cluster {
+    if has_run && former_ports.cluster != settings.ports.cluster {
         tracing::warn!(
             "--cluster_port has changed; restart each agent with a new token from `tepui token create agent`"
         );
     }
-    if has_run && former.gateway != settings.ports.gateway {
+    if has_run && former_ports.gateway != settings.ports.gateway {
         tracing::warn!(
             "--gateway_port has changed; users must run `tepui context use NAME --server=HOST:PORT`"
         );
@@ -343,7 +348,7 @@ async fn change_settings(membership: &mut Membership, settings: Settings) -> Res
     Ok(())
 }
 
-/// Retries, since the cluster may have no leader yet, or one that is not upgraded.
+/// Stores `--defaults` in the cluster. Retries, since the cluster may have no leader yet, or one that is not upgraded.
 async fn store_defaults(handle: Handle, defaults: Defaults) {
     while let Err(error) = handle.set_defaults(defaults).await {
         tracing::warn!(

@@ -48,6 +48,7 @@ fn parse_port(text: &str) -> Result<u16, &'static str> {
 }
 
 impl PortFlags {
+    /// Pairs the flag of each cluster-wide port with its field in `ports`. The last three are ZooKeeper's.
     fn pair<'a>(&self, ports: &'a mut Ports) -> [(&Setting<Option<u16>>, &'a mut u16); 9] {
         [
             (&self.cluster_port, &mut ports.cluster),
@@ -62,8 +63,9 @@ impl PortFlags {
         ]
     }
 
-    /// The cluster's ports with those that were given.
+    /// Overrides the cluster's `ports` with the given flags. Unless `can_change`, a flag that differs is an error.
     pub(super) fn apply(&self, mut ports: Ports, can_change: bool) -> Result<Ports, BadFlag> {
+        // These two ports belong to this host, not to the cluster, so they are only validated.
         self.dns_http_port.parse(parse_port)?;
         self.agent_port.parse(parse_port)?;
         for (flag, port) in self.pair(&mut ports) {
@@ -126,9 +128,9 @@ fn ingress_flags(values: &FlagValues) -> gateway::IngressFlags {
 pub(super) fn in_use(member: &Membership, values: &FlagValues) -> Vec<u16> {
     let flags = ServerFlags::from(values);
     let mut ports = member.view.settings.ports;
-    let shared = flags.ports.pair(&mut ports).map(|(_, port)| *port);
+    let shared_ports = flags.ports.pair(&mut ports).map(|(_, port)| *port);
     let local_ports = host_ports(member.address, &flags, &ingress_flags(values)).unwrap_or_default();
-    local_ports.iter().map(|(_, address)| address.port()).chain(shared).collect()
+    local_ports.iter().map(|(_, address)| address.port()).chain(shared_ports).collect()
 }
 
 /// The flags of the ports that differ, with their `former` values.
@@ -150,6 +152,7 @@ pub(super) fn check(
     let flags = &ServerFlags::from(values);
     let ingress = &ingress_flags(values);
     let ingress_ip: IpAddr = ingress.ingress_address.get()?;
+    // Binding any free port shows whether the address belongs to this host.
     if UdpSocket::bind((ingress_ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
         // Not a usage error: at boot the address may be late, and systemd then tries again.
         return Err(failed(anyhow!(
@@ -160,13 +163,14 @@ pub(super) fn check(
     let check_tcp = |address: SocketAddr, flag: &'static str| {
         if in_use.contains(&address.port()) { Ok(()) } else { check_tcp(address, flag) }
     };
-    let shared = flags
+    let shared_ports = flags
         .ports
         .pair(&mut ports)
         .map(|(flag, port)| (flag.name(), SocketAddr::new(member.address, *port)));
     let local_ports = host_ports(member.address, flags, ingress)?;
-    check_distinct(&[&shared[..], &local_ports].concat())?;
-    let [required @ .., client, quorum, election] = shared;
+    check_distinct(&[&shared_ports[..], &local_ports].concat())?;
+    // The last three are ZooKeeper's ports.
+    let [required @ .., client, quorum, election] = shared_ports;
     let explain =
         |error| if member.view.is_standalone() { failed(error) } else { failed(anyhow!("{error}; {FIXED}")) };
     for (flag, address) in required {
@@ -206,7 +210,7 @@ fn check_distinct(listeners: &[(&str, SocketAddr)]) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// `flag` is the one that moves the port.
+/// Checks that `address` can be bound. The error suggests changing `flag`.
 pub fn check_tcp(address: SocketAddr, flag: &'static str) -> Result<(), PortError> {
     gateway::sockets::check(address).map_err(|cause| PortError { address, flag, cause })
 }

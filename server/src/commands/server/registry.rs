@@ -19,6 +19,7 @@ pub(super) struct Surroundings {
 }
 
 impl Surroundings {
+    /// The current records of a component's store; `None` if they can't be read.
     async fn read(&self, component: Component) -> Option<StoreContents> {
         self.stores.reader(component).await.ok()?.read().await.ok()?
     }
@@ -55,6 +56,7 @@ impl Cluster for Surroundings {
     fn team_deleted_at(&self, name: &str) -> Option<i64> {
         let grants =
             self.policy().map(|policy| policy.grants).or_else(|| self.handle.wait().stored_grants())?;
+        // 0 means that no deletion is recorded; `None` above, that the grants are unknown.
         Some(grants.deleted_teams.get(name).copied().unwrap_or_default())
     }
 

@@ -52,14 +52,14 @@ impl Reserve {
 
     fn measure(&self) -> io::Result<Space> {
         let disk = statvfs(self.0.parent().unwrap_or(&self.0))?;
-        let blocks = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+        let free_blocks = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
         // Some file systems have no limit of blocks or inodes, and report 0.
-        let limit =
+        let free_bytes =
             |total: u64, free: u64, unit: u64| if total == 0 { u64::MAX } else { free.saturating_mul(unit) };
         // ext4 keeps some of the free blocks even from root.
-        let hidden = (blocks.saturating_sub(disk.f_bavail)).min(4096);
+        let hidden_blocks = (free_blocks.saturating_sub(disk.f_bavail)).min(4096);
         Ok(Space {
-            free: limit(disk.f_blocks, blocks - hidden, disk.f_frsize).min(limit(
+            free: free_bytes(disk.f_blocks, free_blocks - hidden_blocks, disk.f_frsize).min(free_bytes(
                 disk.f_files,
                 disk.f_ffree,
                 INODE_BYTES,
@@ -73,11 +73,11 @@ impl Reserve {
         self.measure().is_ok_and(|space| space.is_full())
     }
 
-    /// Deletes files until `room` bytes are free, or only `kept` are left.
-    fn release(&self, room: u64, kept: u64) -> io::Result<()> {
+    /// Deletes ballast files until `needed_bytes` are free, or only `min_files` are left.
+    fn release(&self, needed_bytes: u64, min_files: u64) -> io::Result<()> {
         for path in self.paths().filter(|path| path.exists()) {
             let space = self.measure()?;
-            if space.free >= room || space.files <= kept {
+            if space.free >= needed_bytes || space.files <= min_files {
                 break;
             }
             fs::remove_file(path)?;
@@ -85,6 +85,7 @@ impl Reserve {
         Ok(())
     }
 
+    /// On a full disk, deletes ballast files to make working room. Otherwise writes the missing ones.
     fn adjust(&self) -> io::Result<()> {
         let space = self.measure()?;
         if space.is_full() {
@@ -98,7 +99,7 @@ impl Reserve {
     }
 }
 
-/// A store gives up its own reserve when it is closed, so a start needs room for that too.
+/// Deletes ballast files until a start has room. That includes the stores' own reserves, which they give up when closed.
 pub(super) fn make_room_for_start(layout: &Layout) {
     let reserve = Reserve::of(layout);
     // The first write reports what is wrong with the directory.

@@ -80,6 +80,7 @@ impl Files {
         let open = |component: &Component| {
             let path = component.file(layout);
             if is_new_cluster {
+                // Only creates the file; the store is closed again at once.
                 FileStore::open(&path)?;
             }
             FileStore::open_existing(&path)
@@ -89,6 +90,7 @@ impl Files {
 
     /// Whether a write has failed on a full disk since the last call.
     pub fn take_out_of_space(&self) -> bool {
+        // Unlike `any`, `count` visits every store, which resets all their flags.
         self.0.iter().filter(|store| store.take_out_of_space()).count() > 0
     }
 

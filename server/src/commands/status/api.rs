@@ -70,6 +70,7 @@ async fn status(
     Ok(Json(report::status(&facts, &reader, authority::now())))
 }
 
+/// Decides how much of the status the caller may see. Fails if the caller may not view the cluster at all.
 async fn reader_of(handle: &Handle, caller: &Caller) -> Result<Reader, ErrorResponse> {
     if caller.principal.as_deref() == Some(SERVER_PRINCIPAL) {
         return Ok(Reader::Operator);
@@ -88,7 +89,8 @@ async fn local_problems(Extension(handle): Extension<Handle>) -> Result<Json<Val
     Ok(Json(body))
 }
 
-/// Each severity also has a series of 0 without a kind, so that the metric exists in a healthy cluster.
+/// Adds gauges that count the problems by severity and kind. Each severity also has a series of 0 with an empty kind, so
+/// that the metric exists in a healthy cluster.
 pub(super) fn add_problems(snapshot: &mut Snapshot, problems: &[Problem]) {
     let mut counts = BTreeMap::from([((Severity::Warning, ""), 0.0), ((Severity::Critical, ""), 0.0)]);
     for problem in problems.iter().filter(|problem| !problem.is_advice()) {
@@ -124,6 +126,7 @@ async fn metrics(
     ([(CONTENT_TYPE, PROMETHEUS)], snapshot.prometheus(DESCRIPTIONS))
 }
 
+/// Lists the scrape targets of all servers and agents, for Prometheus' HTTP service discovery.
 async fn discover(Extension(handle): Extension<Handle>) -> Json<Vec<Value>> {
     let mut targets = server_targets(&handle.view().borrow());
     if let Some(master) = probe::leading_master(&handle) {

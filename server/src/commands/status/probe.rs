@@ -119,6 +119,7 @@ impl Collector {
     pub(super) async fn collect(&self, handle: &Handle, zookeeper: &Access) -> Arc<Facts> {
         let requested = Instant::now();
         let mut last = self.0.lock().await;
+        // A round that finished while this request waited for the lock is fresh enough.
         if let Some(round) = last.as_ref().filter(|round| round.finished > requested) {
             return round.facts.clone();
         }
@@ -168,9 +169,11 @@ pub(super) async fn fetch_agents(http: &HttpClient, master: &HostPort) -> Option
     timeout(PROBE_TIMEOUT, pages).await.ok()?
 }
 
+/// Fetches a component's metrics from `path`. A cluster service or a leader is then also asked for its problems.
 async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'static str) -> Probe {
-    let to = HostPort { host: server.to_string(), port: component.address(server, handle.ports()).port() };
-    let metrics = match get(handle.client(), &to, path).await {
+    let address =
+        HostPort { host: server.to_string(), port: component.address(server, handle.ports()).port() };
+    let metrics = match get(handle.client(), &address, path).await {
         Ok(response) => Ok(parse(&String::from_utf8_lossy(&response.body))),
         Err(error) => Err(format!("{error:#}")),
     };
@@ -178,7 +181,7 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
     let is_server = component == Component::Cluster && probe.metrics.is_ok();
     if is_server || probe.is_leader() {
         let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };
-        let listing = fetch_problems(handle.client(), &to, path).await.and_then(|body| {
+        let listing = fetch_problems(handle.client(), &address, path).await.and_then(|body| {
             probe.version = body["version"].as_str().map(str::to_owned);
             let peer = format!("that of the server {}", handle.address());
             let skew =
@@ -198,10 +201,10 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
     probe
 }
 
-/// Null from a version without the route.
-async fn fetch_problems(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<Value> {
+/// Fetches a list of problems as JSON. Returns `Value::Null` if the server's version lacks the route.
+async fn fetch_problems(http: &HttpClient, address: &HostPort, path: &str) -> anyhow::Result<Value> {
     let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(path) };
-    let response = http.send_request(to, &request).await?;
+    let response = http.send_request(address, &request).await?;
     if response.status == StatusCode::NOT_FOUND {
         return Ok(Value::Null);
     }
@@ -217,14 +220,14 @@ fn parse_listing(body: Value) -> serde_json::Result<Listing> {
     Ok(Listing::Listed(serde_json::from_value::<ProblemList>(body)?.problems))
 }
 
-async fn get(http: &HttpClient, to: &HostPort, path: &str) -> anyhow::Result<HttpResponse> {
+async fn get(http: &HttpClient, address: &HostPort, path: &str) -> anyhow::Result<HttpResponse> {
     let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(path) };
-    let response = http.send_request(to, &request).await?;
-    ensure!(response.status.is_success(), "{path} at {to}: {} {}", response.status, response.message());
+    let response = http.send_request(address, &request).await?;
+    ensure!(response.status.is_success(), "{path} at {address}: {} {}", response.status, response.message());
     Ok(response)
 }
 
-/// Parses Prometheus' text format.
+/// Parses Prometheus' text format, skipping comments and metrics with labels.
 pub(super) fn parse(text: &str) -> Metrics {
     let sample = |line: &str| {
         let (name, value) = line.split_once(' ').filter(|(name, _)| !name.contains(['#', '{']))?;

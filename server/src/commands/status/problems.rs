@@ -33,12 +33,12 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     problems.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
     problems.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
     let keys = &facts.view.keys;
-    for (since, former) in [
+    for (rotated_at, former_key) in [
         (keys.ca_since, "CA, and agents won't trust a restore of it once that is retired"),
         (keys.token_since, "token key, and a restore of it would make that key and its tokens valid again"),
     ] {
-        if facts.view.last_backup.as_ref().is_some_and(|backup| backup.time < since) {
-            let cause = format!("the last backup has the former {former}");
+        if facts.view.last_backup.as_ref().is_some_and(|backup| backup.time < rotated_at) {
+            let cause = format!("the last backup has the former {former_key}");
             problems.push(Problem::warning(
                 ProblemKind::BackupOutdated,
                 Subject::cluster(),
@@ -71,6 +71,7 @@ fn has_lost_majority(facts: &Facts) -> bool {
     2 * members.iter().filter(|member| facts.is_reachable(member.address)).count() <= members.len()
 }
 
+/// The problems of a server and its components. An unreachable server has only that one problem.
 fn of_server(facts: &Facts, server: &Server) -> Vec<Problem> {
     let address = server.address;
     if !facts.is_reachable(address) {
@@ -88,16 +89,20 @@ fn of_server(facts: &Facts, server: &Server) -> Vec<Problem> {
             remedy,
         )];
     }
-    let member =
-        facts.member_of(server).filter(|member| !is_serving(member.state) && !has_lost_majority(facts));
-    let zookeeper = member.map(|member| {
-        let cause =
-            format!("ZooKeeper is not serving: {}", member.problem.as_deref().unwrap_or(member.state));
+    let failed_member = facts
+        .member_of(server)
+        .filter(|failed_member| !is_serving(failed_member.state) && !has_lost_majority(facts));
+    let zookeeper = failed_member.map(|failed_member| {
+        let cause = format!(
+            "ZooKeeper is not serving: {}",
+            failed_member.problem.as_deref().unwrap_or(failed_member.state)
+        );
         Problem::critical(ProblemKind::ZookeeperDown, subject_of(server), cause, format!("see {LOG} there"))
     });
     facts.probes_of(address).flat_map(|probe| of_component(facts, server, probe)).chain(zookeeper).collect()
 }
 
+/// The problems that the probe of one component shows or lists.
 fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
     let component = probe.component.name();
     let critical = |kind: ProblemKind, cause: String, remedy: &str| {
@@ -146,7 +151,8 @@ pub(super) fn listed_by(facts: &Facts, probe: &Probe) -> Vec<Problem> {
     problems.iter().map(|problem| problem.clone().seen_on(host)).collect()
 }
 
-/// A rolling upgrade waits for the status after each host, so agents that are down must count under an earlier master.
+/// The problems of a component that is too old to list them. A rolling upgrade waits for the status after each host, so
+/// agents that are down must be reported under such a master too.
 fn of_earlier_version(facts: &Facts, server: &Server, component: Component) -> Vec<Problem> {
     let mut problems = Vec::new();
     if component == Component::Master {
@@ -162,7 +168,7 @@ fn of_earlier_version(facts: &Facts, server: &Server, component: Component) -> V
     problems
 }
 
-/// The other components depend on the master or on the same storage, so a missing master is reported alone.
+/// Reports missing leaders. A missing master is reported alone, since the others depend on it or on the same storage.
 fn of_leaders(facts: &Facts) -> Vec<Problem> {
     let no_leader = |cause: &str, remedy: &str| {
         Problem::critical(ProblemKind::NoLeader, Subject::cluster(), cause, remedy)
@@ -197,6 +203,7 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
+/// Reports a move to ZooKeeper that is due or unfinished, and ensemble members whose server was removed.
 fn of_storage(facts: &Facts) -> Vec<Problem> {
     let servers = &facts.view.servers;
     let degraded = |cause: String, remedy: &str| {
@@ -220,14 +227,15 @@ fn of_storage(facts: &Facts) -> Vec<Problem> {
     }
 }
 
+/// Reports the agents that have joined the cluster but not registered with the master in time.
 fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
-    // After a failover the master knows only the host names of the agents that are not back yet.
-    let known: Option<BTreeSet<IpAddr>> =
+    // `None` if any agent lacks an address: after a failover, the master has none for those that are not back yet.
+    let registered: Option<BTreeSet<IpAddr>> =
         facts.agents.as_ref().and_then(|agents| agents.iter().map(address_of).collect());
     let is_missing = |host: &&HostInfo| {
         host.kind == HostKind::Agent
             && now.saturating_sub(host.joined) > REGISTRATION_TIMEOUT
-            && known.as_ref().is_some_and(|known| !known.contains(&host.address))
+            && registered.as_ref().is_some_and(|registered| !registered.contains(&host.address))
     };
     let problem = |HostInfo { name, address, .. }: &HostInfo| {
         let cause = format!("it has joined from {address} but is not registered");
@@ -238,7 +246,7 @@ fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
 }
 
 /// The lack of a ready agent is critical only once a workload needs one.
-fn no_ready_agent(facts: &Facts, others: &[Problem]) -> Option<Problem> {
+fn no_ready_agent(facts: &Facts, other_problems: &[Problem]) -> Option<Problem> {
     let counts = facts.agent_counts().filter(|counts| counts.ready == 0)?;
     let remedy = match counts.total {
         0 if facts.hosts.iter().flatten().any(|host| host.kind == HostKind::Agent) => {
@@ -247,24 +255,24 @@ fn no_ready_agent(facts: &Facts, others: &[Problem]) -> Option<Problem> {
         0 => "join one with a token from `tepui token create agent`, or start a server with --agent",
         _ => "see `tepui agents list`, and start one or run `tepui agents reactivate AGENT`",
     };
-    let is_needed = others.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind));
+    let is_needed = other_problems.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind));
     let cause = "no agent is ready, so no task can start";
     if is_needed {
         return Some(Problem::critical(ProblemKind::NoReadyAgent, Subject::cluster(), cause, remedy));
     }
     let cause = "there is no agent yet, so no task can start";
-    let is_explained = others.iter().any(|problem| problem.kind == ProblemKind::AgentDown);
+    let is_explained = other_problems.iter().any(|problem| problem.kind == ProblemKind::AgentDown);
     (counts.total == 0 && !is_explained)
         .then(|| Problem::advice(ProblemKind::NoAgent, Subject::cluster(), cause, remedy))
 }
 
 fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {
-    let when = match host.certificate_until.checked_sub(now) {
+    let expiry = match host.certificate_until.checked_sub(now) {
         Some(left) if left >= MIN_CERTIFICATE_VALIDITY => return None,
         Some(left) => format!("expires in {}", span(left)),
         None => "has expired".to_owned(),
     };
-    let cause = format!("its certificate for {} {when}", host.address);
+    let cause = format!("its certificate for {} {expiry}", host.address);
     let remedy = "start that host, or see its log for the cause";
     Some(Problem::critical(
         ProblemKind::HostCertificateExpiring,
@@ -274,7 +282,7 @@ fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {
     ))
 }
 
-/// A cluster may be without a backup on its first day.
+/// Reports an overdue or missing backup. A cluster may be without one on its first day, counted from the earliest join.
 fn of_backup(backup: Option<&Backup>, hosts: &[HostInfo], now: u64) -> Option<Problem> {
     let overdue = |cause: &str, remedy: &str| {
         Problem::critical(ProblemKind::BackupOverdue, Subject::cluster(), cause, remedy)

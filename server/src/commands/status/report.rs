@@ -81,7 +81,7 @@ fn host_versions(facts: &Facts) -> Vec<HostVersion> {
     hosts
 }
 
-/// Keeps a member's empty list from looking healthy when its sources are down.
+/// A problem if the master or a scheduler has not listed its problems, so that a member's empty list doesn't look healthy.
 fn unknown_workloads(facts: &Facts) -> Option<Problem> {
     let has_listed = |probe: &Probe| matches!(probe.listing, Listing::Listed(_));
     let missing = Component::ELECTED

@@ -40,11 +40,12 @@ pub(super) struct Shared {
 }
 
 impl Access {
+    /// Issues this server's ensemble certificate and opens a loopback tunnel for each member. All clones share the result.
     pub(super) fn connect(&self, handle: Handle, options: Options) -> Result<Arc<Shared>, EnsembleError> {
         let keys = Keys::read(handle.layout())?;
         let directory = handle.layout().ensemble().join("tls");
         let tls = EnsembleTls::issue(&directory, keys.ensemble_key(), handle.address())?;
-        let open = |position: usize| {
+        let open_tunnel = |position: usize| {
             let view = handle.view();
             let port = handle.ports().zookeeper;
             Tunnel::open(tls.clone(), move || {
@@ -52,7 +53,8 @@ impl Access {
                 Some(HostPort { host: address.to_string(), port })
             })
         };
-        let tunnels = (0..plan::SIZE).map(open).collect::<Result<_, _>>().map_err(EnsembleError::Tunnel)?;
+        let tunnels =
+            (0..plan::SIZE).map(open_tunnel).collect::<Result<_, _>>().map_err(EnsembleError::Tunnel)?;
         let credentials = credentials(&keys);
         let shared =
             Shared { handle, options, tls, tunnels, credentials, has_copy_failed: AtomicBool::new(false) };
@@ -112,6 +114,7 @@ impl Shared {
         self.handle.view().borrow().clone()
     }
 
+    /// The URL of a component's node in `ensemble`. An external ensemble gets one line for each set of credentials.
     fn url_text(&self, ensemble: &Ensemble, component: Component) -> Option<String> {
         let name = component.name();
         let Ensemble::External { url } = ensemble else {
@@ -138,6 +141,7 @@ impl Shared {
         }
     }
 
+    /// Whether this server can copy its stores to the target ensemble now. Fails if the target holds foreign records.
     async fn is_ready(&self) -> Result<bool, EnsembleError> {
         let view = self.view();
         // All members must serve, or the cluster would depend on two servers instead of one.

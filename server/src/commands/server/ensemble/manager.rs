@@ -89,10 +89,10 @@ impl Runner {
         let id = self.member.as_ref()?.id;
         let Shared { handle, options, tls, .. } = &*self.shared;
         let status = status_of(&membership(plan::members(&view.storage), handle.ports()), tls).await;
-        let data = status.servers.iter().find(|server| server.id == id)?.data_bytes?;
-        let heap = parse_bytes(::ensemble::Flags::from(&options.member).heap_size.text())?;
+        let data_bytes = status.servers.iter().find(|server| server.id == id)?.data_bytes?;
+        let heap_bytes = parse_bytes(::ensemble::Flags::from(&options.member).heap_size.text())?;
         // ZooKeeper needs the other half for the nodes' metadata, and for requests.
-        let usage = Usage::bytes("the records in ZooKeeper", data, heap / 2);
+        let usage = Usage::bytes("the records in ZooKeeper", data_bytes, heap_bytes / 2);
         usage.problem(Subject::this_host(), "raise --heap_size, which must be twice as large as they are")
     }
 
@@ -135,7 +135,7 @@ impl Runner {
     async fn change_ensemble(&mut self, view: &ClusterView) -> Result<(), EnsembleError> {
         let next_storage = match view.storage.embedded_server() {
             None => self.lead(view).await?,
-            Some(first) if first == self.shared.handle.address() => {
+            Some(first_server) if first_server == self.shared.handle.address() => {
                 plan::growth(view, self.shared.options.public_url())
             }
             Some(_) => None,
@@ -154,9 +154,10 @@ impl Runner {
             self.silent_since.clear();
             return Ok(None);
         };
-        let wanted = membership(plan::members(&view.storage), view.settings.ports);
-        if committed.last_id() != wanted.last_id() {
-            process.reconfigure(&wanted).await?;
+        let planned = membership(plan::members(&view.storage), view.settings.ports);
+        // A member on a spare server gets a new highest ID, so a difference means an unfinished replacement.
+        if committed.last_id() != planned.last_id() {
+            process.reconfigure(&planned).await?;
             return Ok(None);
         }
         let servers = self.shared.handle.servers().await;
@@ -170,8 +171,8 @@ impl Runner {
         let dead: Vec<_> = dead.map(|(address, _)| *address).collect();
         let Some(next_storage) = plan::replacement(view, &live, &dead) else { return Ok(None) };
         // The replaced member stops if it is still running, so the others must be a quorum without it.
-        let mut kept = plan::members(&next_storage).to_vec();
-        kept.retain(|member| plan::members(&view.storage).contains(member));
-        Ok(self.shared.are_serving(&kept).await.then_some(next_storage))
+        let mut kept_members = plan::members(&next_storage).to_vec();
+        kept_members.retain(|member| plan::members(&view.storage).contains(member));
+        Ok(self.shared.are_serving(&kept_members).await.then_some(next_storage))
     }
 }

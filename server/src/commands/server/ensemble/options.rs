@@ -52,6 +52,7 @@ impl Options {
         if storage.embedded_server() == Some(membership.address) {
             return Ok(());
         }
+        // The tuple is the cluster's ensemble, `--zk`, and the server that has the embedded stores.
         match (storage.ensemble(), &self.zk, storage.embedded_server()) {
             (Some(Ensemble::External { url }), Some(_), _) if self.given_for(url).is_none() => {
                 Err(EnsembleError::OtherEnsemble(url.clone()))
@@ -77,10 +78,10 @@ impl Options {
 
     /// The value of `--zk` if it names the ensemble at `url`, possibly with some servers replaced.
     pub(super) fn given_for(&self, url: &str) -> Option<&ZooKeeperUrl> {
-        let known: ZooKeeperUrl = url.parse().ok()?;
-        let servers = known.servers();
-        let is_known = |server: &str| servers.split(',').any(|other| other == server);
-        self.zk.as_ref().filter(|zk| zk.path() == known.path() && zk.servers().split(',').any(is_known))
+        let stored_url: ZooKeeperUrl = url.parse().ok()?;
+        let servers = stored_url.servers();
+        let is_stored = |server: &str| servers.split(',').any(|stored| stored == server);
+        self.zk.as_ref().filter(|zk| zk.path() == stored_url.path() && zk.servers().split(',').any(is_stored))
     }
 }
 

@@ -19,6 +19,7 @@ fn next_id(members: &[EnsembleMember]) -> Option<u8> {
     members.iter().map(|member| member.id).max().unwrap_or(0).checked_add(1)
 }
 
+/// Whether the member's server is still in the cluster.
 fn is_present(view: &ClusterView, member: &EnsembleMember) -> bool {
     view.servers.iter().any(|server| server.number == member.server)
 }
@@ -27,12 +28,13 @@ fn member_on(server: &Server, id: u8) -> EnsembleMember {
     EnsembleMember { id, address: server.address, server: server.number }
 }
 
-/// The next storage while the state is in the embedded stores. `external` is the URL in `--zk`.
+/// The next storage while the state is in the embedded stores; `None` if nothing changes. `external` is the URL in `--zk`.
 pub(super) fn growth(view: &ClusterView, external: Option<String>) -> Option<Storage> {
     let from = view.storage.embedded_server()?;
     let planned = members(&view.storage);
     let next_storage = match (external, view.storage.ensemble()) {
         (Some(url), _) => Storage::Moving { from, to: Ensemble::External { url } },
+        // `--zk` was removed before the move completed, which cancels it.
         (None, Some(Ensemble::External { .. })) => Storage::Embedded { server: from },
         (None, Some(_)) if planned.iter().all(|member| is_present(view, member)) => return None,
         (None, _) => {
@@ -52,9 +54,9 @@ pub(super) fn growth(view: &ClusterView, external: Option<String>) -> Option<Sto
 pub(super) fn replacement(view: &ClusterView, live: &[IpAddr], dead: &[IpAddr]) -> Option<Storage> {
     let Storage::ZooKeeper { ensemble: Ensemble::Own { members } } = &view.storage else { return None };
     // Clients are bound to positions in the list, so the other members keep theirs.
-    let replace = |index: usize, new| {
+    let replace = |index: usize, new_member| {
         let mut members = members.clone();
-        members[index] = new;
+        members[index] = new_member;
         Some(Storage::ZooKeeper { ensemble: Ensemble::Own { members } })
     };
     for (index, member) in members.iter().enumerate() {
@@ -63,12 +65,12 @@ pub(super) fn replacement(view: &ClusterView, live: &[IpAddr], dead: &[IpAddr]) 
             return replace(index, member_on(server, member.id));
         }
     }
-    let lost =
+    let lost_index =
         members.iter().position(|member| !is_present(view, member) || dead.contains(&member.address))?;
     let is_spare = |server: &&Server| members.iter().all(|member| member.address != server.address);
     let mut spares = view.servers.iter().filter(is_spare);
     let spare = spares.find(|server| server.has_started && live.contains(&server.address))?;
-    replace(lost, member_on(spare, next_id(members)?))
+    replace(lost_index, member_on(spare, next_id(members)?))
 }
 
 #[cfg(test)]

@@ -94,6 +94,7 @@ async fn test_all_servers(
     Ok(Json(results))
 }
 
+/// The outcome of testing the receiver in `flag`. `response` is `None` if the flag is not set.
 fn result(server: &str, flag: &str, response: Option<Result<String, DeliveryError>>) -> ReceiverTest {
     let (outcome, details) = match response {
         None => (TestOutcome::Unset, String::new()),
@@ -125,13 +126,14 @@ pub(super) async fn fetch_peer_states(handle: &Handle) -> BTreeMap<IpAddr, PeerS
     requests.join_all().await.into_iter().flatten().collect()
 }
 
+/// Sends a request to another server's cluster service, and parses the JSON response.
 async fn ask<T: DeserializeOwned>(
     handle: &Handle,
     server: IpAddr,
     request: HttpRequest,
 ) -> anyhow::Result<T> {
-    let to = HostPort { host: server.to_string(), port: handle.ports().cluster };
-    let response = handle.client().send_request(&to, &request).await?;
+    let address = HostPort { host: server.to_string(), port: handle.ports().cluster };
+    let response = handle.client().send_request(&address, &request).await?;
     if response.status == StatusCode::NOT_FOUND {
         bail!("the server runs a version without notifications");
     }

@@ -49,6 +49,7 @@ pub(super) fn test(sender: &str) -> Message {
     Message { text, ..Message::default() }
 }
 
+/// Builds the message for a change: a heading with the counts, then one line for each of the first `MAX_LINES` problems.
 pub(super) fn of_change(sender: &str, change: &Change) -> Message {
     let sorted = |problems: &[Problem]| {
         let mut problems = problems.to_vec();
@@ -84,7 +85,7 @@ pub(super) fn of_change(sender: &str, change: &Change) -> Message {
     Message { text, problems, resolved, truncated: false }
 }
 
-/// One line of at most `max_bytes` that mentions nobody.
+/// Turns `text` into one line of at most `max_bytes` that triggers no @-mention in a chat service.
 fn inert(text: &str, max_bytes: usize) -> String {
     let mut line = defuse(&visible(text));
     if line.len() > max_bytes {

@@ -80,6 +80,7 @@ impl Notifier {
     pub async fn follow_problems(self, handle: Handle, zookeeper: Access) {
         let Some(webhook) = &self.0.webhook else { return };
         let interval = (self.0.delay / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        // A random ID of this process: `RandomState` has random keys.
         let process = RandomState::new().hash_one(handle.address());
         let collector = Collector::default();
         let mut tracker = Tracker::new(handle.address(), self.0.delay, Instant::now());

@@ -133,6 +133,7 @@ fn inputs(facts: &Facts, problem: &Problem) -> BTreeSet<Source> {
     leaders.chain(server.map(|server| Source::Server(server.address))).collect()
 }
 
+/// The sources that have not answered, so that their problems may be missing from the list.
 fn silent_sources(facts: &Facts) -> BTreeSet<Source> {
     let mut silent = BTreeSet::new();
     for component in Component::ELECTED {
@@ -150,8 +151,8 @@ fn silent_sources(facts: &Facts) -> BTreeSet<Source> {
     }
     match &facts.agents {
         Some(agents) => {
-            let away = agents.iter().filter(|agent| agent.state != "active");
-            silent.extend(away.map(|agent| Source::Agent(agent.id.clone())));
+            let inactive = agents.iter().filter(|agent| agent.state != "active");
+            silent.extend(inactive.map(|agent| Source::Agent(agent.id.clone())));
         }
         None => _ = silent.insert(Source::Leader(Component::Master)),
     }

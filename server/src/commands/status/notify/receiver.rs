@@ -85,7 +85,7 @@ impl Receiver {
     }
 }
 
-/// The beginning of a response. Error pages often quote the request's path.
+/// The beginning of a response, with the secret parts of `url` hidden: error pages often quote the request's path.
 fn excerpt(url: &Url, body: &str) -> String {
     let parts =
         url.path().split('/').chain(url.query().into_iter().flat_map(|query| query.split(['&', '='])));

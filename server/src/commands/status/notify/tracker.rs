@@ -114,6 +114,7 @@ impl Tracker {
         observation: Observation,
         peers: &BTreeMap<IpAddr, PeerState>,
     ) {
+        // This server sends if the deliveries of all peers with a lower address fail.
         self.is_sender = peers.range(..self.address).all(|(_, peer)| peer.is_failing);
         let Observation { mut findings, silent } = observation;
         for (topic, entry) in &mut self.entries {
@@ -127,6 +128,7 @@ impl Tracker {
             }
         }
         let needs_summary = now < self.started + self.delay;
+        // The findings that are left are new topics.
         for (topic, finding) in findings {
             let entry = Entry {
                 first_seen: now,
@@ -143,7 +145,7 @@ impl Tracker {
         let processes = peers.values().map(|peer| peer.process).collect();
         let has_lost_peer = !self.processes.is_subset(&processes);
         self.processes = processes;
-        let mut missed = 0;
+        let mut missed_count = 0;
         self.entries.retain(|topic, entry| {
             entry.follow_peers(self.address, topic, peers);
             entry.needs_summary &= self.is_sender;
@@ -153,11 +155,12 @@ impl Tracker {
             if has_lost_peer && was_due && matches!(entry.announcer, Announcer::Nobody | Announcer::Pending) {
                 entry.announcer = Announcer::Uncertain;
             }
+            // A problem that is gone before anyone tried to announce it is forgotten.
             match (entry.presence, entry.announcer) {
                 (Presence::GoneSince(_), Announcer::Nobody) => false,
                 (Presence::GoneSince(_), Announcer::Pending) => {
-                    missed += 1;
-                    self.is_sender && missed <= MAX_MISSED
+                    missed_count += 1;
+                    self.is_sender && missed_count <= MAX_MISSED
                 }
                 _ => true,
             }
@@ -203,6 +206,7 @@ impl Tracker {
         }
     }
 
+    /// Records an attempt to send `change`. A success marks its problems as announced and forgets the resolved ones.
     pub(super) fn record_delivery(&mut self, change: &Change, is_delivered: bool) {
         for problem in &change.problems {
             let Some(entry) = self.entries.get_mut(&Topic::new(problem)) else { continue };
@@ -232,6 +236,7 @@ impl Entry {
             (Announcer::ThisServer, Some((address, _))) if *address > this_server => Announcer::ThisServer,
             (_, Some((address, peer))) => Announcer::Peer { address: *address, process: peer.process },
             (Announcer::Peer { address, process }, None) => {
+                // The peer has dropped its claim. If the same process still answers, it has resolved the topic.
                 let has_resolved = peers.get(&address).is_some_and(|peer| peer.process == process);
                 self.needs_summary |= self.was_gone && !has_resolved;
                 if has_resolved { Announcer::Nobody } else { Announcer::ThisServer }
