@@ -47,6 +47,7 @@ impl Api {
         Router::new().fallback(handle).with_state(Arc::new(api))
     }
 
+    /// Authorizes and answers a request, or forwards it to the leader if its route needs the leader's state.
     async fn respond(&self, client: ConnectionHandle, request: Request) -> Result<Response, Refusal> {
         let route = Route::read(request.uri().path())
             .ok_or_else(|| Refusal::new(404, "there is no endpoint at this path"))?;

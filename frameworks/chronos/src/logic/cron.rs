@@ -40,7 +40,7 @@ const FIELDS: [(&str, &str); 5] = [
     ("day of week", "0 to 7 or SUN to SAT"),
 ];
 
-/// Finds the invalid field of a line.
+/// The error message for the first invalid field of a line. Each field is parsed alone, with `*` for the others.
 fn explain(line: &str) -> Option<String> {
     line.split(' ').zip(FIELDS).enumerate().find_map(|(index, (field, (name, values)))| {
         let mut test_line = ["*"; 5];
@@ -53,6 +53,7 @@ fn explain(line: &str) -> Option<String> {
     })
 }
 
+/// The serialized form of a [`CronLine`].
 #[derive(Serialize, Deserialize)]
 struct Form {
     cron: String,
@@ -107,14 +108,14 @@ impl CronLine {
         let from = i64::try_from(from).ok()?;
         // A local time that was skipped just before `from` is due as well.
         let local = if self.any_hour { self.local(from) } else { self.local(from - 1) + 1 };
-        let mut found = self.first(local, from);
+        let mut earliest = self.first(local, from);
         // If the clock is set back soon, some local times occur again before all later ones.
         let soon = from + MAX_CLOCK_CHANGE;
         if self.any_hour && self.offset(soon) < self.offset(from) {
-            let again = self.change(from, soon);
-            found = found.into_iter().chain(self.first(self.local(again), again)).min();
+            let set_back_at = self.change(from, soon);
+            earliest = earliest.into_iter().chain(self.first(self.local(set_back_at), set_back_at)).min();
         }
-        u64::try_from(found?).ok()
+        u64::try_from(earliest?).ok()
     }
 
     /// The first run at or after `from` whose local time is at or after `local`.
@@ -132,12 +133,13 @@ impl CronLine {
     /// The first matching local minute. The cron library calculates in UTC, which has no gaps.
     fn matching(&self, local: i64) -> Option<i64> {
         let from = jiff::Timestamp::from_second(local.checked_mul(60)?).ok()?.to_zoned(TimeZone::UTC);
-        let found = self.cron.find_next_occurrence(&from, true).ok()?;
-        Some(found.timestamp().as_second().div_euclid(60))
+        let occurrence = self.cron.find_next_occurrence(&from, true).ok()?;
+        Some(occurrence.timestamp().as_second().div_euclid(60))
     }
 
     /// The minutes in which a run with this local time is due, in order.
     fn minutes(&self, local: i64) -> [Option<i64>; 2] {
+        // The UTC offsets on either side of a possible clock change.
         let (before, after) = (self.offset(local - DAY), self.offset(local + DAY));
         let minute_with_offset =
             |offset: i64| Some(local - offset).filter(|minute| self.offset(*minute) == offset);
@@ -154,14 +156,15 @@ impl CronLine {
 
     /// The first minute with another UTC offset than `from`. At `until` it has already changed.
     fn change(&self, from: i64, until: i64) -> i64 {
-        let (mut same, mut other) = (from, until);
-        while other - same > 1 {
-            let middle = same + (other - same) / 2;
-            if self.offset(middle) == self.offset(from) { same = middle } else { other = middle }
+        let (mut unchanged, mut changed) = (from, until);
+        while changed - unchanged > 1 {
+            let middle = unchanged + (changed - unchanged) / 2;
+            if self.offset(middle) == self.offset(from) { unchanged = middle } else { changed = middle }
         }
-        other
+        changed
     }
 
+    /// Converts a minute of UTC to local time. Both count from the epoch.
     fn local(&self, minute: i64) -> i64 {
         minute + self.offset(minute)
     }

@@ -23,25 +23,26 @@ impl State {
         // Search the ancestors for `name`. Each visited job maps to the child that led to it, to print the cycle.
         let mut child_of: BTreeMap<&JobName, &JobName> = BTreeMap::new();
         let mut to_visit: Vec<(&JobName, &JobName)> = parents.iter().map(|parent| (parent, name)).collect();
-        while let Some((job, from)) = to_visit.pop() {
+        while let Some((job, reached_from)) = to_visit.pop() {
             if job == name {
-                let mut path = vec![name.as_str(), from.as_str()];
-                let mut last = from;
+                let mut path = vec![name.as_str(), reached_from.as_str()];
+                let mut last = reached_from;
                 while let Some(child) = child_of.get(last) {
                     path.push(child.as_str());
                     last = child;
                 }
                 return Err(RequestError::Cycle(path.join(" -> ")));
             }
-            if child_of.insert(job, from).is_none()
-                && let Some(known) = self.jobs.get(job)
+            if child_of.insert(job, reached_from).is_none()
+                && let Some(ancestor) = self.jobs.get(job)
             {
-                to_visit.extend(known.spec.parents().map(|parent| (parent, job)));
+                to_visit.extend(ancestor.spec.parents().map(|parent| (parent, job)));
             }
         }
         Ok(())
     }
 
+    /// Updates the index from parents to children when a job's definition changes. `None` means that the job doesn't exist.
     pub(super) fn update_children(&mut self, name: &JobName, previous: Option<&Spec>, next: Option<&Spec>) {
         for parent in previous.into_iter().flat_map(Spec::parents) {
             if let Some(children) = self.children.get_mut(parent) {

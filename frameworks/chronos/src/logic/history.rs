@@ -17,10 +17,10 @@ const PART_LENGTH: usize = 10;
 impl State {
     /// Writes a job's record and notifies its owners of new outcomes. Dependent jobs may become due.
     pub(super) fn save(&mut self, now: Time, name: &JobName, mut job: JobState, out: &mut Vec<Effect>) {
-        let known = self.jobs.get(name);
-        let (length, completions) =
-            known.map_or((0, 0), |known| (known.record.history_length, known.record.completions));
-        let notices = job.new_notices(length);
+        let previous = self.jobs.get(name);
+        let (history_length, completions) =
+            previous.map_or((0, 0), |previous| (previous.record.history_length, previous.record.completions));
+        let notices = job.new_notices(history_length);
         job.archive(name, self.settings.history_limit, out);
         out.push(Effect::Store(RecordChange::Job(name.clone(), Some(Box::new(job.record.clone())))));
         for kind in notices {
@@ -38,19 +38,21 @@ impl JobState {
     /// Moves old outcomes out of the job's record once there are many, and deletes the oldest. The history record
     /// is written before the job's record.
     fn archive(&mut self, name: &JobName, limit: usize, out: &mut Vec<Effect>) {
-        let change = |first, part| Effect::Store(RecordChange::History(name.clone(), first, part));
+        let change =
+            |first_number, part| Effect::Store(RecordChange::History(name.clone(), first_number, part));
         let record = &mut self.record;
         while record.history.len() >= 2 * PART_LENGTH {
-            let first = record.history_length - record.history.len() as u64;
+            let first_number = record.history_length - record.history.len() as u64;
             let part: Vec<HistoryEntry> = record.history.drain(..PART_LENGTH).collect();
+            // With a lower limit the job's record alone holds enough outcomes, so the part is dropped.
             if limit >= 2 * PART_LENGTH {
-                out.push(change(first, Some(part.clone())));
-                Arc::make_mut(&mut self.older).insert(first, part);
+                out.push(change(first_number, Some(part.clone())));
+                Arc::make_mut(&mut self.older).insert(first_number, part);
             }
         }
         while self.older.len() * PART_LENGTH + record.history.len() > limit.max(2 * PART_LENGTH) {
-            let Some((first, _)) = Arc::make_mut(&mut self.older).pop_first() else { return };
-            out.push(change(first, None));
+            let Some((first_number, _)) = Arc::make_mut(&mut self.older).pop_first() else { return };
+            out.push(change(first_number, None));
         }
     }
 

@@ -47,6 +47,7 @@ impl Period {
         Duration::from_millis(u64::try_from(self.average()).unwrap_or(0))
     }
 
+    /// The length in milliseconds, with months of average length.
     fn average(&self) -> i64 {
         let calendar = self.months.saturating_mul(MONTH).saturating_add(self.days.saturating_mul(DAY));
         calendar.saturating_add(self.elapsed)
@@ -181,7 +182,8 @@ impl Interval {
         last + 1
     }
 
-    /// Counts the runs from now on. Chronos: for a new job this includes the last run that is already due.
+    /// Raises `count` by the runs that have passed, so that the requested number of runs is still to come.
+    /// Chronos: for a new job the last run that is already due is one of those to come.
     pub(super) fn count_from(&mut self, now: Time, is_new: bool) {
         let passed = self.endless_count(now).saturating_sub(u64::from(is_new));
         self.count = self.count.map(|count| if count == 0 { 0 } else { count.saturating_add(passed) });
@@ -213,8 +215,9 @@ impl Interval {
         }
         // Otherwise `other` must start at one of this interval's runs, and have the number of runs that is left from there.
         let Some(begin) = other.time(0) else { return false };
-        let done = self.endless_count(begin).saturating_sub(1);
-        self.time(done) == Some(begin) && other.count == self.count.map(|count| count.saturating_sub(done))
+        let passed_runs = self.endless_count(begin).saturating_sub(1);
+        self.time(passed_runs) == Some(begin)
+            && other.count == self.count.map(|count| count.saturating_sub(passed_runs))
     }
 
     /// Chronos: a job that is to run once and immediately runs each time that it is sent.
@@ -235,9 +238,10 @@ impl Interval {
 /// Writes `2014-3-8T5` as `2014-03-08T05:00`. Joda, Chronos' time library, accepts single digits and missing parts at
 /// the end.
 fn full_time(text: &str) -> String {
-    let numbers = |text: &str, separator: char, least: usize, missing: &str| {
+    // Pads each number to two digits, and appends `filler` until there are `min_parts` numbers.
+    let numbers = |text: &str, separator: char, min_parts: usize, filler: &str| {
         let mut parts: Vec<String> = text.split(separator).map(|part| format!("{part:0>2}")).collect();
-        parts.resize(parts.len().max(least), missing.to_owned());
+        parts.resize(parts.len().max(min_parts), filler.to_owned());
         parts.join(&separator.to_string())
     };
     let (date, time) = text.split_once(['T', 't']).unwrap_or((text, ""));

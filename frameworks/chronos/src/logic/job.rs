@@ -7,8 +7,9 @@ use super::state::{HistoryEntry, JobState, Outcome, Reason, Run, RunId};
 use super::time::Time;
 
 impl JobState {
-    /// The next run to launch, and the end of its window.
-    pub(super) fn next_run(&self, now: Time, due: u64) -> Option<(RunId, Time)> {
+    /// The next run to launch, and the end of its window. Runs to relaunch come first, then requested ones, then due ones.
+    /// `due_end` is the number of the first run that isn't due yet.
+    pub(super) fn next_run(&self, now: Time, due_end: u64) -> Option<(RunId, Time)> {
         let record = &self.record;
         if let Some(run) = record.runs.iter().find(|run| run.task.is_none() && run.not_before <= now) {
             return Some((run.id, run.latest_start));
@@ -21,7 +22,7 @@ impl JobState {
             return Some((RunId::Requested(request.id), Time::NEVER));
         }
         let run = RunId::Due { series: record.series, number: record.next };
-        (record.next < due).then(|| (run, self.window_end(record.next)))
+        (record.next < due_end).then(|| (run, self.window_end(record.next)))
     }
 
     /// When its next run is due, or was due if it still waits; `None` for dependent and disabled jobs, and after the
@@ -68,8 +69,8 @@ impl JobState {
     pub(super) fn skip_launched(&mut self) {
         let Trigger::Schedule(schedule) = &self.spec.trigger else { return };
         loop {
-            let free = self.record.launched.gap(self.record.next).0;
-            let run = schedule.next(free).unwrap_or(free);
+            let unlaunched = self.record.launched.gap(self.record.next).0;
+            let run = schedule.next(unlaunched).unwrap_or(unlaunched);
             let has_moved = run != self.record.next;
             self.record.next = run;
             if !has_moved {
@@ -127,6 +128,7 @@ impl JobState {
                 record.errors += 1;
                 record.errors_since_success += 1;
                 record.last_error = Some(now);
+                // With `soft_error`, a failure triggers the dependent jobs too.
                 record.completions += u64::from(self.spec.soft_error && outcome == Outcome::Failed);
             }
             // Chronos: killed tasks don't count as errors.

@@ -10,6 +10,7 @@ use super::{JobName, JobState, Outcome, Time, View};
 const ATTENTION_DELAY: Duration = Duration::from_secs(10);
 
 impl JobState {
+    /// Whether the job is disabled or has no runs left.
     pub(crate) fn is_off(&self) -> bool {
         self.record.disabled || self.is_finished()
     }
@@ -37,6 +38,7 @@ impl View {
         self.jobs.iter().filter_map(|(name, job)| self.job_problem(now, name, job)).collect()
     }
 
+    /// The first that applies: the job has waited too long for an offer, its last run failed, or its last run was missed.
     pub(crate) fn job_problem(&self, now: Time, name: &JobName, job: &JobState) -> Option<Problem> {
         let problem = |kind: ProblemKind, cause: &str, remedy: String| {
             Problem::warning(kind, Subject::new("job", name), cause, remedy).owned_by(job.spec.path(name))

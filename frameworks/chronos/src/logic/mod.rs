@@ -80,9 +80,10 @@ impl State {
                 self.on_subscribed(framework, out);
             }
             Event::Volumes(update) => {
-                let before = update.paths.keys().flat_map(|path| self.volumes.map.copies(path));
-                let involves_takeover =
-                    before.chain(update.paths.values().flatten()).any(|copy| !copy.taken_over_by.is_empty());
+                let old_copies = update.paths.keys().flat_map(|path| self.volumes.map.copies(path));
+                let involves_takeover = old_copies
+                    .chain(update.paths.values().flatten())
+                    .any(|copy| !copy.taken_over_by.is_empty());
                 if involves_takeover {
                     self.dirty.extend(self.jobs.keys().cloned());
                 }
@@ -149,6 +150,7 @@ impl State {
         if now < before {
             // The wall clock was set back.
             self.dirty.extend(self.jobs.keys().cloned());
+            // Windows that ended up to this time count as missed while unwatched, so it must not be in the future.
             self.unwatched.0 = now.min(self.unwatched.0);
         } else if now > before + MAX_PAUSE {
             self.unwatched = (now, Reason::ClockJumped);
@@ -191,6 +193,7 @@ impl State {
         if job.record.history_length != stored_job.record.history_length {
             self.save(now, name, job, out);
         } else if job.record != stored_job.record {
+            // A change without a new outcome is only kept in memory.
             self.jobs.insert(name.clone(), job);
         }
         self.timers.set(name, wakeup);
@@ -198,17 +201,17 @@ impl State {
     }
 
     /// Sets whether a job waits for offers. It keeps its place in the queue while it waits.
-    pub(super) fn set_waiting(&mut self, now: Time, name: &JobName, waits: bool, priority: bool) {
+    pub(super) fn set_waiting(&mut self, now: Time, name: &JobName, waits: bool, high_priority: bool) {
         let waiting_since = self.waiting.get(name).map(|waiting| waiting.since);
         match (waiting_since, waits) {
             (Some(since), true) => {
-                // The key starts with `!priority`, so high priority sorts first. Drop the entry with the other priority.
-                self.queue.remove(&(priority, since, name.clone()));
-                self.queue.insert((!priority, since, name.clone()));
+                // The key starts with `!high_priority`, so such jobs sort first. Drop the entry with the other priority.
+                self.queue.remove(&(high_priority, since, name.clone()));
+                self.queue.insert((!high_priority, since, name.clone()));
             }
             (None, true) => {
                 self.waiting.insert(name.clone(), Waiting { since: now, mismatch: None });
-                self.queue.insert((!priority, now, name.clone()));
+                self.queue.insert((!high_priority, now, name.clone()));
                 self.offer_demand.increase();
             }
             (Some(since), false) => {
@@ -227,6 +230,7 @@ impl State {
             _ if job.record.disabled => job.record.next,
             Trigger::Schedule(schedule) => schedule.due_end(now),
             Trigger::Parents(parents) => {
+                // A run is due each time that all parents have completed once more since the series began.
                 let since_start = |parent: &JobName| {
                     let completions = self.jobs.get(parent).map_or(0, |job| job.record.completions);
                     completions.saturating_sub(job.record.baseline.get(parent).copied().unwrap_or(0))
@@ -237,22 +241,23 @@ impl State {
     }
 
     /// Moves the cursor to the first run that can still be launched, and reports those before it as missed.
-    fn close_windows(&self, now: Time, due: u64, job: &mut JobState) {
+    fn close_windows(&self, now: Time, due_end: u64, job: &mut JobState) {
         let spec = job.spec.clone();
         let Trigger::Schedule(schedule) = &spec.trigger else { return };
         if job.record.disabled {
             return;
         }
         // The clock was set back. Runs that aren't due yet can't have been missed.
-        job.record.next = job.record.next.min(due);
-        let closed = match spec.epsilon {
+        job.record.next = job.record.next.min(due_end);
+        // Without `epsilon` a window lasts until the next run is due, so only the last due run is still open.
+        let first_open = match spec.epsilon {
             Some(epsilon) => schedule.due_end(now - epsilon - Duration::from_millis(1)),
-            None => schedule.last(job.record.next, due).unwrap_or(job.record.next),
+            None => schedule.last(job.record.next, due_end).unwrap_or(job.record.next),
         };
-        if job.record.next < closed {
-            let last = schedule.last(job.record.next, closed).unwrap_or(job.record.next);
+        if job.record.next < first_open {
+            let last = schedule.last(job.record.next, first_open).unwrap_or(job.record.next);
             let reason = self.missed_reason(job, schedule.due(last), job.window_end(last));
-            job.miss_until(now, closed, reason);
+            job.miss_until(now, first_open, reason);
         }
         job.skip_launched();
     }
@@ -304,22 +309,23 @@ impl State {
         }
     }
 
+    /// Whether the task has been unreachable for so long that its run counts as lost.
     fn is_given_up(&self, task: &model::TaskId, job: &JobState) -> bool {
-        let after = job.spec.lost_after.unwrap_or(self.settings.lost_after);
-        self.unreachable.get(task).is_some_and(|since| self.clocks >= *since + after)
+        let lost_after = job.spec.lost_after.unwrap_or(self.settings.lost_after);
+        self.unreachable.get(task).is_some_and(|since| self.clocks >= *since + lost_after)
     }
 
     /// When the job must be reconciled next: for a due run, the end of a window, a retry, or a lost agent's timeout.
-    fn job_wakeup(&self, now: Time, due: u64, job: &JobState) -> Option<Time> {
+    fn job_wakeup(&self, now: Time, due_end: u64, job: &JobState) -> Option<Time> {
         let record = &job.record;
         let next_due = match &job.spec.trigger {
             Trigger::Schedule(schedule) if !record.disabled => {
-                schedule.next(due).and_then(|run| schedule.due(run))
+                schedule.next(due_end).and_then(|run| schedule.due(run))
             }
             _ => None,
         };
         let just_after = |end: Time| end + Duration::from_millis(1);
-        let window_end = (record.next < due).then(|| just_after(job.window_end(record.next)));
+        let window_end = (record.next < due_end).then(|| just_after(job.window_end(record.next)));
         let lost_after = job.spec.lost_after.unwrap_or(self.settings.lost_after);
         let run_deadline = |run: &Run| match &run.task {
             None if run.not_before > now => Some(run.not_before),

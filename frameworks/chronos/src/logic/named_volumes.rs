@@ -36,6 +36,7 @@ impl View {
     }
 }
 
+/// What the job's named volumes require of its placement. Copies on hosts that its hostname constraints forbid are excluded.
 pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -> Demand {
     if spec.task.container.is_none() {
         return Demand::default();

@@ -31,11 +31,11 @@ pub enum NoticeKind {
 }
 
 impl JobState {
-    /// The notifications about outcomes that were added since the history had `known` entries.
-    pub(super) fn new_notices(&self, known: u64) -> Vec<NoticeKind> {
+    /// The notifications about outcomes that were added since the history had `previous_length` entries.
+    pub(super) fn new_notices(&self, previous_length: u64) -> Vec<NoticeKind> {
         let history = &self.record.history;
         let added_count =
-            usize::try_from(self.record.history_length.saturating_sub(known)).unwrap_or(usize::MAX);
+            usize::try_from(self.record.history_length.saturating_sub(previous_length)).unwrap_or(usize::MAX);
         let first = history.len().saturating_sub(added_count);
         let notice_at = |i: usize| {
             let entry = history[i].clone();

@@ -39,7 +39,7 @@ fn pick(now: Time, offer: &Offer, task: &TaskSpec) -> Result<Resources, Mismatch
     if offer.maintenance.is_some_and(|start| Time::from(start) <= now) {
         return Err(Mismatch::Maintenance);
     }
-    let mut wanted = Resources::none();
+    let mut needed = Resources::none();
     let scalars = [
         ("cpus", task.cpus, Mismatch::Cpus),
         ("mem", task.mem, Mismatch::Mem),
@@ -48,18 +48,18 @@ fn pick(now: Time, offer: &Offer, task: &TaskSpec) -> Result<Resources, Mismatch
     for (name, amount, mismatch) in scalars {
         let resource: Resources = std::iter::once(Resource::scalar(name, amount)).collect();
         sdk::fit::pick(&offer.resources, &resource).ok_or(mismatch)?;
-        wanted.add(&resource);
+        needed.add(&resource);
     }
     if let Some(container) = &task.container {
         let ports = container.host_ports(&offer.resources.ports()).ok_or(Mismatch::Ports)?;
         let ports = ports.into_iter().map(|port| (port.into(), port.into()));
         let amount = Amount::Ranges(Ranges::from_pairs(ports.collect()));
-        wanted.add_one(&Resource { name: "ports".into(), amount, kind: Arc::default() });
+        needed.add_one(&Resource { name: "ports".into(), amount, kind: Arc::default() });
     }
-    sdk::fit::pick(&offer.resources, &wanted).ok_or(Mismatch::Ports)
+    sdk::fit::pick(&offer.resources, &needed).ok_or(Mismatch::Ports)
 }
 
-/// Approximate size of a task's description.
+/// Approximate size of a task's description in bytes, with a flat allowance for the fields that aren't counted.
 fn length(spec: &Spec) -> usize {
     let task = &spec.task;
     let env: usize = task.env.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -97,21 +97,21 @@ impl State {
         out.extend(Effect::decline(unused, self.waiting.is_empty()));
     }
 
-    /// Moves the cursor and adds the run in one record. The ACCEPT follows. A run that failed on an agent is retried on
-    /// one of the `others`, if it fits there.
+    /// Takes the resources for the job's next run from `offer`, and stores the run with the moved cursor. The caller sends the
+    /// ACCEPT. `None` if no run is ready or fits, or if the run failed on this agent and fits one of `other_offers`.
     fn launch(
         &mut self,
         now: Time,
         name: &JobName,
         offer: &mut Offer,
-        others: &[Offer],
+        other_offers: &[Offer],
         out: &mut Vec<Effect>,
     ) -> Option<Launch> {
-        let known = self.jobs.get(name)?.clone();
-        if offer.role != *self.settings.role_of(&known.spec) {
+        let stored = self.jobs.get(name)?.clone();
+        if offer.role != *self.settings.role_of(&stored.spec) {
             return None;
         }
-        let demand = super::named_volumes::demand(&self.volumes.map, &offer.role, name, &known.spec);
+        let demand = super::named_volumes::demand(&self.volumes.map, &offer.role, name, &stored.spec);
         let placement = self.volumes.map.place(&demand);
         let has_volumes = |offer: &Offer| {
             placement.as_ref().is_ok_and(|placement| placement.allows(offer.agent.id.as_str()))
@@ -121,26 +121,27 @@ impl State {
             self.set_mismatch(name, if is_full { Mismatch::DiskFull } else { Mismatch::Volumes });
             return None;
         }
-        let resources = match pick(now, offer, &known.spec.task) {
+        let resources = match pick(now, offer, &stored.spec.task) {
             Ok(resources) => resources,
             Err(mismatch) => {
                 self.set_mismatch(name, mismatch);
                 return None;
             }
         };
-        let (due_end, mut job) = (self.due_end(now, &known), (*known).clone());
+        let (due_end, mut job) = (self.due_end(now, &stored), (*stored).clone());
         let (id, latest_start) = job.next_run(now, due_end)?;
         let failed = job.record.runs.iter().find(|run| run.id == id).and_then(|run| run.last_task.as_ref());
         let fits_elsewhere = |failed: &Task| {
-            let mut others =
-                others.iter().filter(|other| other.agent.id != failed.agent && other.role == offer.role);
-            others.any(|other| has_volumes(other) && pick(now, other, &known.spec.task).is_ok())
+            let mut other_offers = other_offers
+                .iter()
+                .filter(|other| other.agent.id != failed.agent && other.role == offer.role);
+            other_offers.any(|other| has_volumes(other) && pick(now, other, &stored.spec.task).is_ok())
         };
         if failed.is_some_and(|failed| failed.agent == offer.agent.id && fits_elsewhere(failed)) {
             return None;
         }
-        let mut run = match job.record.runs.iter().position(|known| known.id == id) {
-            Some(place) => job.record.runs.remove(place),
+        let mut run = match job.record.runs.iter().position(|stored| stored.id == id) {
+            Some(index) => job.record.runs.remove(index),
             None => {
                 let (due, arguments) = match id {
                     RunId::Requested(_) => {
@@ -192,9 +193,9 @@ impl State {
 
     /// Records why the closest offer didn't fit: the one that failed the latest check.
     fn set_mismatch(&mut self, name: &JobName, mismatch: Mismatch) {
-        let Some(known) = self.waiting.get(name).map(|waiting| **waiting) else { return };
-        if known.mismatch.is_none_or(|known| known < mismatch) {
-            self.waiting.insert(name.clone(), Waiting { mismatch: Some(mismatch), ..known });
+        let Some(recorded) = self.waiting.get(name).map(|waiting| **waiting) else { return };
+        if recorded.mismatch.is_none_or(|recorded| recorded < mismatch) {
+            self.waiting.insert(name.clone(), Waiting { mismatch: Some(mismatch), ..recorded });
         }
     }
 }

@@ -51,11 +51,13 @@ impl State {
         Ok(())
     }
 
+    /// A copy of the job's state, for the caller to modify.
     fn job(&self, name: &JobName) -> Result<JobState, RequestError> {
-        let known = self.jobs.get(name).ok_or_else(|| RequestError::NoSuchJob(name.clone()))?;
-        Ok((**known).clone())
+        let job = self.jobs.get(name).ok_or_else(|| RequestError::NoSuchJob(name.clone()))?;
+        Ok((**job).clone())
     }
 
+    /// Saves the job and marks it for reconciliation.
     fn change(&mut self, now: Time, name: &JobName, job: JobState, out: &mut Vec<Effect>) {
         self.dirty.insert(name.clone());
         self.save(now, name, job, out);
@@ -91,6 +93,7 @@ impl State {
             self.confirm(&mut job);
         }
         counters.apply(&mut job.record);
+        // A changed definition is stored under a new number before the job's record; the old one is deleted after it.
         let old_config = job.record.config;
         if is_new || old_spec.as_ref() != Some(&job.spec) {
             job.record.config = self.new_id();
@@ -113,9 +116,9 @@ impl State {
 
     /// Replaces the definition of a job whose trigger stays the same, and with it the due times.
     fn continue_series(&mut self, now: Time, job: &mut JobState, spec: Spec, disabled: bool) {
-        let due = self.due_end(now, job);
+        let due_end = self.due_end(now, job);
         if disabled && !job.record.disabled {
-            job.miss_until(now, due, Reason::JobDisabled);
+            job.miss_until(now, due_end, Reason::JobDisabled);
         }
         let was_disabled = std::mem::replace(&mut job.record.disabled, disabled);
         job.spec = Arc::new(spec);
@@ -228,6 +231,7 @@ impl State {
 }
 
 impl GivenCounters {
+    /// Overwrites the counters that the client gave, and keeps the others.
     fn apply(self, record: &mut Job) {
         record.successes = self.successes.unwrap_or(record.successes);
         record.errors = self.errors.unwrap_or(record.errors);

@@ -48,9 +48,10 @@ impl State {
         // Narrow a REVIVE to the roles that have waiting jobs.
         if matches!(out[first_new_effect..], [Effect::Revive]) {
             let waiting = self.waiting.keys().filter_map(|name| self.jobs.get(name));
-            let wanted: BTreeSet<&String> = waiting.map(|job| self.settings.role_of(&job.spec)).collect();
+            let waiting_roles: BTreeSet<&String> =
+                waiting.map(|job| self.settings.role_of(&job.spec)).collect();
             let (needed, idle): (Vec<String>, Vec<String>) =
-                self.all_roles().cloned().partition(|role| wanted.contains(role));
+                self.all_roles().cloned().partition(|role| waiting_roles.contains(role));
             if !needed.is_empty() && !idle.is_empty() {
                 out.truncate(first_new_effect);
                 out.extend([Effect::SuppressRoles(idle), Effect::ReviveRoles(needed)]);

@@ -31,6 +31,7 @@ impl RunSet {
 
     /// Removes a run, which is followed by `next`.
     pub(super) fn remove(&mut self, run: u64, next: u64) {
+        // Each range is split into its parts before and after the run; empty parts are dropped.
         let parts = |&(from, to): &(u64, u64)| [(from, to.min(run)), (from.max(next), to)];
         self.0 = self.0.iter().flat_map(parts).filter(|(from, to)| from < to).collect();
     }

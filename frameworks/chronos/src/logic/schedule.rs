@@ -58,7 +58,7 @@ impl Schedule {
         }
         let has_run_from = |from| self.next(from).is_some_and(|run| run < end);
         let first = self.next(from).filter(|run| *run < end)?;
-        // Binary search: there is a run at or after `some`, but none at or after `none`.
+        // Binary search: there is a run at or after `low`, but none at or after `high`.
         let (mut low, mut high) = (first, end);
         if !has_run_from(first + 1) {
             return Some(first);

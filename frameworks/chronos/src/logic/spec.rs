@@ -175,6 +175,7 @@ impl TaskSpec {
             && self.container.as_ref().is_some_and(|container| container.docker)
     }
 
+    /// Whether the container's `docker run` options include `--entrypoint`.
     pub fn has_entrypoint_option(&self) -> bool {
         self.container
             .iter()

@@ -280,6 +280,7 @@ impl JobTimes {
         self.order.first()
     }
 
+    /// Replaces the job's time; `None` removes the job.
     pub(super) fn set(&mut self, job: &JobName, time: Option<Time>) {
         if let Some(previous) = self.times.remove(job) {
             self.order.remove(&(previous, job.clone()));

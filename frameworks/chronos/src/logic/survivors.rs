@@ -43,16 +43,18 @@ impl JobState {
         &self,
         name: &JobName,
         role: &str,
-        point: Option<RestorePoint>,
+        restore_point: Option<RestorePoint>,
         map: &VolumeMap,
     ) -> Option<(String, String)> {
-        point.filter(|point| self.record.confirmed_after != Some(point.epoch))?;
+        // There is no hold without a restore, or once a user has confirmed the job since.
+        restore_point.filter(|restore_point| self.record.confirmed_after != Some(restore_point.epoch))?;
         RestorePoint::takeover(map, &super::named_volumes::demand(map, role, name, &self.spec))
     }
 
     /// Marks the scheduled run of this time as launched, if it is still to come.
     fn claim_run(&mut self, due: Time) -> Option<RunId> {
         let Trigger::Schedule(schedule) = &self.spec.trigger else { return None };
+        // The first run that is due at or after `due`.
         let number = schedule.next(schedule.due_end(due - Duration::from_millis(1)))?;
         if schedule.due(number) != Some(due) || number < self.record.next {
             return None;
@@ -64,8 +66,9 @@ impl JobState {
 }
 
 impl State {
-    pub(super) fn track_survivor(&mut self, task: &TaskId, runs: bool, facts: Option<Arc<TaskFacts>>) {
-        if !runs {
+    /// Records a running survivor for its job to adopt, or forgets one that no longer runs.
+    pub(super) fn track_survivor(&mut self, task: &TaskId, is_running: bool, facts: Option<Arc<TaskFacts>>) {
+        if !is_running {
             self.survivors.remove(task);
         } else if let Some(survivor) = facts.and_then(|facts| Survivor::read(task, facts)) {
             self.dirty.insert(survivor.job.clone());
@@ -73,6 +76,7 @@ impl State {
         }
     }
 
+    /// Turns the job's survivors into runs in its record. They stay survivors while the job doesn't exist.
     pub(super) fn adopt_survivors(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) {
         let job_survivors = self.survivors.iter().filter(|(_, survivor)| survivor.job == *name);
         for (id, survivor) in
@@ -82,7 +86,7 @@ impl State {
             // The survivor may be the retry of a run in the backup.
             let mut run =
                 match job.record.runs.iter().position(|run| run.due == survivor.due && run.task.is_none()) {
-                    Some(place) => job.record.runs.remove(place),
+                    Some(index) => job.record.runs.remove(index),
                     None => {
                         let run =
                             job.claim_run(survivor.due).unwrap_or_else(|| RunId::Requested(self.new_id()));
@@ -123,10 +127,10 @@ impl State {
 
 impl View {
     fn hold_problem(&self, name: &JobName, job: &JobState) -> Option<Problem> {
-        let (volume, user) =
+        let (volume, workload) =
             job.hold(name, self.settings.role_of(&job.spec), self.restore_point, &self.volumes)?;
         let cause = format!(
-            "is held, because {user} has used its volume {volume} since the restored backup was taken"
+            "is held, because {workload} has used its volume {volume} since the restored backup was taken"
         );
         let remedy =
             format!("if it was replaced, run `tepui job delete {name}`; `tepui job run {name}` resumes it");
@@ -136,6 +140,7 @@ impl View {
         )
     }
 
+    /// One problem for each survivor without a job, and one for each held job that is enabled.
     pub(super) fn survivor_problems(&self, _: Time) -> Vec<Problem> {
         let problem = |(task, survivor): (&TaskId, &Arc<Survivor>)| {
             let cause = "a run continues unmanaged, because the restored backup lacks the job";

@@ -47,6 +47,7 @@ impl RunProgress {
 }
 
 impl State {
+    /// Loads the stored jobs, and deletes the history and definition records that no job refers to.
     pub(super) fn on_elected(&mut self, now: Time, stored: StoredState, out: &mut Vec<Effect>) {
         let StoredState { epoch, framework, specs, history, jobs, restore_point } = stored;
         self.restore_point = restore_point;
@@ -113,13 +114,14 @@ impl State {
         let unconfirmed = self.tasks.iter().filter(|(task, _)| !self.confirmed.contains(*task));
         let task_and_agent = |(task, name): (&TaskId, &JobName)| {
             let mut tasks = self.jobs.get(name)?.record.runs.iter().filter_map(|run| run.task.as_ref());
-            let found = tasks.find(|known| known.id == task.as_str())?;
-            Some((task.clone(), found.agent.clone()))
+            let stored_task = tasks.find(|stored| stored.id == task.as_str())?;
+            Some((task.clone(), stored_task.agent.clone()))
         };
         let missing: Vec<(TaskId, AgentId)> = unconfirmed.filter_map(task_and_agent).collect();
         out.extend(Effect::reconcile(&missing));
         if now >= self.next_full_reconciliation {
             self.next_full_reconciliation = now + FULL_RECONCILIATION_INTERVAL;
+            // Mesos: an empty list requests the status of all tasks.
             out.push(Effect::Reconcile(Vec::new()));
         }
     }
@@ -181,6 +183,7 @@ impl State {
         self.restore_point.is_some_and(|point| epoch().is_some_and(|epoch| epoch < point.epoch))
     }
 
+    /// Whether a user has asked to kill the task's run.
     fn is_killed(&self, name: &JobName, task: &TaskId) -> bool {
         let runs = self.jobs.get(name).into_iter().flat_map(|job| &job.record.runs);
         runs.filter(|run| run.killed).any(|run| run.has_task(task))
@@ -189,8 +192,8 @@ impl State {
     /// The run's window had closed before its record was on disk, so its launch was not sent.
     pub(super) fn on_too_late(&mut self, now: Time, task: &TaskId, out: &mut Vec<Effect>) {
         let Some(name) = self.tasks.get(task).cloned() else { return };
-        if let Some(known) = self.jobs.get(&name) {
-            let mut job = (**known).clone();
+        if let Some(stored_job) = self.jobs.get(&name) {
+            let mut job = (**stored_job).clone();
             let mut runs = job.record.runs.iter_mut();
             if let Some(run) = runs.find(|run| run.has_task(task)) {
                 run.too_late = true;
@@ -257,8 +260,8 @@ impl State {
         let (failures, failure_limit) =
             (job.record.errors_since_success, self.settings.disable_after_failures);
         if failure_limit > 0 && failures >= failure_limit && !job.record.disabled {
-            let due = self.due_end(now, job);
-            job.miss_until(now, due, Reason::JobDisabled);
+            let due_end = self.due_end(now, job);
+            job.miss_until(now, due_end, Reason::JobDisabled);
             job.record.disabled = true;
             return Some(NoticeKind::Disabled(failures));
         }

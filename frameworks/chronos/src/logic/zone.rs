@@ -71,8 +71,8 @@ impl Zone {
         if minutes == 0 {
             return Zone::utc();
         }
-        let (size, sign) = (minutes.unsigned_abs(), if minutes < 0 { '-' } else { '+' });
-        let name = format!("{sign}{:02}:{:02}", size / 60, size % 60);
+        let (magnitude, sign) = (minutes.unsigned_abs(), if minutes < 0 { '-' } else { '+' });
+        let name = format!("{sign}{:02}:{:02}", magnitude / 60, magnitude % 60);
         Zone { name, rules: TimeZone::fixed(Offset::from_seconds(minutes * 60).unwrap_or(offset)) }
     }
 
@@ -121,6 +121,7 @@ fn offset(text: &str) -> Option<Offset> {
     if !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
+    // One or two digits are hours. With more, the last two are minutes.
     let (hours, minutes) = if digits.len() > 2 { digits.split_at(digits.len() - 2) } else { (&*digits, "0") };
     let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
     // The start of an interval may have such an offset, and stored values must be readable again.

@@ -14,6 +14,7 @@ pub(super) fn container(
     ports: &Ranges,
     parameters: Vec<v1::Parameter>,
 ) -> v1::ContainerInfo {
+    // Repeats the assignment of host ports to mappings, now among the ports that were taken from the offer.
     let ports = container.host_ports(ports).unwrap_or_default();
     let mut mapped = ports.into_iter().zip(container.port_mappings()).map(|(host_port, port)| PortMapping {
         host_port: host_port.into(),

@@ -20,7 +20,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let task = &launch.spec.task;
     let job_container = task.container.as_ref();
     let parameters = job_container.into_iter().flat_map(|container| &container.parameters);
-    let (options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
+    let (options, agent_parameters) = model::docker::split(parameters.map(Parameter::as_pair));
     let line = task.command.trim();
     let is_downloaded = DOWNLOAD_SCHEMES.iter().any(|scheme| line.starts_with(scheme)) && !line.contains(' ');
     let download = is_downloaded.then(|| Uri {
@@ -46,7 +46,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         },
         uris: download.into_iter().chain(task.fetch.iter().map(Fetch::to_wire)).collect(),
         options,
-        container: job_container.map(|spec| container(spec, &launch.resources.ports(), for_agent)),
+        container: job_container.map(|spec| container(spec, &launch.resources.ports(), agent_parameters)),
         labels: task_labels(
             &file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
             &launch.spec.path(&launch.job),
@@ -73,6 +73,7 @@ fn secret_use(secret: &JobSecret) -> SecretUse {
     SecretUse { source: secret.source.clone(), target }
 }
 
+/// The task's command with its arguments. If `is_downloaded`, the job's command is a URL, and the fetched file is run.
 fn command(launch: &Launch, is_downloaded: bool) -> Command {
     let task = &launch.spec.task;
     let arguments = launch.arguments.as_ref().unwrap_or(&task.arguments);

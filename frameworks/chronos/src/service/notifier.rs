@@ -77,6 +77,7 @@ pub(super) async fn run(webhooks: Webhooks, mut notices: mpsc::Receiver<Box<Noti
     while let Some(notice) = notices.recv().await {
         let (subject, message) = subject_and_text(&notice, webhooks.cluster.as_deref());
         tracing::info!(why = message, "{subject}");
+        // One request per owner. Without owners, `split` yields one empty string, so a request is still sent.
         for owner in notice.state.spec.about.owner.split(',').map(str::trim) {
             http.iter().for_each(|queue| enqueue(queue, webhook_body(&notice, &subject, &message, owner)));
         }
@@ -94,6 +95,7 @@ fn enqueue(queue: &mpsc::Sender<Value>, body: Value) {
     }
 }
 
+/// Posts a notification, with a retry after each of [`RETRY_DELAYS`]. The last failure is only logged.
 async fn post(client: &Client, url: &Url, credentials: Option<&(String, String)>, body: &Value) {
     let mut delays = RETRY_DELAYS.iter();
     loop {
@@ -146,18 +148,18 @@ fn webhook_body(notice: &Notice, subject: &str, message: &str, owner: &str) -> V
 /// Subject and text of a notification, in Chronos' wording.
 fn subject_and_text(notice: &Notice, cluster: Option<&str>) -> (String, String) {
     let (job, at) = (&notice.job, notice.at);
-    let about = |entry: &HistoryEntry, what: String| {
+    let task_details = |entry: &HistoryEntry, summary: String| {
         let task = entry.task.as_ref().map_or("none", |task| task.id.as_str());
-        format!("'{at}'. {what}.\nTask id: {task}\n{}", entry.message).trim_end().to_owned()
+        format!("'{at}'. {summary}.\nTask id: {task}\n{}", entry.message).trim_end().to_owned()
     };
-    let (what, message) = match &notice.kind {
+    let (summary, message) = match &notice.kind {
         NoticeKind::Failed(entry) => {
             let retries = format!("Retries attempted: {}", entry.attempts.saturating_sub(1));
-            (format!("job '{job}' failed!"), about(entry, retries))
+            (format!("job '{job}' failed!"), task_details(entry, retries))
         }
         NoticeKind::Lost(entry) => {
             let why = "Its agent is gone, so it isn't known whether it succeeded".to_owned();
-            (format!("job '{job}' is lost!"), about(entry, why))
+            (format!("job '{job}' is lost!"), task_details(entry, why))
         }
         NoticeKind::Missed(entry, reason) => {
             let runs = if entry.count == 1 { "1 run".to_owned() } else { format!("{} runs", entry.count) };
@@ -170,5 +172,5 @@ fn subject_and_text(notice: &Notice, cluster: Option<&str>) -> (String, String) 
         NoticeKind::Deleted => (format!("Your job '{job}' was deleted!"), String::new()),
     };
     let prefix = cluster.map(|cluster| format!("[{cluster}] ")).unwrap_or_default();
-    (format!("{prefix}[Chronos] {what}"), message)
+    (format!("{prefix}[Chronos] {summary}"), message)
 }

@@ -7,8 +7,8 @@ use scheduling::json::Field;
 
 use crate::logic::spec::{Container, JobSecret};
 
-/// Reads the secrets of the job at a path. Whether they exist is known only when a task starts.
-pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) -> Vec<JobSecret> {
+/// Reads the secrets of the job at `job_path`. Whether they exist is known only when a task starts.
+pub(super) fn read(field: &Field<'_>, job_path: &str, container: Option<&Container>) -> Vec<JobSecret> {
     let mut targets = BTreeSet::new();
     let secret = |item: &Field<'_>| {
         let source =
@@ -20,7 +20,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
             file_mode: item.get("fileMode").file_mode(),
             pull_config: item.get("pullConfig").boolean().unwrap_or(false),
         };
-        if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job)) {
+        if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job_path)) {
             source.refuse(&why.to_string());
         }
         let target_kinds = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
