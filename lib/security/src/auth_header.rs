@@ -34,10 +34,10 @@ impl AuthHeader {
         let hot_reload = HotReload::of_file("client secrets", path, move |path| {
             let bytes = read_secret(flag, path, "a file with a secret")?;
             let secret = std::str::from_utf8(&bytes).map_err(|_| "expected UTF-8 text".to_owned());
-            let login =
+            let credential =
                 secret.and_then(|secret| Credential::new(&principal, secret.trim_end_matches(['\r', '\n'])));
-            let header = login.and_then(|login| {
-                header(&login.basic()).ok_or("it is not a valid HTTP header value".to_owned())
+            let header = credential.and_then(|credential| {
+                header(&credential.basic()).ok_or("it is not a valid HTTP header value".to_owned())
             });
             header.map_err(|why| BadFile::content(flag, path, why))
         });
@@ -69,15 +69,15 @@ impl AuthHeader {
         let Some(secret) = text(SECRET) else { return Ok(None) };
         // The value is a secret, so the error doesn't quote it.
         let refused = |why: String| BadFile::content(SECRET, Path::new("…"), why);
-        let login = Credential::new(principal, secret).map_err(refused)?;
-        let header = AuthHeader::fixed(&login)
+        let credential = Credential::new(principal, secret).map_err(refused)?;
+        let header = AuthHeader::fixed(&credential)
             .ok_or_else(|| refused("these credentials are not a valid HTTP header value".to_owned()))?;
         Ok(Some(header))
     }
 
     /// Fixed credentials; none if they contain characters that are invalid in a header.
-    pub fn fixed(login: &Credential) -> Option<AuthHeader> {
-        header(&login.basic()).map(|header| AuthHeader(HotReload::fixed(header).into()))
+    pub fn fixed(credential: &Credential) -> Option<AuthHeader> {
+        header(&credential.basic()).map(|header| AuthHeader(HotReload::fixed(header).into()))
     }
 
     /// The header of a server's own calls. Use it only with that server's certificate and
@@ -113,7 +113,7 @@ impl AuthHeader {
     /// The current header.
     pub fn header(&self) -> HeaderValue {
         let header = self.0.now();
-        // The components of a server verify this header with the same file, so it must not lag behind.
+        // A server's own header is verified with the same key file, so it must not lag behind: `latest` checks the file first.
         if header.as_bytes().starts_with(server_call::SCHEME.as_bytes()) { self.0.latest() } else { header }
     }
 
@@ -123,7 +123,7 @@ impl AuthHeader {
     }
 }
 
-/// Marked as sensitive, so that debug output hides it.
+/// A header value that is marked as sensitive, so that debug output hides it. `None` if the text has invalid characters.
 fn header(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::try_from(text).ok()?;
     value.set_sensitive(true);

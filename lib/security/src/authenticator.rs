@@ -26,10 +26,13 @@ pub struct Principal {
 impl Principal {
     /// Whether the limits of its token allow everything that those of `earlier` did.
     pub fn is_as_wide_as(&self, earlier: &Principal) -> bool {
+        // `None` means that a token has no limits.
         match [self, earlier].map(|principal| principal.scope.as_ref()?.limits.as_deref()) {
             [None, _] => true,
             [Some(_), None] => false,
-            [Some(now), Some(earlier)] => earlier.iter().all(|(role, path)| includes_role(now, *role, path)),
+            [Some(current), Some(earlier)] => {
+                earlier.iter().all(|(role, path)| includes_role(current, *role, path))
+            }
         }
     }
 }
@@ -188,7 +191,7 @@ impl Authenticator {
         Err(Unauthorized { challenges: self.challenges(realm, bad_token), message })
     }
 
-    /// RFC 6750: only requests with a token get a description of the token's error.
+    /// The value of `WWW-Authenticate`. RFC 6750: only requests with a token get a description of the token's error.
     fn challenges(&self, realm: &str, bad_token: Option<BadToken>) -> String {
         let basic = self.logins.as_ref().map(|_| format!("Basic realm=\"{realm}\""));
         let bearer = self.key.as_ref().map(|_| match bad_token {
@@ -219,6 +222,7 @@ impl Authenticator {
         self.check(header).ok()
     }
 
+    /// Verifies a token, and then applies the revocations and limits of the access record, if there is one.
     fn check_token(&self, key: &Key, token: &str) -> Result<Principal, BadToken> {
         let claims = key.current_claims(token, now())?;
         let principal = Key::principal_of(&claims)?;
@@ -239,22 +243,23 @@ impl Authenticator {
         }
     }
 
-    fn check_login(&self, login: &str) -> Option<String> {
-        let (principal, secret) = split_login(login)?;
+    /// The principal of valid Basic credentials, given in base64.
+    fn check_login(&self, encoded: &str) -> Option<String> {
+        let (principal, secret) = split_login(encoded)?;
         self.logins.as_ref()?.now().verify_secret(&principal, &secret).then_some(principal)
     }
 }
 
-/// Splits a header into its scheme, which is case-insensitive, and the credentials.
+/// Splits a header into its scheme in lower case and the credentials. `None` unless the scheme is `basic` or `bearer`.
 fn scheme(header: &str) -> Option<(&'static str, &str)> {
     let (scheme, credentials) = header.trim().split_once(' ')?;
-    let known = ["basic", "bearer"].into_iter().find(|known| scheme.eq_ignore_ascii_case(known))?;
-    Some((known, credentials.trim_start()))
+    let name = ["basic", "bearer"].into_iter().find(|name| scheme.eq_ignore_ascii_case(name))?;
+    Some((name, credentials.trim_start()))
 }
 
 /// Splits Basic credentials into principal and secret. RFC 7617: at the first colon.
-pub fn split_login(login: &str) -> Option<(String, String)> {
-    let plain = String::from_utf8(STANDARD.decode(login).ok()?).ok()?;
+pub fn split_login(encoded: &str) -> Option<(String, String)> {
+    let plain = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
     let (principal, secret) = plain.split_once(':')?;
     Some((principal.to_owned(), secret.to_owned()))
 }

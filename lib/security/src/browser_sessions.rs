@@ -102,9 +102,9 @@ impl BrowserSessions {
                 return None;
             }
             let mut login = session.encrypted_login.clone();
-            let length = cipher(key)?.open_in_place(nonce(), Aad::empty(), &mut login).ok()?.len();
+            let plain_length = cipher(key)?.open_in_place(nonce(), Aad::empty(), &mut login).ok()?.len();
             session.used = now;
-            login.truncate(length);
+            login.truncate(plain_length);
             Some(login)
         })
     }

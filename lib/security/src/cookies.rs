@@ -52,13 +52,14 @@ pub fn protect_sessions(response: &mut HeaderMap) {
     }
 }
 
+/// Whether a `name=value` pair or a `Set-Cookie` value names a session cookie of a gateway or a console (`tepui-PORT`).
 fn is_session(cookie: &[u8]) -> bool {
     // Browsers send `=name=value`, which has an empty name, back as `name=value`.
     let mut names = cookie.split(|byte| matches!(byte, b'=' | b';')).map(<[u8]>::trim_ascii);
     let Some(name) = names.find(|name| !name.is_empty()) else { return false };
     let port = name.strip_prefix(CONSOLE_PREFIX.as_bytes()).filter(|port| !port.is_empty());
     port.is_some_and(|port| port.iter().all(u8::is_ascii_digit))
-        || [GATEWAY, GATEWAY_INFO, SIGN_IN].iter().any(|known| known.as_bytes() == name)
+        || [GATEWAY, GATEWAY_INFO, SIGN_IN].iter().any(|session_name| session_name.as_bytes() == name)
 }
 
 /// All cookies as `name=value`.

@@ -104,7 +104,7 @@ pub fn parse_login(text: &str) -> Result<Credential, String> {
     Credential::new(principal, secret)
 }
 
-/// Mesos: two words per line, separated by blanks.
+/// Parses Mesos' text format: a principal and a secret on each line, separated by blanks.
 fn lines(text: &str) -> Result<Vec<Credential>, String> {
     let numbered_lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
     numbered_lines
@@ -140,10 +140,10 @@ fn read_text<T>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Result<T, SecretError> {
-    let content = |why| BadFile::content(flag, path, why);
+    let bad_content = |why| BadFile::content(flag, path, why);
     let bytes = read_secret(flag, path, "a file of principals and secrets")?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| content("expected UTF-8 text".to_owned()))?;
-    Ok(parse(text).map_err(content)?)
+    let text = std::str::from_utf8(&bytes).map_err(|_| bad_content("expected UTF-8 text".to_owned()))?;
+    Ok(parse(text).map_err(bad_content)?)
 }
 
 /// Reads a file with a list of credentials.
@@ -189,6 +189,7 @@ impl CredentialStore {
         let principal_tags = self.tags.get(principal);
         let tags = principal_tags.map_or(std::slice::from_ref(&self.unknown), Vec::as_slice);
         let is_right = |tag: &hmac::Tag| hmac::verify(&self.key, secret.as_bytes(), tag.as_ref()).is_ok();
+        // Unlike `any`, this checks every secret, so the timing doesn't reveal which one matched.
         let has_match = tags.iter().fold(false, |has_match, tag| has_match | is_right(tag));
         has_match && principal_tags.is_some()
     }

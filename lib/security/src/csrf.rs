@@ -25,6 +25,7 @@ impl LoopbackHostCheck {
         if is_script && text(headers, "sec-fetch-site") == Some("cross-site") && !self.has_page(headers) {
             return Some("Refused: a web page of another origin may not load this as a script".to_owned());
         }
+        // An unknown name in `Host` indicates DNS rebinding. Any other request passes.
         let host = text(headers, HOST.as_str()).filter(|host| !self.is_known(host))?;
         let name = without_port(host);
         Some(format!(
@@ -101,8 +102,9 @@ pub(crate) fn refuses_jsonp(uri: &Uri, headers: &HeaderMap) -> Option<String> {
 }
 
 /// Whether an origin or URL belongs to this server, perhaps through a proxy.
-fn is_own(page: &str, headers: &HeaderMap) -> bool {
-    let Some(host) = page.split('/').nth(2) else { return false };
+fn is_own(url: &str, headers: &HeaderMap) -> bool {
+    // The third part of `scheme://host:port/…` is the host with its port.
+    let Some(host) = url.split('/').nth(2) else { return false };
     [HOST.as_str(), "x-forwarded-host"]
         .into_iter()
         .any(|name| text(headers, name).is_some_and(|value| value.eq_ignore_ascii_case(host)))

@@ -96,19 +96,19 @@ impl Expiry {
         (self.until <= now).then(|| self.describe("expired"))
     }
 
-    fn describe(&self, event: &str) -> String {
+    fn describe(&self, verb: &str) -> String {
         let name = self.name.escape_debug();
         let time = format_time(self.until);
         match (self.kind, &self.limit) {
             (CredentialKind::Ci, Some((role, path))) => format!(
-                "the CI token {name} {event} at {time}; an admin can replace it with `{}`",
+                "the CI token {name} {verb} at {time}; an admin can replace it with `{}`",
                 replace_command(&self.name, *role, path)
             ),
             (CredentialKind::Untracked, _) => format!(
-                "the token of {name} {event} at {time}; run `tepui login` for single sign-on, or ask an admin for a \
+                "the token of {name} {verb} at {time}; run `tepui login` for single sign-on, or ask an admin for a \
                  new token from `tepui token create`"
             ),
-            _ => format!("the login of {name} {event} at {time}; {}", login_remedy(&self.name)),
+            _ => format!("the login of {name} {verb} at {time}; {}", login_remedy(&self.name)),
         }
     }
 }

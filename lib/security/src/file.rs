@@ -50,8 +50,8 @@ pub(crate) fn read(flag: &'static str, path: &Path, expected: &str) -> Result<(V
 }
 
 /// The warning for a file with a secret that every user of this host can read; none if it is protected.
-pub fn readable_secret(flag: &str, path: &Path, file: &Metadata) -> Option<String> {
-    let is_open = file.permissions().mode() & 0o007 != 0;
+pub fn readable_secret(flag: &str, path: &Path, metadata: &Metadata) -> Option<String> {
+    let is_open = metadata.permissions().mode() & 0o007 != 0;
     is_open.then(|| {
         let path = path.display();
         format!(

@@ -33,7 +33,7 @@ pub struct HotReload<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> HotReload<T> {
-    /// Loads the value for the first time.
+    /// Loads the value for the first time. `what` names it in the log, `files` lists the files to watch, and `read` loads it.
     pub fn load<E: Error>(
         what: &'static str,
         files: impl Fn() -> Vec<PathBuf> + Send + Sync + 'static,

@@ -83,6 +83,7 @@ impl Key {
         std::iter::once(&self.signing).chain(self.others.iter())
     }
 
+    /// Whether any accepted key has made this signature of `text`.
     fn has_signed(&self, text: &str, signature: &[u8]) -> bool {
         self.accepted().any(|key| hmac::verify(key, text.as_bytes(), signature).is_ok())
     }
@@ -182,7 +183,7 @@ impl Key {
         URL_SAFE_NO_PAD.encode(hmac::sign(&self.signing, text.as_bytes()))
     }
 
-    /// Compares in constant time.
+    /// Whether `mac` is the HMAC of `text` by any accepted key, in base64url. Compares in constant time.
     pub(crate) fn is_mac_of(&self, text: &str, mac: &str) -> bool {
         URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| self.has_signed(text, &mac))
     }
@@ -199,12 +200,13 @@ pub fn unverified_claims(token: &str) -> Option<Map<String, Value>> {
     object(claims).ok()
 }
 
+/// Decodes the header or the claims of a token: a JSON object in base64url.
 fn object(part: &str) -> Result<Map<String, Value>, BadToken> {
     let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| BadToken("a part is not valid base64url"))?;
     serde_json::from_slice(&bytes).map_err(|_| BadToken("a part is not a JSON object"))
 }
 
-/// The key is for one algorithm, so the token may name no other one.
+/// Checks a token's header: the algorithm must be HS256, the type JWT if it is given, and there are no critical extensions.
 fn check_header(header: &Map<String, Value>) -> Result<(), BadToken> {
     if header.get("alg").and_then(Value::as_str) != Some("HS256") {
         return Err(BadToken("the algorithm is not HS256"));
@@ -222,13 +224,13 @@ fn check_header(header: &Map<String, Value>) -> Result<(), BadToken> {
 
 /// Checks the validity period. Mesos accepts tokens without an expiry time; here each must have one.
 fn check_period(claims: &Map<String, Value>, now: f64) -> Result<(), BadToken> {
-    let end = claims.get("exp").and_then(Value::as_f64).ok_or(BadToken("'exp' is missing"))?;
-    if now >= end {
+    let expiry = claims.get("exp").and_then(Value::as_f64).ok_or(BadToken("'exp' is missing"))?;
+    if now >= expiry {
         return Err(BadToken("it has expired"));
     }
     match claims.get("nbf").map(Value::as_f64) {
         None => Ok(()),
-        Some(Some(begin)) if begin <= now + LEEWAY => Ok(()),
+        Some(Some(not_before)) if not_before <= now + LEEWAY => Ok(()),
         Some(_) => Err(BadToken("it is not valid yet")),
     }
 }

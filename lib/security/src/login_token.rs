@@ -107,8 +107,8 @@ impl TokenKey {
     pub fn open(&self, token: &str, client: IpAddr, now: Duration) -> Result<TokenLogin, BadToken> {
         let claims = self.signing.current_claims(token, now.as_secs_f64())?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
-        let found = text("uid").zip(text("login").and_then(|sealed| self.unseal("", sealed)));
-        let (name, header) = found.ok_or(BadToken::foreign())?;
+        let credentials = text("uid").zip(text("login").and_then(|sealed| self.unseal("", sealed)));
+        let (name, header) = credentials.ok_or(BadToken::foreign())?;
         let bound_address = text("client").map(str::to_owned);
         if bound_address
             .as_ref()
@@ -139,6 +139,7 @@ pub(crate) fn encrypt(key: &LessSafeKey, context: &str, plain: &[u8]) -> Result<
     Ok([&nonce[..], &sealed].concat())
 }
 
+/// Reverses [`encrypt`]. `None` if the key or context differs, or if the data was changed.
 pub(crate) fn decrypt(key: &LessSafeKey, context: &str, sealed: &[u8]) -> Option<Vec<u8>> {
     let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
     let nonce = Nonce::assume_unique_for_key(*nonce);
@@ -151,6 +152,7 @@ pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], SecretError> {
     Ok(bytes)
 }
 
+/// Writes a random key to `path`, unless the file exists.
 pub(crate) fn create_missing_key(flag: &'static str, path: &Path) -> Result<(), SecretError> {
     if !path.exists() {
         let key = URL_SAFE_NO_PAD.encode(random_bytes::<KEY_LENGTH>()?);
@@ -161,14 +163,14 @@ pub(crate) fn create_missing_key(flag: &'static str, path: &Path) -> Result<(), 
 
 /// Writes a file for this user only, unless another process has just done so.
 pub(crate) fn create(path: &Path, key: &str) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{}", process::id()));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&name)?;
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(format!(".{}", process::id()));
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
     writeln!(file, "{key}")?;
     file.sync_all()?;
     // Linking the finished file publishes the key atomically, and unlike a rename never replaces another process's key.
-    let linked = fs::hard_link(&name, path);
-    fs::remove_file(&name)?;
+    let linked = fs::hard_link(&temp_path, path);
+    fs::remove_file(&temp_path)?;
     linked.or_else(|error| if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
 }
 

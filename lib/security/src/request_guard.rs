@@ -83,6 +83,7 @@ impl GuardSettings {
         if let Some(flag) = flags.firewall_rules
             && let Some(rules) = flag.non_empty()
         {
+            // Inline rules are validated now. A file is read later, by `RequestGuard::load`.
             if !rules.starts_with('/') {
                 flag.parse(Firewall::parse)?;
             }
@@ -214,8 +215,8 @@ impl RequestGuard {
 
     /// Whether the value of a header has valid credentials or a valid token. If no realm requires authentication, every
     /// client is accepted.
-    pub fn knows(&self, login: Option<&str>) -> bool {
-        self.realms.is_empty() || login.is_some_and(|login| self.authenticator.accepts(login))
+    pub fn knows(&self, header: Option<&str>) -> bool {
+        self.realms.is_empty() || header.is_some_and(|header| self.authenticator.accepts(header))
     }
 
     /// The CORS grant for a request, if it comes from an allowed origin.

@@ -51,6 +51,7 @@ impl fmt::Debug for SecretsKeys {
     }
 }
 
+/// Derives the id, the encryption key and the key for digests from one line of the key file.
 fn derive(text: &[u8]) -> Key {
     let secret = hmac::Key::new(hmac::HMAC_SHA256, text);
     let id = hex::encode(&hmac::sign(&secret, b"id of secrets").as_ref()[..6]);
@@ -68,7 +69,7 @@ impl SecretsKeys {
         Ok(SecretsKeys(vec![derive(&random_bytes::<KEY_LENGTH>()?)]))
     }
 
-    /// Parses a key a line. The error has no part of a key.
+    /// Parses one key per line. The error never quotes a key.
     pub fn parse(text: &str) -> Result<SecretsKeys, InvalidInput> {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         let keys: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
@@ -91,7 +92,7 @@ impl SecretsKeys {
     /// Writes a new key, unless the file exists, and reads the file.
     pub fn create(path: &Path) -> Result<SecretsKeys, SecretError> {
         let key = URL_SAFE_NO_PAD.encode(random_bytes::<KEY_LENGTH>()?);
-        // The key must be on disk before any secret that needs it.
+        // Sync the file's directory too: the key must be on disk before any secret that needs it.
         let sync = |()| std::fs::File::open(path.with_file_name("."))?.sync_all();
         let created = create(path, &key).and_then(sync);
         created.map_err(|source| BadFile::Write { flag: FLAG, path: path.to_owned(), source })?;
@@ -107,6 +108,7 @@ impl SecretsKeys {
         self.0.iter().any(|key| key.id == key_id)
     }
 
+    /// Encrypts a value with the first key, and binds it to the secret's `path`.
     pub fn seal(&self, path: &str, value: &[u8]) -> Result<Sealed, SecretError> {
         let key = &self.0[0];
         Ok(Sealed { key_id: key.id.clone(), bytes: encrypt(&key.encryption, path, value)? })

@@ -145,6 +145,7 @@ impl Reader {
         }
     }
 
+    /// Reads the field `permissive`. An invalid value is recorded as an error, and gives false.
     fn permissive(&mut self, value: &Value) -> bool {
         match value {
             Value::Bool(value) => return *value,
@@ -157,11 +158,12 @@ impl Reader {
         false
     }
 
+    /// Reads the rules of the list `name`. Errors are recorded, and rules that can't be read are left out.
     fn rules(&mut self, name: &str, action: Action, value: &Value) -> Vec<Rule> {
         match value {
             Value::Array(rules) => {
-                let each = rules.iter().enumerate();
-                each.filter_map(|(i, rule)| self.rule(&format!("{name}[{i}]"), action, rule)).collect()
+                let numbered = rules.iter().enumerate();
+                numbered.filter_map(|(i, rule)| self.rule(&format!("{name}[{i}]"), action, rule)).collect()
             }
             Value::Object(_) => {
                 self.remark(name, "this is a single rule; write it as a list, [{…}]");
@@ -175,6 +177,8 @@ impl Reader {
         }
     }
 
+    /// Reads one rule, and records its errors and remarks under `place`, such as `run_tasks[0]`. Even a rule with errors may be
+    /// returned, since any error fails the whole file.
     fn rule(&mut self, place: &str, action: Action, value: &Value) -> Option<Rule> {
         let row = action.row();
         let Value::Object(fields) = value else {
@@ -226,6 +230,7 @@ impl Reader {
         Some(Rule { principals, objects })
     }
 
+    /// Reads the field `name` of a rule: its principals or its objects. `None` means that an error was recorded.
     fn entity(&mut self, place: &str, name: &str, fields: &Map<String, Value>) -> Option<Entity> {
         let place = format!("{place}.{name}");
         let Some(value) = fields.get(name) else {
@@ -240,6 +245,7 @@ impl Reader {
             self.error(&format!("{place}.{name}"), "unknown; expected type or values");
         }
         let values = self.values(&place, entity.get("values"))?;
+        // A type that is not a string becomes "", which is reported as unknown below.
         let kind = match entity.get("type") {
             None | Some(Value::Null) => "SOME",
             Some(Value::String(kind)) => kind,
@@ -271,6 +277,7 @@ impl Reader {
         }
     }
 
+    /// Reads the `values` of an entity, which are empty if absent. `None` means that an error was recorded.
     fn values(&mut self, place: &str, values: Option<&Value>) -> Option<Vec<String>> {
         let place = format!("{place}.values");
         match values {
@@ -326,7 +333,7 @@ fn unknown_list(name: &str) -> String {
     }
     let lists = Action::ALL.iter().filter(|action| action.has_acl()).map(|action| action.row().name);
     match nearest(&name.to_lowercase(), lists.chain(["permissive"])) {
-        Some(known) => format!("unknown; did you mean {known}?"),
+        Some(suggestion) => format!("unknown; did you mean {suggestion}?"),
         None => "there is no such list".to_owned(),
     }
 }

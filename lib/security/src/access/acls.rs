@@ -69,13 +69,14 @@ impl Acls {
 
     /// Whether a rule lists this principal by name.
     pub fn has_principal(&self, principal: &str) -> bool {
-        let is_listed = |rule: &Rule| matches!(&rule.principals, Entity::Some(all) if all.iter().any(|name| name == principal));
+        let is_listed = |rule: &Rule| matches!(&rule.principals, Entity::Some(names) if names.iter().any(|name| name == principal));
         self.rules.values().flatten().any(is_listed)
     }
 
     /// Whether the file allows an action for every object.
     pub(super) fn allows_all(&self, principal: Option<&str>, action: Action) -> bool {
         for (_, rule) in self.rules_for(principal, action) {
+            // The first rule that forbids anything, or that covers all objects, decides.
             if rule.forbids() || rule.objects == Entity::Any {
                 return !rule.forbids();
             }
@@ -114,7 +115,7 @@ impl Entity {
     }
 }
 
-/// Mesos: `eng/%` covers `eng/web` but not `eng`, and only in lists about roles.
+/// Whether a value in a rule matches a name. In lists about roles, `eng/%` matches `eng/web` but not `eng`, as in Mesos.
 fn covers(value: &str, name: &str, kind: ObjectKind) -> bool {
     if kind == ObjectKind::Roles
         && let Some(parent) = value.strip_suffix("/%")

@@ -143,14 +143,14 @@ impl Restrictions<'_> {
                 continue;
             };
             if outer_memory < MIN_MEMORY {
-                let what = format_args!("the container requests less than {MIN_MEMORY} MB of memory");
-                self.require(Rule::BeyondQuota, what)?;
+                let violation = format_args!("the container requests less than {MIN_MEMORY} MB of memory");
+                self.require(Rule::BeyondQuota, violation)?;
             }
             // Requests are rounded to thousandths.
             if task.limits.get("mem").is_some_and(|limit| limit.value > requested + 0.001) {
-                let what =
+                let violation =
                     format_args!("the container has a memory limit above its request of {requested} MB");
-                self.require(Rule::BeyondQuota, what)?;
+                self.require(Rule::BeyondQuota, violation)?;
             }
         }
         Ok(())
@@ -185,12 +185,13 @@ impl Restrictions<'_> {
         self.check_options(container, command, Parent::Container)
     }
 
-    /// Requires a rule for something that also can't work in a user namespace.
-    fn require_with_host_users(&self, rule: Rule, what: &str) -> Result<(), Violation> {
-        self.require(rule, what)?;
-        self.require(Rule::HostUsers, format_args!("{what} and so needs the host's user ids"))
+    /// Requires that the policy allows both `rule` and [`Rule::HostUsers`], for a feature that can't work in a user namespace.
+    fn require_with_host_users(&self, rule: Rule, violation: &str) -> Result<(), Violation> {
+        self.require(rule, violation)?;
+        self.require(Rule::HostUsers, format_args!("{violation} and so needs the host's user ids"))
     }
 
+    /// Requires that a container has an image, unless the policy allows running without one.
     fn check_image(&self, container: Option<&v1::ContainerInfo>) -> Result<(), Violation> {
         let has_image = container.is_some_and(|container| match container.r#type() {
             ContainerType::Docker => container.docker.as_ref().is_some_and(|docker| !docker.image.is_empty()),
@@ -202,6 +203,7 @@ impl Restrictions<'_> {
         self.require_with_host_users(Rule::NoImage, "the container has no image")
     }
 
+    /// Checks everything but the image: Docker options, volumes, Linux settings, rlimits, fetched URIs and networks.
     fn check_options(
         &self,
         container: Option<&v1::ContainerInfo>,
@@ -220,12 +222,13 @@ impl Restrictions<'_> {
         self.check_networks(container.unwrap_or(&v1::ContainerInfo::default()), parent)
     }
 
+    /// Checks each network that a container joins, including the bridge or host network that its settings only imply.
     fn check_networks(&self, container: &v1::ContainerInfo, parent: Parent) -> Result<(), Violation> {
         let interfaces = wanted(Some(container));
         for name in interfaces.iter().map(|interface| &interface.network) {
             if !self.policy.networks.contains(name) {
-                let what = format!("the container joins the network {}", quoted(name));
-                self.require(Rule::OtherNetworks, self.with_own_networks(what))?;
+                let violation = format!("the container joins the network {}", quoted(name));
+                self.require(Rule::OtherNetworks, self.with_own_networks(violation))?;
             }
         }
         let docker = container.docker.as_ref();
@@ -237,21 +240,22 @@ impl Restrictions<'_> {
                 .any(|info| !info.port_mappings.is_empty() || info.name.as_deref() == Some(BUILT_IN_NETWORK));
         // An explicit mode counts even if a network is named too, whichever of the two the agent prefers.
         if mode == Some(DockerNetwork::Bridge) || (interfaces.is_empty() && implies_bridge) {
-            let what = "the container joins the bridge network".to_owned();
-            self.require(Rule::OtherNetworks, self.with_own_networks(what))?;
+            let violation = "the container joins the bridge network".to_owned();
+            self.require(Rule::OtherNetworks, self.with_own_networks(violation))?;
         }
         let implies_host = mode.is_none() && interfaces.is_empty() && !implies_bridge;
         if parent == Parent::Host && (mode == Some(DockerNetwork::Host) || implies_host) {
-            let what = "the container uses the host's network".to_owned();
-            self.require(Rule::HostNetwork, self.with_own_networks(what))?;
+            let violation = "the container uses the host's network".to_owned();
+            self.require(Rule::HostNetwork, self.with_own_networks(violation))?;
         }
         Ok(())
     }
 
-    fn with_own_networks(&self, what: String) -> String {
+    /// Appends the networks that the policy allows, if any, to the description of a violation.
+    fn with_own_networks(&self, violation: String) -> String {
         match self.policy.networks.as_slice() {
-            [] => what,
-            allowed => format!("{what} instead of the network {}", allowed.join(" or ")),
+            [] => violation,
+            allowed => format!("{violation} instead of the network {}", allowed.join(" or ")),
         }
     }
 
@@ -262,11 +266,12 @@ impl Restrictions<'_> {
                 let key = quoted(&parameter.key);
                 let why: String =
                     why.to_string().chars().filter(|c| !c.is_control()).take(MAX_QUOTED).collect();
-                let what =
+                let violation =
                     format_args!("the container has the unknown or invalid Docker parameter {key} ({why})");
-                self.require(Rule::Privileged, what)?;
+                self.require(Rule::Privileged, violation)?;
             }
         }
+        // Parameters such as `privileged` and `pid` stand for fields of a container, and are checked in that form.
         let mut converted = v1::ContainerInfo::default();
         options.apply(&mut converted);
         if docker.privileged() || converted.docker.is_some_and(|docker| docker.privileged()) {
@@ -321,6 +326,7 @@ impl Restrictions<'_> {
         self.check_run_options(run)
     }
 
+    /// Checks rlimits, added capabilities and volumes. The pattern has no `..`, so that a new option must be classified here.
     fn check_run_options(&self, options: RunOptions) -> Result<(), Violation> {
         let RunOptions {
             ulimits,

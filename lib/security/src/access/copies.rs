@@ -18,7 +18,7 @@ impl AccessRecord {
             && (!self.is_open() || !self.policies.is_empty())
     }
 
-    /// Whether this record comes from a backup that may lack changes which `copy` has.
+    /// Whether this record may lack changes that `copy` has: a restore lies between them, or its version is older.
     pub fn rewinds(&self, copy: &AccessRecord) -> bool {
         self.restored_at != copy.restored_at || self.version < copy.version
     }

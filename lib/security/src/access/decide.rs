@@ -83,8 +83,9 @@ pub fn allows<G: AsRef<Grants>>(
     action: Action,
     object: &Object,
 ) -> Decision {
-    let by_file = |acls: &Arc<Acls>| acls.forbids(subject.acl_principal(), action, object.name.as_deref());
-    if let Some(reason) = policy.acls.as_ref().and_then(by_file) {
+    let acl_refusal =
+        |acls: &Arc<Acls>| acls.forbids(subject.acl_principal(), action, object.name.as_deref());
+    if let Some(reason) = policy.acls.as_ref().and_then(acl_refusal) {
         return Decision { allowed: false, reason };
     }
     if subject.is_server() {
@@ -103,6 +104,7 @@ pub fn allows<G: AsRef<Grants>>(
                 Needs::Anywhere(_) | Needs::Nothing => true,
             }
     };
+    // A limited token must include the role too. Its limits never replace a grant.
     if subject.limits().is_some_and(|limits| !limits.iter().any(|(held_role, at)| suffices(*held_role, at))) {
         return Decision { allowed: false, reason: Reason::Token(needed_role) };
     }
@@ -174,6 +176,7 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
         }
         let client = subject.name.as_deref().unwrap_or("An unauthenticated client").escape_debug();
         let needs_login = subject.name.is_none() && matches!(reason, Reason::NoGrant(_));
+        // In these cases `explain` ends its text with the object's path, which `Denied::without_path` can then replace.
         let names_path = matches!(reason, Reason::NoGrant(_) | Reason::Token(_))
             && matches!(action.row().needs, Needs::AtPath(_))
             && !object.path.is_root();

@@ -58,7 +58,8 @@ impl AccessPolicy {
 }
 
 impl AccessRecord {
-    /// Tokens have their own limit, so that a full record never prevents a revocation.
+    /// The size of the record as JSON, less its tokens. They have their own limit, so that a full record never prevents a
+    /// revocation.
     fn bytes_without_tokens(&self) -> usize {
         json_size(self) - self.tokens.bytes()
     }
@@ -76,9 +77,10 @@ impl AccessRecord {
         if !is_delegated {
             return Ok(());
         }
-        let earlier = before.shares();
+        let old_shares = before.shares();
         for (path, bytes) in self.shares() {
-            if path.is_root() || earlier.get(&path).is_some_and(|earlier| bytes <= *earlier) {
+            // Only the top-level paths that this change has grown are checked.
+            if path.is_root() || old_shares.get(&path).is_some_and(|old_bytes| bytes <= *old_bytes) {
                 continue;
             }
             if bytes > MAX_TEAM_BYTES {
@@ -103,6 +105,7 @@ impl AccessRecord {
         let remedy = "revoke some with `tepui access revoke`, or grant roles to teams or at parent paths";
         let mut total = self.bytes_without_tokens();
         let mut shares = self.shares();
+        // Dead grants don't count, since they are evicted when a change needs their room.
         for grant in self.dead_grants(&Path::root(), now) {
             total -= json_size(grant);
             shares.entry(grant.path.top_level()).and_modify(|bytes| *bytes -= json_size(grant));
@@ -149,16 +152,17 @@ impl AccessRecord {
         editors
     }
 
-    /// Records the outsiders to whom a change by a path's admin has given rights.
+    /// Drops the guests who can no longer edit their path. For a delegated change, made by a path's admin, also adds the
+    /// outsiders to whom it has given edit rights.
     pub(super) fn update_guests(&mut self, before: &AccessRecord, is_delegated: bool) {
         let editors = self.editors();
         self.guests.retain(|guest| editors.contains(guest));
         if is_delegated {
-            let earlier = before.editors();
-            let earlier_holders: BTreeSet<&Who> = earlier.iter().map(|(who, _)| who).collect();
+            let old_editors = before.editors();
+            let earlier_holders: BTreeSet<&Who> = old_editors.iter().map(|(who, _)| who).collect();
             // An outsider is a group, or a user who could already edit some other path.
             let is_outsider = |who: &Who| earlier_holders.contains(who) || !matches!(who, Who::Name(_));
-            self.guests.extend(editors.difference(&earlier).filter(|(who, _)| is_outsider(who)).cloned());
+            self.guests.extend(editors.difference(&old_editors).filter(|(who, _)| is_outsider(who)).cloned());
         }
     }
 

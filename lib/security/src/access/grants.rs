@@ -221,6 +221,7 @@ impl Grants {
         Ok(record.change(&change.clone().into(), author, logins)?.grants)
     }
 
+    /// Adds and removes members, and deletes a team that has none left. After an error the change may be partly applied.
     pub(super) fn change_team(
         &mut self,
         name: &str,
@@ -234,6 +235,7 @@ impl Grants {
                 other => return Err(format!("{other} can't be a member: members must be user names")),
             };
         }
+        // `find` also does the removing, and stops at the first name that is not a member.
         if let Some(member) = remove.iter().find(|member| !members.remove(*member)) {
             return Err(format!("'{}' is not a member of the team {name}", member.escape_debug()));
         }
@@ -241,6 +243,7 @@ impl Grants {
         Ok(())
     }
 
+    /// Whether `author` or one of the users in `logins` is an admin of the whole cluster by these grants.
     pub(super) fn has_admin(&self, author: &Subject, logins: &[String]) -> bool {
         let policy = Policy { acls: None, grants: self.clone().into() };
         let is_admin = |subject: &Subject| policy.may(subject, Action::ChangeGrants, &Object::cluster());

@@ -37,7 +37,7 @@ impl Path {
         Ok(Path(format!("/{}", segments.join("/"))))
     }
 
-    /// The path of an id or a name. An invalid one belongs to the whole cluster, where few have a role.
+    /// The path of an id or a name. An invalid one gives the root path, so that only roles for the whole cluster apply to it.
     pub fn of(name: &str) -> Path {
         Path::parse(name).unwrap_or_else(|_| Path::root())
     }
@@ -51,7 +51,7 @@ impl Path {
     /// The path of a task: its label [`PATH_LABEL`], else that of its role. A launch needs the role `edit` at this
     /// path, so the label can be trusted afterwards.
     pub fn of_task(labels: Option<&v1::Labels>, role: &str, principal: Option<&str>) -> Path {
-        let label = labels.into_iter().flat_map(|all| &all.labels).find(|label| label.key == PATH_LABEL);
+        let label = labels.into_iter().flat_map(|list| &list.labels).find(|label| label.key == PATH_LABEL);
         label.map_or_else(|| Path::of_role(role, principal), |label| Path::of(label.value()))
     }
 

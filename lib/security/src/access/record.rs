@@ -171,9 +171,9 @@ impl AccessRecord {
         author: &Subject,
         logins: &[String],
     ) -> Result<AccessRecord, String> {
-        let mut new = self.clone();
-        new.apply(change)?;
-        self.commit(new, author, logins)
+        let mut draft = self.clone();
+        draft.apply(change)?;
+        self.commit(draft, author, logins)
     }
 
     /// Makes one change to a draft, which [`AccessRecord::commit`] then completes.
@@ -182,6 +182,7 @@ impl AccessRecord {
             AccessChange::Grant(grant) => {
                 self.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
                 self.rows.push(grant.clone());
+                // An explicit grant is no longer removed together with its CI tokens.
                 self.tokens.grants.remove(&(grant.who.clone(), grant.path.clone()));
                 // Repeating a grant of the backup confirms it.
                 if let Some(review) = &mut self.review {
@@ -226,11 +227,12 @@ impl AccessRecord {
     /// Checks a changed copy of this record, and returns it as the next version; see [`AccessRecord::change`].
     pub fn commit(
         &self,
-        new: AccessRecord,
+        draft: AccessRecord,
         author: &Subject,
         logins: &[String],
     ) -> Result<AccessRecord, String> {
-        self.commit_at(new, author, logins, 0)
+        // At time 0 no token has expired.
+        self.commit_at(draft, author, logins, 0)
     }
 
     /// Like [`AccessRecord::commit`], but the grants of CI tokens that have expired by `now`, in seconds since 1970, make
@@ -248,10 +250,12 @@ impl AccessRecord {
                 .to_owned());
         }
         draft.version = self.version + 1;
+        // A change is delegated if its author is not an admin of the whole cluster.
         let is_delegated = !self.has_admin(author, &[]);
         draft.update_tokens(self);
         // Unused grants are removed only after the check for a remaining admin, so that a token can always revoke itself.
         draft.remove_unused_grants();
+        // Evict dead grants until the draft fits its size limits, or none are left.
         loop {
             draft.update_guests(self, is_delegated);
             draft.update_review(self);

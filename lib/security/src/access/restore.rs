@@ -33,6 +33,7 @@ impl AccessRecord {
 
     /// The next version, without the tokens, grants and members that `copy` shows as removed. None if there are none.
     pub fn with_removals_of(&self, copy: &AccessRecord) -> Option<AccessRecord> {
+        // The copy counts only while the restore awaits its review, and only if it is newer than the backup or this record.
         let is_newer = self.backup_precedes(copy);
         if !self.tokens.needs_review() || !(is_newer || copy.is_ahead_of(self)) {
             return None;
@@ -70,6 +71,7 @@ impl AccessRecord {
                 return true;
             }
             review.demoted.insert(row.who.clone());
+            // Lower the grant to the role in the copy, or drop it if the copy has none.
             row.role = role.unwrap_or(row.role);
             role.is_some()
         });
@@ -105,24 +107,25 @@ impl AccessRecord {
         self.teams.get(team).is_some_and(|members| members.contains(user))
     }
 
-    /// Completes any change: notes the new grants and members, or ends the review.
+    /// Runs after each change during the review of a restore: records the grants and members that are new since `before`.
+    /// Drops the review once an admin has decided about the restored tokens.
     pub(super) fn update_review(&mut self, before: &AccessRecord) {
         let Some(mut review) = self.review.take() else { return };
         if !self.tokens.needs_review() {
             return;
         }
-        let earlier: BTreeSet<_> = before.rows.iter().map(|row| (&row.who, &row.path, row.role)).collect();
+        let old_rows: BTreeSet<_> = before.rows.iter().map(|row| (&row.who, &row.path, row.role)).collect();
         let granted = std::mem::take(&mut review.granted);
         for row in &self.rows {
             let key = (row.who.clone(), row.path.clone());
-            if granted.contains(&key) || !earlier.contains(&(&row.who, &row.path, row.role)) {
+            if granted.contains(&key) || !old_rows.contains(&(&row.who, &row.path, row.role)) {
                 review.granted.insert(key);
             }
         }
         review.joined.retain(|(team, user)| self.has_member(team, user));
         for (team, members) in &self.teams {
-            let new = members.iter().filter(|user| !before.has_member(team, user));
-            review.joined.extend(new.map(|user| (team.clone(), user.clone())));
+            let new_members = members.iter().filter(|user| !before.has_member(team, user));
+            review.joined.extend(new_members.map(|user| (team.clone(), user.clone())));
         }
         self.review = Some(review);
     }

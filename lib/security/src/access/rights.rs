@@ -16,6 +16,7 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
     pub fn rights(&self, subject: Subject) -> Rights {
         let all_grants = self.grants();
         let subject_rows = all_grants.rows.iter().filter(|row| all_grants.includes(&row.who, &subject));
+        // The rows are rewritten to `Everyone`, so that they match without the teams.
         let rows = subject_rows.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
         let grants = Grants { version: all_grants.version, rows, ..Grants::default() };
         Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
@@ -64,6 +65,7 @@ impl Rights {
     pub fn shows(&self, path: &Path) -> bool {
         let granted = self.policy.grants.rows.iter().map(|row| &row.path);
         let limits = self.subject.limits().into_iter().flatten().map(|(_, at)| at);
+        // Rights only begin at the path of a grant or a token limit, so it is enough to test those and `path` itself.
         let mut below = granted.chain(limits).chain([path]).filter(|at| path.covers(at));
         below.any(|at| self.may(Action::ViewApp, &Object::at(at.clone())))
     }

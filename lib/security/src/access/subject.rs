@@ -41,8 +41,8 @@ impl TokenScope {
 
     /// Reads the result of [`TokenScope::encode`]. A scope that can't be read has no role.
     pub fn decode(text: &str) -> Option<Arc<TokenScope>> {
-        let nothing = |_| TokenScope { groups: Vec::new(), limits: Some(Vec::new()) };
-        (!text.is_empty()).then(|| serde_json::from_str(text).unwrap_or_else(nothing).into())
+        let without_roles = |_| TokenScope { groups: Vec::new(), limits: Some(Vec::new()) };
+        (!text.is_empty()).then(|| serde_json::from_str(text).unwrap_or_else(without_roles).into())
     }
 
     /// Reads the claims `groups` and `access`; none if the token has neither. A malformed `groups` names no team, since
@@ -77,6 +77,7 @@ impl Subject {
         self.scope.as_ref().map_or(&[], |scope| &scope.groups)
     }
 
+    /// The roles to which the client's token is limited. `None` means no limit, and an empty list allows nothing.
     pub(super) fn limits(&self) -> Option<&[(Role, Path)]> {
         self.scope.as_ref()?.limits.as_deref()
     }

@@ -124,6 +124,7 @@ impl AccessRecord {
         self.apply(&AccessChange::Grant(Grant { who, role: Role::Edit, path }))
     }
 
+    /// Applies `members`, `add`, `remove` and `admins`. Names in `remove` that have nothing to do with the team are ignored.
     fn set_members(&mut self, settings: &TeamSettings) -> Result<(), String> {
         let name = &settings.name;
         let admins = settings.admins.clone().unwrap_or_default();

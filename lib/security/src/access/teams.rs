@@ -22,6 +22,7 @@ impl TeamId {
 
     /// Whether the team was created by a version without ids.
     pub fn is_adopted(&self) -> bool {
+        // An id is `NAME.SERIAL`, and adopted teams have the serial 0.
         self.0.ends_with(".0")
     }
 }
@@ -45,6 +46,7 @@ pub struct TeamRecord {
     pub id: TeamId,
 }
 
+/// The first segment of a path; empty for the root.
 fn team_name(path: &Path) -> &str {
     path.as_str().split('/').nth(1).unwrap_or_default()
 }
@@ -97,6 +99,7 @@ impl AccessRecord {
         }
     }
 
+    /// Adds a record with the id `NAME.SERIAL` for each team that lacks one, but has a grant and a policy at its own path.
     fn record_new_teams(&mut self, serial: u64) {
         let restricted = self.grants.rows.iter().filter(|row| self.policies.contains_key(&row.path));
         for name in restricted.filter_map(own_team) {
@@ -140,6 +143,7 @@ impl AccessRecord {
         self.grants.change_team(name, add, &leaving_members)
     }
 
+    /// Removes a user's grants and memberships, and the member lists that this leaves empty.
     pub(super) fn remove_user(&mut self, name: &str) {
         self.grants.rows.retain(|row| !matches!(&row.who, Who::Name(user) if user == name));
         self.grants.teams.retain(|_, members| {

@@ -11,11 +11,13 @@ impl AccessRecord {
 
     /// Whether a grant would give its holder unrestricted rights that they don't have yet.
     pub fn needs_policy(&self, grant: &Grant) -> bool {
-        let includes =
+        let already_grants =
             |row: &Grant| row.who == grant.who && row.role >= Role::Edit && row.path.covers(&grant.path);
-        self.lacks_policy(grant) && !self.rows.iter().any(includes)
+        self.lacks_policy(grant) && !self.rows.iter().any(already_grants)
     }
 
+    /// Whether a grant allows edits at a path below `/` that has neither a policy nor an exemption. Always false in a cluster
+    /// that never had a team.
     fn lacks_policy(&self, grant: &Grant) -> bool {
         // Deleting the last team must not make its invitations unrestricted.
         let has_teams = !(self.team_records.is_empty() && self.deleted_teams.is_empty());
@@ -26,7 +28,7 @@ impl AccessRecord {
             && !self.unrestricted.iter().any(|exempt| exempt.covers(&grant.path))
     }
 
-    /// Removes the policy of a path, and keeps grants there from getting one.
+    /// Removes the policy of a path, and allows grants there without one. Fails if the policy of a path above still applies.
     pub(super) fn exempt(&mut self, path: &Path) -> Result<(), String> {
         self.policies.remove(path);
         if let Some(above) = self.restrictions_at(path) {

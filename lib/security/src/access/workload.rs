@@ -237,7 +237,7 @@ impl Restrictions<'_> {
         Err(WrongRole { path: self.path.clone(), required: required.clone(), role: role.to_owned() })
     }
 
-    /// Requires that a rule is relaxed. `what` is the clause of [`Violation::what`].
+    /// Fails with a [`Violation`] unless the policy allows `rule`. `what` describes the offending behaviour, as a clause.
     pub fn require(&self, rule: Rule, what: impl fmt::Display) -> Result<(), Violation> {
         if self.allows(rule) {
             return Ok(());

@@ -23,7 +23,7 @@ pub(super) fn server(settings: &TlsSettings) -> Result<Arc<ServerConfig>, TlsErr
     let Some((cert, key)) = settings.pair() else {
         return Err(TlsError::Missing("--ssl_enabled needs --ssl_cert_file and --ssl_key_file"));
     };
-    let (chain, secret) = pem::pair(cert, key)?;
+    let (chain, private_key) = pem::pair(cert, key)?;
     let builder = ServerConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
     let verifier = client_verifier(settings)?;
@@ -31,7 +31,7 @@ pub(super) fn server(settings: &TlsSettings) -> Result<Arc<ServerConfig>, TlsErr
         warn_if_untrusted(&*verifier, settings, &chain);
     }
     let builder = builder.with_client_cert_verifier(verifier);
-    let mut config = builder.with_single_cert(chain, secret).map_err(|why| bad_pair(cert, key, &why))?;
+    let mut config = builder.with_single_cert(chain, private_key).map_err(|why| bad_pair(cert, key, &why))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // Resuming a session would skip the verification of the client's certificate, and stored sessions need memory.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -103,6 +103,7 @@ pub(super) fn client_trusting(
         verifier.map_err(|_| TlsError::Missing("--ssl_ca_file contains no usable CA certificate"))?;
     let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
+    // With this marker as the only name, any server of the cluster is accepted, whatever its host name.
     let builder = if settings.master_names == [SERVER_URI] {
         builder
             .dangerous()
@@ -113,8 +114,8 @@ pub(super) fn client_trusting(
     let mut config = match settings.pair() {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
-            let (chain, secret) = pem::pair(cert, key)?;
-            builder.with_client_auth_cert(chain, secret).map_err(|why| bad_pair(cert, key, &why))?
+            let (chain, private_key) = pem::pair(cert, key)?;
+            builder.with_client_auth_cert(chain, private_key).map_err(|why| bad_pair(cert, key, &why))?
         }
     };
     config.resumption = rustls::client::Resumption::disabled();

@@ -101,7 +101,7 @@ impl ServerTls {
         ServerTls { preferred: Some(resolver), ..self }
     }
 
-    /// Whether a certificate belongs to a host that was removed.
+    /// Whether a certificate belongs to a host that was removed. Once any key is revoked, an unreadable certificate counts too.
     pub fn is_revoked(&self, certificate: &Certificate) -> bool {
         let keys = self.revoked.now();
         !keys.is_empty() && certificate.key_hash().is_none_or(|hash| keys.contains(&hash))
@@ -134,11 +134,12 @@ impl ServerTls {
         }
     }
 
+    /// Waits for the client's first message, completes the handshake once a permit is free, and refuses revoked keys.
     async fn handshake(&self, stream: TcpStream) -> io::Result<(Stream, TlsPeer)> {
         // The inner `Err` hands back an unencrypted stream, which is accepted with `--ssl_support_downgrade`.
         let hello = async {
-            let mut first = [0];
-            let plain = stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE_RECORD;
+            let mut first_byte = [0];
+            let plain = stream.peek(&mut first_byte).await? == 1 && first_byte[0] != HANDSHAKE_RECORD;
             if plain && self.downgrade {
                 return Ok(Err(stream));
             }
@@ -148,7 +149,7 @@ impl ServerTls {
             Ok(start) => start,
             Err(plain) => return Ok((Stream::Plain(plain), TlsPeer::Unknown)),
         };
-        // The semaphore is never closed.
+        // The permit limits concurrent handshakes. Acquiring it can't fail, since the semaphore is never closed.
         let permit = self.permits.acquire().await;
         let mut config = self.hot_reload.now();
         if let Some(key) = self.preferred.as_ref().and_then(|resolver| resolver.resolve(start.client_hello()))
@@ -165,6 +166,7 @@ impl ServerTls {
                 return Err(error);
             }
         };
+        // `get_ref` returns the TCP stream and the TLS session.
         let certificate = Certificate::of_peer(stream.get_ref().1);
         if certificate.as_ref().is_some_and(|certificate| self.is_revoked(certificate)) {
             let peer = stream.get_ref().0.peer_addr()?;

@@ -42,9 +42,9 @@ pub(super) fn pair(cert: &Path, key: &Path) -> Result<Pair, TlsError> {
     let chain = own_chain(cert)?;
     // Anyone who can read the key can impersonate this server.
     let pem = read_secret(KEY, key, PEM)?;
-    let secret = PrivateKeyDer::from_pem_slice(&pem)
+    let private_key = PrivateKeyDer::from_pem_slice(&pem)
         .map_err(|_| BadFile::content(KEY, key, "it contains no PEM-encoded key"))?;
-    Ok((chain, secret))
+    Ok((chain, private_key))
 }
 
 /// Reads the CA certificates.
@@ -73,6 +73,7 @@ pub(super) fn authorities(settings: &TlsSettings) -> Result<RootCertStore, TlsEr
     Ok(store)
 }
 
+/// The CA file and the files of the CA directory, each with the name of its flag.
 fn authority_files(settings: &TlsSettings) -> Result<Vec<(&'static str, PathBuf)>, BadFile> {
     let mut flags_and_paths: Vec<_> =
         settings.ca_file.iter().map(|file| ("ssl_ca_file", file.clone())).collect();
@@ -90,6 +91,7 @@ fn authority_files(settings: &TlsSettings) -> Result<Vec<(&'static str, PathBuf)
 /// All files that the settings name, including those in the CA directory.
 pub(super) fn files(settings: &TlsSettings) -> Vec<PathBuf> {
     let named_files = [&settings.cert, &settings.key, &settings.ca_file].into_iter().flatten().cloned();
+    // A directory that can't be read contributes no files.
     let directory =
         settings.ca_dir.iter().flat_map(|_| authority_files(settings)).flatten().map(|(_, path)| path);
     named_files.chain(directory).collect()

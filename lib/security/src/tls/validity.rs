@@ -104,9 +104,9 @@ pub(super) fn check(path: &Path) -> Result<(), TlsError> {
 pub(super) async fn warn_before_expiry(path: PathBuf) {
     loop {
         let cert_path = path.clone();
-        let found = background::spawn_blocking(move || read(&cert_path)).await;
+        let result = background::spawn_blocking(move || read(&cert_path)).await;
         // Errors are logged by the code that reloads the files.
-        let validity = found.ok().and_then(Result::ok).flatten();
+        let validity = result.ok().and_then(Result::ok).flatten();
         if let Some(warning) = validity.and_then(|validity| validity.warning(UnixTime::now().as_secs())) {
             tracing::warn!(
                 "--{}={}: this certificate {warning}; replace the file, no restart is needed",

@@ -91,21 +91,21 @@ impl TokenChange {
 impl Tokens {
     /// Adopts the revocations in an agent's copy from before a restore. Returns whether anything has changed.
     pub fn adopt_revocations(&mut self, copy: &Tokens) -> bool {
-        let Some(restored) = self.restored else { return false };
+        let Some(restore_serial) = self.restored else { return false };
         let before = self.clone();
         // A token of the backup was revoked if the copy has seen its serial, but no longer has its row.
         self.issued.retain(|id, token| {
-            token.serial > restored || !copy.has_seen(token.serial) || copy.issued.contains_key(id)
+            token.serial > restore_serial || !copy.has_seen(token.serial) || copy.issued.contains_key(id)
         });
         // Versions start over at a restore, and an agent must not revoke what is issued after it.
-        let adopted = |cutoff: &Cutoff| Cutoff { time: cutoff.time.min(restored / MICROS), version: 0 };
+        let adopted = |cutoff: &Cutoff| Cutoff { time: cutoff.time.min(restore_serial / MICROS), version: 0 };
         if self.bytes() + json_size(&copy.cutoffs) <= MAX_BYTES {
             for (name, cutoff) in &copy.cutoffs {
                 let current = self.cutoffs.entry(name.clone()).or_insert_with(|| adopted(cutoff));
                 current.time = current.time.max(adopted(cutoff).time);
             }
         }
-        let retired = copy.key_retired.max(copy.key_retired_before_restore).min(restored / MICROS);
+        let retired = copy.key_retired.max(copy.key_retired_before_restore).min(restore_serial / MICROS);
         if retired > self.key_retired.max(self.key_retired_before_restore) {
             self.key_retired_before_restore = retired;
         }
@@ -122,6 +122,7 @@ impl AccessRecord {
                 self.protect_roles_of_person(&grant, now)?;
                 let limit = Some((grant.role, grant.path.clone()));
                 let grant_key = (grant.who.clone(), grant.path.clone());
+                // The grant goes with its last token, unless it already existed independently of tokens.
                 let is_for_tokens = self.tokens.grants.contains(&grant_key)
                     || !self.rows.iter().any(|row| row.who == grant.who && row.path == grant.path);
                 let token = IssuedToken {
@@ -167,6 +168,7 @@ impl AccessRecord {
         Ok(())
     }
 
+    /// Removes a user's tracked tokens, and sets a cutoff that revokes the untracked ones issued up to `now`.
     fn revoke_user(&mut self, name: String, now: u64) -> Result<(), String> {
         if !matches!(name.parse::<Who>()?, Who::Name(_)) {
             return Err(format!("{name} is not the name of a user"));
@@ -206,6 +208,7 @@ impl AccessRecord {
         }
     }
 
+    /// Issues the login for an invitation. A retry succeeds without a change while that login exists.
     fn redeem(&mut self, redemption: Redemption, now: u64) -> Result<(), String> {
         let Redemption { id, invitation, is_repeated, key } = redemption;
         if self.tokens.issued.contains_key(&id) {
@@ -252,6 +255,7 @@ impl AccessRecord {
         self.make_room(&token, now)?;
         let serials = self.tokens.serials;
         token.serial = (now * MICROS).max(serials.map_or(0, |(_, last)| last + 1));
+        // The creation time is stored only if it can't be derived from the serial.
         if token.created() != now {
             token.created = Some(now);
         }
@@ -276,20 +280,20 @@ impl AccessRecord {
         by_name
     }
 
-    /// Completes any change: revokes the tokens of deleted teams, and notes who has lost a role, so that an earlier
-    /// invitation doesn't give it back.
+    /// Runs after each change. First records who has lost a role since `before`, so that an earlier invitation doesn't give
+    /// it back. Then revokes the tokens of deleted teams.
     pub(in crate::access) fn update_tokens(&mut self, before: &AccessRecord) {
         let current = self.roles_by_name();
         for (name, roles) in before.roles_by_name() {
             let kept = current.get(&name).map_or(&[][..], Vec::as_slice);
             for (_, path) in roles.iter().filter(|(role, path)| !includes_role(kept, *role, path)) {
-                let names = self.tokens.demotions.entry(path.top_level()).or_default();
-                names.insert(name.clone(), before.version);
-                if names.len() > MAX_DEMOTIONS
+                let demotions = self.tokens.demotions.entry(path.top_level()).or_default();
+                demotions.insert(name.clone(), before.version);
+                if demotions.len() > MAX_DEMOTIONS
                     && let Some(oldest) =
-                        names.iter().min_by_key(|(_, last)| **last).map(|(name, _)| name.clone())
+                        demotions.iter().min_by_key(|(_, last)| **last).map(|(name, _)| name.clone())
                 {
-                    names.remove(&oldest);
+                    demotions.remove(&oldest);
                 }
             }
         }

@@ -199,12 +199,13 @@ impl Tokens {
         self.serials.is_some_and(|(first, last)| (first..=last).contains(&serial))
     }
 
+    /// The cutoff for a name's untracked JWTs: its own or the common one, whichever is later.
     fn cutoff(&self, name: &str) -> Option<Cutoff> {
         self.cutoffs.get(name).copied().max(self.common_cutoff)
     }
 }
 
-/// The roles that are in both lists.
+/// The rights that both lists give: for each pair of nested paths, the lower role at the inner path.
 fn intersect(roles: &[(Role, Path)], limits: &[(Role, Path)]) -> Vec<(Role, Path)> {
     let mut common = Vec::new();
     for (role, path) in roles {
@@ -218,8 +219,9 @@ fn intersect(roles: &[(Role, Path)], limits: &[(Role, Path)]) -> Vec<(Role, Path
     common
 }
 
+/// Whether `roles` has `role` or a higher one, at `path` or above it.
 pub(crate) fn includes_role(roles: &[(Role, Path)], role: Role, path: &Path) -> bool {
-    roles.iter().any(|(has, at)| *has >= role && at.covers(path))
+    roles.iter().any(|(held_role, at)| *held_role >= role && at.covers(path))
 }
 
 impl AccessRecord {
@@ -251,24 +253,26 @@ impl AccessRecord {
         Ok(principal)
     }
 
+    /// The limits of an untracked JWT, without the paths of teams that were deleted after it was issued; `None` if it is
+    /// unlimited. Fails if a cutoff has revoked it.
     fn untracked_limits(
         &self,
         principal: &Principal,
         claims: &Map<String, Value>,
     ) -> Result<Option<Vec<(Role, Path)>>, BadToken> {
-        let issued = claims.get("iat").and_then(Value::as_u64).unwrap_or_default();
+        let issued_at = claims.get("iat").and_then(Value::as_u64).unwrap_or_default();
         let cutoff = self.tokens.cutoff(principal.value.as_deref().unwrap_or_default());
-        if cutoff.is_some_and(|cutoff| issued <= cutoff.time) {
+        if cutoff.is_some_and(|cutoff| issued_at <= cutoff.time) {
             return Err(BadToken::REVOKED);
         }
         let mut limits = principal.scope.as_ref().and_then(|scope| scope.limits.clone());
         if let Some(limits) = &mut limits {
-            limits.retain(|(_, path)| !self.is_of_deleted_team(path, timestamp(issued)));
+            limits.retain(|(_, path)| !self.is_of_deleted_team(path, timestamp(issued_at)));
         }
         Ok(limits)
     }
 
-    /// The roles to which a token is limited now; empty while it is suspended.
+    /// The roles to which a token is limited now: `None` if it is unlimited, and empty while it is suspended.
     pub fn limits_of(&self, token: &IssuedToken, now: u64) -> Option<Vec<(Role, Path)>> {
         let token_limits = vec![token.limit.clone()?];
         Some(match token.limiting_maker() {

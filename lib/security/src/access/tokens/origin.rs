@@ -94,7 +94,8 @@ impl AccessRecord {
         Origin { maker, team: self.team_id(path).cloned(), created: now, version: self.version }
     }
 
-    /// The roles that a maker has now, through the credentials that it has used.
+    /// The roles that a maker has now. Follows the chain of tokens through which it acted, and intersects the roles at each
+    /// link. Empty if a link was revoked, or if the chain is too long.
     pub(super) fn maker_roles<'a>(&'a self, mut maker: &'a Maker, now: u64) -> Vec<(Role, Path)> {
         let mut roles = vec![(Role::Admin, Path::root())];
         for _ in 0..MAX_CHAIN {
@@ -103,7 +104,7 @@ impl AccessRecord {
             roles = intersect(&roles, &self.granted_roles(&subject));
             let Some(via) = &maker.via else {
                 let is_revoked =
-                    self.tokens.cutoff(&maker.name).is_some_and(|cut| maker.version <= cut.version);
+                    self.tokens.cutoff(&maker.name).is_some_and(|cutoff| maker.version <= cutoff.version);
                 return if is_revoked { Vec::new() } else { roles };
             };
             // An expired login still backs the tokens created with it; an expired CI token doesn't.
@@ -139,6 +140,7 @@ impl AccessRecord {
         if is_team_gone {
             return Err(Lapse::TeamDeleted(path.clone()));
         }
+        // The invitation lapses if, since its creation, its name was revoked or has lost a role in this top-level path.
         let is_for_path = invitation.role.is_some() || !path.is_root();
         let demotions = self.tokens.demotions.iter().filter(|(at, _)| is_for_path && at.covers(path));
         let removal = self.tokens.cutoffs.get(name).map(|cutoff| &cutoff.version);
@@ -147,6 +149,7 @@ impl AccessRecord {
             return Err(Lapse::UserRemoved(name.clone()));
         }
         self.check_maker(origin, path, now)?;
+        // An invitation is delegated if its maker is not an admin of the whole cluster.
         let is_delegated = self.check_maker(origin, &Path::root(), now).is_err();
         // A name with `@` may belong to an SSO user, since SSO uses email addresses as names.
         let is_foreign = || {
@@ -183,13 +186,13 @@ impl AccessRecord {
         rows.map(|row| row.path.clone()).collect()
     }
 
-    /// The paths at which an unlimited login of a name has rights. Without grants, the name belongs to no team.
+    /// The paths at which an unlimited login of a name has rights. A name without grants belongs to no team, and gives `/`.
     pub fn reach_of_login(&self, name: &str) -> Vec<Path> {
         let paths = self.own_paths(name);
         if paths.is_empty() { vec![Path::root()] } else { paths }
     }
 
-    /// An admin of all these paths manages the token.
+    /// The paths at which a token can have rights. An admin of all of them manages the token.
     fn reach_of_token(&self, token: &IssuedToken) -> Vec<Path> {
         match &token.limit {
             Some((_, path)) => vec![path.clone()],
@@ -231,6 +234,7 @@ impl AccessPolicy {
         self.administers(subject, name, reach)
     }
 
+    /// Whether a client is a cluster admin, or an admin of every path at which `name` has rights, as `reach` lists them.
     fn administers(&self, subject: &Subject, name: &str, reach: impl FnOnce() -> Vec<Path>) -> bool {
         let is_admin = |path| self.may(subject, Action::ChangeGrants, &Object::at(path));
         // A name in the ACL file has rights beyond any path, so only a cluster admin administers it.

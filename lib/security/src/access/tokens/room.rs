@@ -44,11 +44,12 @@ impl Tokens {
 
     /// The expired tokens within a path on which no current one depends, in the order of their eviction.
     fn evictable(&self, path: &Path, now: u64) -> Vec<(&String, &IssuedToken)> {
-        let used: BTreeSet<&String> =
+        // An expired login stays while a current CI token was created with it.
+        let backing_ids: BTreeSet<&String> =
             self.current(now).filter_map(|(_, token)| token.limiting_maker()?.via.as_ref()).collect();
         let mut expired: Vec<_> = self.issued.iter().filter(|(_, token)| token.until <= now).collect();
         expired.retain(|(id, token)| {
-            path.covers(&token.path()) && (token.kind == IssuedKind::Ci || !used.contains(id))
+            path.covers(&token.path()) && (token.kind == IssuedKind::Ci || !backing_ids.contains(id))
         });
         // Join tokens may refer to an expired login for another year.
         expired.sort_by_key(|(_, token)| match token.kind {
@@ -77,13 +78,13 @@ impl Tokens {
 }
 
 impl AccessRecord {
-    /// Makes room for a token, or refuses it.
-    pub(super) fn make_room(&mut self, new: &IssuedToken, now: u64) -> Result<(), String> {
+    /// Evicts expired tokens until there is room for a new one, or fails. Lower limits apply unless a cluster admin made it.
+    pub(super) fn make_room(&mut self, token: &IssuedToken, now: u64) -> Result<(), String> {
         let is_admin =
             |maker: &Maker| includes_role(&self.maker_roles(maker, now), Role::Admin, &Path::root());
-        let is_delegated = !new.maker.as_ref().is_none_or(is_admin);
+        let is_delegated = !token.maker.as_ref().is_none_or(is_admin);
         if is_delegated {
-            let team = new.path().top_level();
+            let team = token.path().top_level();
             if self.tokens.current_bytes_within(&team, now) > MAX_TEAM_BYTES {
                 return Err(format!("{team} has reached a team's limit of logins and tokens; {REMEDY}"));
             }
@@ -148,11 +149,12 @@ impl AccessRecord {
     /// The limits on tokens that are nearly reached.
     pub(in crate::access) fn token_limit_problems(&self, now: u64) -> Vec<Problem> {
         let usage = |used: usize, limit: usize| Usage::bytes("logins and tokens", used as u64, limit as u64);
-        let dead: usize = self.tokens.evictable(&Path::root(), now).iter().map(json_size).sum();
+        let evictable_bytes: usize = self.tokens.evictable(&Path::root(), now).iter().map(json_size).sum();
         let limit = if self.team_records.is_empty() { MAX_BYTES } else { MAX_DELEGATED_BYTES };
         let mut problems = Vec::new();
         problems.extend(
-            usage(self.tokens.bytes().saturating_sub(dead), limit).problem(Subject::cluster(), REMEDY),
+            usage(self.tokens.bytes().saturating_sub(evictable_bytes), limit)
+                .problem(Subject::cluster(), REMEDY),
         );
         let mut by_team = BTreeMap::<Path, usize>::new();
         for row in self.tokens.current(now) {
