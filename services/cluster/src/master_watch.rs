@@ -28,7 +28,8 @@ impl MasterWatch {
 
     pub(crate) fn set_address(&self, address: Option<HostPort>) {
         let leader = address.map(Leader::from);
-        self.0.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
+        // Wakes the receivers only if the leader has changed.
+        self.0.send_if_modified(|current| std::mem::replace(current, leader.clone()) != leader);
     }
 }
 

@@ -54,6 +54,7 @@ pub async fn open_agent(
             servers.push(hint);
         }
     }
+    // If no server answers in time, the agent starts from its cached view.
     let Ok(outcome) = tokio::time::timeout(CHECK_IN_TIMEOUT, check_in(&member, servers)).await else {
         return Ok(member);
     };
@@ -101,6 +102,7 @@ pub async fn report_stopped(member: &Membership) -> Result<(), ClusterError> {
     }
 }
 
+/// Redeems `token`, and stores the new certificate and membership.
 async fn join_as_agent(
     layout: &Layout,
     token: &JoinToken,
@@ -117,6 +119,7 @@ async fn join_as_agent(
     if former_key.is_some() && former_key != read_key() && is_own_link {
         files::remove(&link)?;
     }
+    // Checked only now, since even a failed join may have replaced the key.
     let admission = admission?;
     store_certificate(layout, &admission)?;
     let member = Membership {
@@ -132,8 +135,8 @@ async fn join_as_agent(
     Ok(member)
 }
 
-/// The token's external addresses if this host needs them, or none if the token has none. The servers' own addresses
-/// are preferred, since they lead to all servers and ports.
+/// The token's external addresses; `None` if it has none. The list is empty if this host reaches the servers' own
+/// addresses, which are preferred since they lead to all servers and ports.
 async fn needed_addresses(token: &JoinToken, view: &ClusterView) -> Option<Vec<ServerAddress>> {
     let port = view.settings.ports.cluster;
     let external = view.external_addresses(&token.endpoints(), port);

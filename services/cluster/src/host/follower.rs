@@ -38,13 +38,14 @@ impl Follower {
     /// Must be called within a tokio runtime.
     pub fn start(member: &Membership) -> Result<Follower, ClusterError> {
         // Until a server answers, any master will do: a standby redirects the agent to the leader.
-        let guess = member.view.storage.embedded_server().or(member.view.addresses().first().copied());
+        let initial_master =
+            member.view.storage.embedded_server().or(member.view.addresses().first().copied());
         let poller = Poller {
             member: member.clone(),
             client: member.client()?,
             key: HostKey::read(&member.layout.tls())?.public().hash(),
             view: CachedView::new(member.clone()),
-            master: MasterWatch::new(guess, member.view.settings.ports.master),
+            master: MasterWatch::new(initial_master, member.view.settings.ports.master),
             has_warned: AtomicBool::new(false),
             is_connected: AtomicBool::new(false),
         };
@@ -54,9 +55,10 @@ impl Follower {
         }
         let mut follower =
             Follower { view: poller.view.subscribe(), master: poller.master.clone(), tasks: JoinSet::new() };
-        let files = poller.client.follow_files();
+        let reload_files = poller.client.follow_files();
+        // This task must never finish, since `ended` takes any finished task for the end of the follower.
         follower.tasks.spawn(async {
-            files.await;
+            reload_files.await;
             std::future::pending().await
         });
         follower.tasks.spawn(super::new_authority::follow(member.clone(), poller.view.subscribe()));
@@ -92,6 +94,7 @@ struct Poller {
 }
 
 impl Poller {
+    /// Polls the servers in turn. Returns only when this host is no longer a member.
     async fn run(self) -> ClusterError {
         let mut generation = self.member.view.generation;
         loop {
@@ -123,6 +126,7 @@ impl Poller {
         }
     }
 
+    /// The servers in the order in which to poll them: external addresses first.
     fn endpoints(&self) -> Vec<HostPort> {
         let view = self.view.current();
         let mut servers = view.endpoints(view.settings.ports.cluster);
@@ -154,6 +158,7 @@ impl Poller {
 
     /// Polls a server for as long as it knows a leading master. Returns whether it has answered at all.
     async fn follow(&self, server: &HostPort, generation: u64) -> bool {
+        // The tag of the last response, after which the server waits for a change. `None` until it has answered.
         let mut tag: Option<String> = None;
         loop {
             let path = format!("{VIEW_PATH}?key={}&after={}", self.key, tag.as_deref().unwrap_or_default());

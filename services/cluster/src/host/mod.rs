@@ -60,6 +60,7 @@ fn choose_address(ip_flag: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr,
     routed.or_else(only_address).ok_or(ClusterError::NoAddress)
 }
 
+/// Whether this host has the address, which is when a socket can bind it.
 fn is_local(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
@@ -73,8 +74,8 @@ fn has_moved(joined: IpAddr, ip_flag: Option<IpAddr>) -> bool {
 async fn resolve(token: &JoinToken) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for server in token.endpoints() {
-        let found = tokio::net::lookup_host((server.host, server.port)).await;
-        addresses.extend(found.into_iter().flatten().map(|address| address.ip()));
+        let resolved = tokio::net::lookup_host((server.host, server.port)).await;
+        addresses.extend(resolved.into_iter().flatten().map(|address| address.ip()));
     }
     // Overlay networks need IPv4.
     addresses.sort_by_key(IpAddr::is_ipv6);

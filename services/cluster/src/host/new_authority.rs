@@ -13,7 +13,7 @@ use crate::{ClusterError, ClusterView, Membership};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Never returns.
+/// Checks in for a new certificate whenever the view's first CA doesn't vouch for the current one. Never returns.
 pub(super) async fn follow(mut member: Membership, mut view: watch::Receiver<ClusterView>) -> ClusterError {
     loop {
         member.view = view.borrow_and_update().clone();

@@ -17,12 +17,12 @@ use crate::{ClusterError, ClusterView, HostKind, JoinToken, Membership, Reason, 
 pub(super) async fn reopen(
     mut member: Membership,
     host: &HostOptions,
-    join: Option<&str>,
+    token_text: Option<&str>,
 ) -> Result<Membership, ClusterError> {
     let layout = member.layout.clone();
     let record = ServerRecord::open(&layout, member.address)?;
     // A used token stays in the configuration, and must not delay every start.
-    let token = member.spare_token(join)?.filter(|token| record.token != Some(token.id()));
+    let token = member.spare_token(token_text)?.filter(|token| record.token != Some(token.id()));
     let has_moved = has_moved(member.address, host.ip);
     let has_stores = member.view.storage.embedded_server() == Some(member.address);
     let options = HostOptions { ip: if has_moved { host.ip } else { Some(member.address) }, ..host.clone() };
@@ -73,7 +73,7 @@ async fn must_join_again(member: &mut Membership, token: &JoinToken) -> Result<b
         Err(_) => return Ok(false),
     };
     if view.is_newer_than(&member.view) {
-        // A join that was interrupted is repeated.
+        // The cluster has another record of this server, as after an interrupted join. Repeat the join.
         let number = |view: &ClusterView| view.server(member.address).map(|server| server.number);
         if number(&view) != number(&member.view) {
             return Ok(true);

@@ -23,17 +23,17 @@ pub struct HostOptions {
     pub names: Vec<String>,
 }
 
-/// Reopens the work directory. If it has not joined yet, this joins with the token in `join`, or else creates a cluster.
+/// Reopens the work directory. If it has not joined yet, this joins with `token_text`, or else creates a cluster.
 /// Afterwards the directory has the keys and a new certificate.
 pub async fn open_server(
     layout: &Layout,
     host: &HostOptions,
-    join: Option<&str>,
+    token_text: Option<&str>,
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
-    match (server_dir::read_membership(layout), join) {
-        (Ok(Some(member)), _) => Box::pin(rejoin::reopen(member, host, join)).await,
+    match (server_dir::read_membership(layout), token_text) {
+        (Ok(Some(member)), _) => Box::pin(rejoin::reopen(member, host, token_text)).await,
         (Ok(None), Some(text)) => join_as_server(layout, host, &JoinToken::read(text)?).await,
         (Ok(None), None) if server_dir::has_run(layout) => {
             Err(ClusterError::NotEmpty(layout.root().to_owned()))
@@ -50,11 +50,12 @@ pub async fn open_server(
     }
 }
 
+/// Creates a new cluster, with new keys and this host as its only server.
 async fn create(layout: &Layout, host: &HostOptions) -> Result<Membership, ClusterError> {
     let address = choose_address(host.ip, &[])?;
-    let first = applicant(address, HostKind::Server, &new_key(layout)?);
+    let first_server = applicant(address, HostKind::Server, &new_key(layout)?);
     let id = model::random::uuid_text(&model::random::uuid_v4(authority::random()?));
-    let mut state = State::create(id, first, now());
+    let mut state = State::create(id, first_server, now());
     write_store(layout, state.take_changes()).await?;
     commit(layout, host, address, &Keys::generate(now())?, state.view().clone())
 }
@@ -68,18 +69,19 @@ pub(super) async fn join_as_server(
     let address = choose_address(host.ip, &resolve(token).await)?;
     // An invalid name must not use up the token.
     certificate_names(address, &host.names)?;
-    let known = Membership::read(layout).ok().flatten();
-    if known.is_some() && HostKey::read(&layout.tls()).is_err() {
+    let previous = Membership::read(layout).ok().flatten();
+    if previous.is_some() && HostKey::read(&layout.tls()).is_err() {
         new_key(layout)?;
     }
     let admission = join(layout, token, address, HostKind::Server).await?;
-    let known = known.map(|member| member.view).filter(|view| view.id == admission.view.id);
-    if known.as_ref().is_some_and(|view| view.generation > admission.view.generation) {
+    let previous = previous.map(|member| member.view).filter(|view| view.id == admission.view.id);
+    // The token leads to a cluster from before a restore that this server has already seen.
+    if previous.as_ref().is_some_and(|view| view.generation > admission.view.generation) {
         return Err(ClusterError::OtherCluster(layout.root().to_owned()));
     }
     // If the leader has the same record of this server as before, it still counts on this server's stores, so they stay.
-    let number = |view: &ClusterView| view.server(address).map(|server| (view.generation, server.number));
-    let has_same_record = known.is_some_and(|view| number(&view) == number(&admission.view));
+    let record_id = |view: &ClusterView| view.server(address).map(|server| (view.generation, server.number));
+    let has_same_record = previous.is_some_and(|view| record_id(&view) == record_id(&admission.view));
     if !has_same_record && server_dir::has_run(layout) {
         let aside = server_dir::set_stores_aside(layout)?;
         tracing::info!(%address, "joined the cluster again; the previous state of this server is in {}", aside.display());
@@ -103,8 +105,8 @@ pub async fn restore(
         return Err(ClusterError::NotEmpty(layout.root().to_owned()));
     }
     let mut state = State::load(records)?;
-    let former = state.view().addresses();
-    let address = choose_address(host.ip, &former)?;
+    let former_servers = state.view().addresses();
+    let address = choose_address(host.ip, &former_servers)?;
     state.restore(applicant(address, HostKind::Server, &new_key(layout)?), now());
     let copies = records.clone().into_iter().map(|(key, value)| RecordChange::Put { key, value });
     write_store(layout, copies.chain(state.take_changes()).collect()).await?;
@@ -142,6 +144,7 @@ async fn write_store(layout: &Layout, changes: Vec<RecordChange>) -> Result<(), 
     Ok(store.write(leftovers.chain(changes).collect()).await?)
 }
 
+/// Completes a creation, join or restore: writes the keys, a new certificate and the membership, and lifts any fence.
 fn commit(
     layout: &Layout,
     host: &HostOptions,
@@ -165,8 +168,8 @@ fn commit(
     Ok(member)
 }
 
-fn certificate_names(address: IpAddr, others: &[String]) -> Result<Names, ClusterError> {
-    Names::try_from([&[address.to_string()], others].concat()).map_err(ClusterError::InvalidName)
+fn certificate_names(address: IpAddr, extra_names: &[String]) -> Result<Names, ClusterError> {
+    Names::try_from([&[address.to_string()], extra_names].concat()).map_err(ClusterError::InvalidName)
 }
 
 /// Signs a certificate with the server marker for this host's key.

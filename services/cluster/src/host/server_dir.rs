@@ -65,6 +65,7 @@ pub(super) fn read_membership(layout: &Layout) -> Result<Option<Membership>, Clu
         if let Some(empty) = needed.into_iter().find(|file| keys.get(*file).trim().is_empty()) {
             return Err(files::invalid(&layout.key(empty), "the file is empty").into());
         }
+        // These calls only check that the files can be parsed.
         keys.signer()?;
         HostKey::read(&layout.tls())?;
         member.fingerprint()?;
@@ -112,6 +113,7 @@ fn move_entries(names: &[&str], from: &Path, to: &Path) -> Result<(), ClusterErr
     Ok(File::open(to).and_then(|dir| dir.sync_all()).map_err(files::failed("write", to))?)
 }
 
+/// Moves the named entries into a new directory `former-TIME`, and returns its path.
 fn set_aside(layout: &Layout, names: &[&str]) -> Result<PathBuf, ClusterError> {
     let mut aside = layout.root().join(format!("former-{}", now()));
     while aside.exists() {
@@ -129,7 +131,7 @@ pub(super) fn set_stores_aside(layout: &Layout) -> Result<PathBuf, ClusterError>
     set_aside(layout, &names).inspect(|aside| take_audit_logs_back(layout, aside))
 }
 
-/// The audit logs lie beside the stores, and show which changes a restore has undone.
+/// Moves the audit logs from the stores in `aside` back into place, since they show which changes a restore has undone.
 fn take_audit_logs_back(layout: &Layout, aside: &Path) {
     let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
     for store in entries(aside.join("stores")) {
@@ -156,6 +158,7 @@ pub fn replace_state(layout: &Layout, prepared: &Layout) -> Result<Option<PathBu
     let previous = state_entries(layout);
     let aside = (!previous.is_empty()).then(|| set_aside(layout, &previous)).transpose()?;
     let mut names = state_entries(prepared);
+    // `cluster.json` is the first name, and must arrive last so that no server starts on a partial state.
     names.reverse();
     move_entries(&names, prepared.root(), layout.root())?;
     lift_fence(layout)?;

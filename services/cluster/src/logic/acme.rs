@@ -32,11 +32,12 @@ impl Acme {
         Acme { files: Table::new("acme/"), gateways: BTreeMap::new(), locks: BTreeMap::new() }
     }
 
+    /// Answers a gateway's call, within the files and locks of its issuer. Every call also keeps the gateway's locks alive.
     pub(super) fn apply(&mut self, call: AcmeCall, now: u64) -> Result<AcmeReply, Refusal> {
         let AcmeCall { gateway, issuer, action } = call;
         let prefix = format!("{issuer}/");
         self.gateways.insert(gateway.clone(), Gateway { issuer, last_call: now });
-        self.gateways.retain(|_, known| now.abs_diff(known.last_call) <= GATEWAY_TIMEOUT);
+        self.gateways.retain(|_, entry| now.abs_diff(entry.last_call) <= GATEWAY_TIMEOUT);
         self.locks.retain(|_, holder| self.gateways.contains_key(holder.as_str()));
         let mut reply = AcmeReply::default();
         match action {
@@ -47,7 +48,7 @@ impl Acme {
                         Some((key.strip_prefix(&prefix)?.to_owned(), file.version.clone()))
                     })
                     .collect();
-                let issuers = self.gateways.values().map(|known| known.issuer.clone());
+                let issuers = self.gateways.values().map(|entry| entry.issuer.clone());
                 reply.issuers = issuers.filter(|issuer| !issuer.is_empty()).collect();
             }
             AcmeAction::Get(name) => reply.file = self.files.rows().get(&format!("{prefix}{name}")).cloned(),
@@ -66,6 +67,7 @@ impl Acme {
         Ok(reply)
     }
 
+    /// Drops expired files, then stores `file`. It is silently ignored unless it is newer than the stored one.
     fn put(&mut self, key: String, file: AcmeFile, now: u64) -> Result<(), Refusal> {
         self.files.retain(|stored| stored.version.expires > now);
         let stored = self.files.rows().get(&key);

@@ -22,9 +22,9 @@ fn remove_command(host: &HostInfo<String>) -> String {
     }
 }
 
-fn address_taken(holder: &HostInfo<String>, by: HostKind) -> Refusal {
+fn address_taken(holder: &HostInfo<String>, applicant_kind: HostKind) -> Refusal {
     let HostInfo { address, name, .. } = holder;
-    Reason::Conflict.because(match (holder.kind, by) {
+    Reason::Conflict.because(match (holder.kind, applicant_kind) {
         (HostKind::Server, HostKind::Agent) => format!(
             "{address} is the address of the server {name}; to run tasks there, start it with `tepui server --agent`"
         ),
@@ -52,6 +52,8 @@ impl State {
         self.ledger.hosts.rows().get(&address.to_string())
     }
 
+    /// Admits a host, or extends the certificate of one that is already a member with this key. `token` is the token's hash.
+    /// `dead_server` is the number of the server at the applicant's address, if that doesn't answer.
     pub(super) fn join(
         &mut self,
         token: &str,
@@ -80,11 +82,13 @@ impl State {
         self.accepted(address)
     }
 
+    /// The response to a join or renewal of the host at `address`. Fails if there is no such host.
     fn accepted(&self, address: IpAddr) -> Result<Accepted, Refusal> {
         let host = self.host(address).ok_or_else(|| not_a_member(address))?;
         Ok(Accepted { key: host.key.clone(), first_address: host.first_address, view: self.view.clone() })
     }
 
+    /// Refuses an unusable address, a token older than the host's removal, a revoked key, and a known key that may not move.
     fn check_applicant(&self, applicant: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
         let address = applicant.address;
         let is_local_cluster = self.view.servers.iter().all(|server| server.address.is_loopback());
@@ -183,25 +187,26 @@ impl State {
         self.ledger.extend_certificate(&address.to_string(), until);
     }
 
-    /// Renews a host's certificate. The signature proves the key, so this also works after its expiry.
+    /// Renews a host's certificate. The signature proves the key, so this also works after its expiry. `certified_key` and
+    /// `issued_at` are from a valid certificate that the host has sent, by which a restored cluster can adopt it.
     pub(super) fn renew(
         &mut self,
         address: IpAddr,
         signature: &str,
-        certified: Option<PublicKey>,
-        issued: u64,
+        certified_key: Option<PublicKey>,
+        issued_at: u64,
         now: u64,
     ) -> Result<Accepted, Refusal> {
         let has_signed = |key: &PublicKey| key.has_signed(&renew_message(&address.to_string()), signature);
-        if let Some(key) = certified.filter(has_signed) {
-            self.adopt(address, key, issued, now);
+        if let Some(key) = certified_key.filter(has_signed) {
+            self.adopt(address, key, issued_at, now);
         }
         let renewed = self.ledger.renew(&address.to_string(), signature, now + CERTIFICATE_LIFETIME);
         renewed.ok_or_else(|| not_a_member(address))?;
         self.accepted(address)
     }
 
-    /// Returns whether the server is still a member.
+    /// Marks the server with this number as started, and records its certificate's expiry. Returns whether it is a member.
     pub(super) fn record_start(&mut self, number: u64, certificate_until: u64) -> bool {
         let Some(index) = self.view.servers.iter().position(|server| server.number == number) else {
             return false;
@@ -219,6 +224,8 @@ impl State {
         infos
     }
 
+    /// Removes a host, which must be of `kind` if that is given. A removal after `seen_version` of the view counts as this
+    /// one, so that a repeated call succeeds.
     pub(super) fn remove_host(
         &mut self,
         address: IpAddr,

@@ -33,6 +33,7 @@ pub(crate) enum KeyCall {
 }
 
 impl State {
+    /// Applies a call to the rotation of `key`. Returns the view, or for `Fetch` the encrypted new key.
     pub(super) fn rotate(&mut self, key: RotatedKey, call: KeyCall, now: u64) -> Result<Value, Refusal> {
         match (call, self.view.keys.rotation(key).cloned()) {
             (KeyCall::Start { id, sealed, overlap, authorities }, None) => {

@@ -78,7 +78,7 @@ impl Ledger {
             .flatten()
     }
 
-    /// Never shortens the record: an earlier certificate may expire later.
+    /// Records that a host has a certificate valid `until` then. Never moves the expiry back: an earlier one may last longer.
     pub(super) fn extend_certificate(&mut self, name: &str, until: u64) {
         if self.hosts.rows().get(name).is_some_and(|host| host.info.certificate_until < until) {
             self.hosts.update(name, |host| host.info.certificate_until = until);
@@ -98,8 +98,8 @@ impl Ledger {
         let keep_until = (info.kind == HostKind::Agent)
             .then(|| info.certificate_until.max(now + MAX_VALIDITY) + REVOCATION_MARGIN);
         // Drop one old entry at most, so that the change stays small enough to be written atomically.
-        let old = self.removed.rows().iter().find(|(_, host)| host.has_expired(now));
-        if let Some(hash) = old.map(|(hash, _)| hash.clone())
+        let expired = self.removed.rows().iter().find(|(_, host)| host.has_expired(now));
+        if let Some(hash) = expired.map(|(hash, _)| hash.clone())
             && self.removed.rows().len() >= MIN_KEPT_REVOCATIONS
         {
             self.removed.remove(&hash);
@@ -122,6 +122,7 @@ impl Ledger {
         removed.find(|host| host.address == name && host.version > version && !host.may_return)?.info.as_ref()
     }
 
+    /// The sorted hashes of the keys whose revocation has not expired.
     pub(crate) fn revoked_keys(&self, now: u64) -> Vec<String> {
         self.removed
             .rows()

@@ -141,8 +141,8 @@ pub(crate) struct State {
 
 impl State {
     /// The state of a new cluster.
-    pub(crate) fn create(id: String, first: Applicant, now: u64) -> State {
-        let storage = Storage::Embedded { server: first.address };
+    pub(crate) fn create(id: String, first_server: Applicant, now: u64) -> State {
+        let storage = Storage::Embedded { server: first_server.address };
         let view = ClusterView {
             id,
             generation: now,
@@ -155,7 +155,7 @@ impl State {
             settings: Settings { defaults: Defaults::Production, ..Settings::default() },
         };
         let mut state = State::empty(view);
-        state.add_host(first, None, now);
+        state.add_host(first_server, None, now);
         state
     }
 
@@ -222,6 +222,7 @@ impl State {
         &self.view
     }
 
+    /// The view, for a change. Each call raises its version and marks it to be stored.
     fn change_view(&mut self) -> &mut ClusterView {
         self.is_view_changed = true;
         self.view.version += 1;
@@ -287,6 +288,7 @@ impl State {
         Ok(&self.view)
     }
 
+    /// Changes the storage if it is still `from`. Succeeds as well if it is `to` already.
     fn set_storage(&mut self, from: &Storage, to: Storage) -> Result<&ClusterView, Refusal> {
         if self.view.storage == to {
             return Ok(&self.view);

@@ -36,9 +36,9 @@ impl State {
 
     /// Takes an address from its host, whose key is refused until it has another one.
     fn free_address(&mut self, address: IpAddr, now: u64) {
-        if let Some(id) = self.host(address).map(|host| host.key.hash()) {
+        if let Some(key_hash) = self.host(address).map(|host| host.key.hash()) {
             self.revoke_host(address, now);
-            self.ledger.removed.update(&id, |host| host.may_return = true);
+            self.ledger.removed.update(&key_hash, |host| host.may_return = true);
         }
     }
 
@@ -56,16 +56,17 @@ impl State {
 
     /// Trusts an agent's certificate where it is newer than the records of a backup: the agent has joined, moved or
     /// replaced another one since. Records that were written after the restore always win.
-    pub(super) fn adopt(&mut self, address: IpAddr, key: PublicKey, issued: u64, now: u64) {
+    pub(super) fn adopt(&mut self, address: IpAddr, key: PublicKey, issued_at: u64, now: u64) {
         let holder = self.host(address);
         if holder.is_some_and(|host| host.key == key) || self.is_revoked(&key) {
             return;
         }
         let key_owner = self.host_with_key(&key);
+        // After a restore, the generation is the time of that restore.
         let is_outdated = |host: &Host| {
             host.info.kind == HostKind::Agent
                 && host.info.joined < self.view.generation
-                && host.info.joined <= issued
+                && host.info.joined <= issued_at
         };
         if holder.is_none_or(is_outdated) && key_owner.is_none_or(is_outdated) {
             let name = key_owner.map_or_else(|| address.to_string(), |host| host.info.name.clone());
@@ -97,6 +98,7 @@ impl State {
         Ok(())
     }
 
+    /// Puts the current servers at the front of the former ones, dropping the oldest beyond the limit.
     pub(super) fn remember_former_servers(&mut self) {
         let mut former = self.view.addresses();
         former.append(&mut self.view.former_servers);

@@ -37,6 +37,7 @@ pub(crate) struct Records {
 }
 
 impl Member {
+    /// `None` for a host without names, which has not joined by a token of `tepui ca`.
     fn of(host: &Host) -> Option<Member> {
         Some(Member { names: host.names.clone()?, until: host.info.certificate_until, key: host.key.clone() })
     }
@@ -55,6 +56,7 @@ impl Member {
 }
 
 impl OpenToken {
+    /// `None` for a token without names, which is not one of `tepui ca`.
     fn of(token: &Token) -> Option<OpenToken> {
         Some(OpenToken {
             names: token.names.clone()?,
@@ -116,6 +118,7 @@ impl Records {
             .iter()
             .filter_map(|(hash, token)| Some((hash.clone(), OpenToken::of(token)?)));
         let revoked = ledger.removed.rows().iter().filter_map(|(hash, host)| {
+            // The ledger keeps no names of a removed host, so they come from the previous records.
             let member = self.revoked.get(hash).or_else(|| self.members.get(&host.address))?;
             Some((hash.clone(), member.clone()))
         });
@@ -138,7 +141,8 @@ impl Ledger {
         self.tokens.rows().values().filter(|token| token.is_usable(now)).filter_map(OpenToken::of).collect()
     }
 
-    /// The same key may repeat the request, in case the response was lost, until the token expires or the key is revoked.
+    /// Spends the token with this hash on `key`, and records the member. The same key may repeat the request, in case the
+    /// response was lost, until the token expires or the key is revoked.
     pub(crate) fn join_named(
         &mut self,
         hash: &str,
@@ -159,8 +163,8 @@ impl Ledger {
     pub(crate) fn add_named(&mut self, mut member: Member, now: u64) -> Member {
         let name = member.names.first().to_owned();
         match self.hosts.rows().get(&name) {
-            Some(known) if known.key == member.key => {
-                member.until = member.until.max(known.info.certificate_until);
+            Some(existing) if existing.key == member.key => {
+                member.until = member.until.max(existing.info.certificate_until);
             }
             _ => self.revoke_host(&name, 0, now),
         }

@@ -67,8 +67,8 @@ impl Problem {
             (Problem::UsedUp, _) => "join token is used up",
             (Problem::Expired, _) => "join token has expired",
         };
-        let who = if kind == TokenKind::User { "ask an admin to " } else { "" };
-        Reason::Denied.because(format!("the {cause}; {who}create a new one with `{}`", kind.creator()))
+        let ask_admin = if kind == TokenKind::User { "ask an admin to " } else { "" };
+        Reason::Denied.because(format!("the {cause}; {ask_admin}create a new one with `{}`", kind.creator()))
     }
 }
 
@@ -113,13 +113,13 @@ impl Ledger {
     pub(super) fn create_token(
         &mut self,
         hash: String,
-        new: NewToken,
+        request: NewToken,
         origin: Origin,
         version: u64,
         now: u64,
     ) -> Result<(), Refusal> {
-        validate(&new).map_err(|why| Reason::Invalid.because(why))?;
-        let NewToken { kind, valid_seconds, uses, user } = new;
+        validate(&request).map_err(|why| Reason::Invalid.because(why))?;
+        let NewToken { kind, valid_seconds, uses, user } = request;
         let info = TokenInfo {
             id: id_of(&hash).to_owned(),
             kind,
@@ -141,6 +141,7 @@ impl Ledger {
         for (hash, token) in self.tokens.rows().iter().filter(|(_, token)| !token.is_usable(now)) {
             unusable.push((token.info.until, hash.clone()));
         }
+        // Evict those with the earliest expiry, and only as many as the new token needs to fit into `MAX_TOKENS`.
         unusable.sort();
         unusable.truncate((self.tokens.rows().len() + 1).saturating_sub(MAX_TOKENS));
         for (_, hash) in unusable {
@@ -206,6 +207,7 @@ impl Ledger {
         self.tokens.rows().get(hash).and_then(|token| token.attempt.as_deref()) == Some(attempt)
     }
 
+    /// Marks a single-use token as used by `attempt`, which identifies a login or a host's key.
     pub(super) fn spend(&mut self, hash: &str, attempt: String) {
         self.tokens.update(hash, |token| {
             token.info.used = 1;
@@ -213,15 +215,17 @@ impl Ledger {
         });
     }
 
+    /// Returns the invitation behind a user token without using it up. The same `attempt` may repeat for `REPEAT_TIME`.
     pub(super) fn check_login(&self, hash: &str, attempt: &str, now: u64) -> Result<CheckedLogin, Refusal> {
-        let spent = self.tokens.rows().get(hash).and_then(|token| token.spent);
+        let spent_at = self.tokens.rows().get(hash).and_then(|token| token.spent);
         let is_repeated =
-            self.is_spent_on(hash, attempt) && spent.is_some_and(|spent| now < spent + REPEAT_TIME);
+            self.is_spent_on(hash, attempt) && spent_at.is_some_and(|spent_at| now < spent_at + REPEAT_TIME);
         let TokenInfo { user, origin, .. } = &self.valid_token(hash, TokenKind::User, is_repeated, now)?.info;
         let user = user.as_ref().ok_or_else(|| Reason::Invalid.because("the join token has no user"))?;
         Ok(CheckedLogin { invitation: user.invitation(origin.clone()), is_repeated })
     }
 
+    /// Like `check_login`, but uses up the token.
     pub(super) fn login(&mut self, hash: &str, attempt: String, now: u64) -> Result<CheckedLogin, Refusal> {
         let checked = self.check_login(hash, &attempt, now)?;
         if !checked.is_repeated {

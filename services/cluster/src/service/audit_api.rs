@@ -40,24 +40,28 @@ pub(super) async fn entries(
     Ok(Json(list(&handle, &log, &query).await?).into_response())
 }
 
-/// With `local=true`, only this server's entries are returned.
+/// One page of the merged logs of all servers, newest first. With `local=true`, only this server's entries are returned.
 async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEntries, ErrorResponse> {
     if query.get("local") == Some("true") || handle.peers().is_empty() {
         return Ok(log.list(query).await?);
     }
     let ListQuery { words, state, offset, limit, .. } = ListQuery::new(|name| query.get(name));
+    // Any server may hold all entries up to the end of the page, so each is asked for that many.
     let end = offset.saturating_add(limit);
     let peer_query =
         format!("local=true&q={}&state={}&limit={end}", encode(&words.join(" ")), encode(&state));
     let mut requests = JoinSet::new();
     for peer in handle.peers() {
         let client = handle.client().clone();
-        let to = HostPort { host: peer.to_string(), port: handle.ports().cluster };
+        let address = HostPort { host: peer.to_string(), port: handle.ports().cluster };
         let request =
             HttpRequest { timeout: PEER_TIMEOUT, ..HttpRequest::get(format!("{PATH}?{peer_query}")) };
         requests.spawn(async move {
-            let response =
-                client.send_request(&to, &request).await.ok().filter(|response| response.status.is_success());
+            let response = client
+                .send_request(&address, &request)
+                .await
+                .ok()
+                .filter(|response| response.status.is_success());
             response.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_else(|| {
                 AuditEntries {
                     problem: Some(format!("the entries of the server {peer} are missing")),

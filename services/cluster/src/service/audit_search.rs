@@ -78,8 +78,8 @@ pub(super) async fn search(
 
     let mut results = AuditResults { is_filtered: true, ..AuditResults::default() };
     for (component, log) in logs {
-        let found = log.find(&filter, &reader).await.map_err(|why| SearchFailure::Other(why.to_string()));
-        results.add(&source(handle.address(), component), found, &filter);
+        let matches = log.find(&filter, &reader).await.map_err(|why| SearchFailure::Other(why.to_string()));
+        results.add(&source(handle.address(), component), matches, &filter);
     }
     let mut responses = requests.join_all().await;
     responses.sort_by_key(|(source, _)| (source.host.clone(), source.component));

@@ -84,6 +84,7 @@ impl Backend {
     }
 }
 
+/// Publishes the address of each leading master. Returns when the detector is gone.
 async fn follow_master(handle: &Handle, detector: &dyn LeaderDetector) {
     let mut leader = detector.leader();
     loop {
@@ -160,6 +161,7 @@ impl Term<'_> {
         }
     }
 
+    /// Stores the state's pending changes, and only then publishes its view.
     async fn commit(&mut self, state: &mut State) -> Result<(), ClusterError> {
         let changes = state.take_changes();
         if !changes.is_empty() {

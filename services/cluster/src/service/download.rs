@@ -46,14 +46,14 @@ struct Permits {
 }
 
 pub(super) fn routes() -> Router<Handle> {
-    let new = || Arc::new(Semaphore::new(MAX_DOWNLOADS));
+    let new_semaphore = || Arc::new(Semaphore::new(MAX_DOWNLOADS));
     Router::new()
         .route(SCRIPT_PATH, get(async || SCRIPT))
         .route(BINARY_PATH, get(binary))
-        .layer(Extension(Permits { gateway: new(), hosts: new() }))
+        .layer(Extension(Permits { gateway: new_semaphore(), hosts: new_semaphore() }))
 }
 
-/// `platform` is the client's `uname -s` and `uname -m`, with a dash between them.
+/// Serves the running binary. The query's `platform` is the client's `uname -s` and `uname -m`, joined by a dash.
 async fn binary(
     State(handle): State<Handle>,
     Extension(permits): Extension<Permits>,
@@ -68,12 +68,13 @@ async fn binary(
         );
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, &why));
     }
+    // The gateway runs on this host, so its requests come from this server's own address.
     let is_gateway = client.peer().ip().to_canonical() == handle.address();
     let permits = if is_gateway { permits.gateway } else { permits.hosts };
     start(permits, STALL_TIMEOUT, move || client.force_close()).await
 }
 
-/// `disconnect` is called for a client that is too slow.
+/// Starts streaming the binary, or responds with 503 if no permit is free. `disconnect` is called for a slow client.
 async fn start(
     permits: Arc<Semaphore>,
     stall_timeout: Duration,
@@ -112,7 +113,7 @@ impl Program {
     /// Blocks. The first call reads the whole file.
     fn open() -> io::Result<Program> {
         let checksum = match CHECKSUM.get() {
-            Some(known) => known,
+            Some(cached) => cached,
             None => {
                 let computed = checksum(std::fs::File::open(PROGRAM)?)?;
                 CHECKSUM.get_or_init(|| computed)

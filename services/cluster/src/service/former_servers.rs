@@ -34,8 +34,8 @@ pub(super) async fn watch(handle: Handle) -> ClusterError {
         watched.retain(|address| view.server(*address).is_none());
         let mut probes: JoinSet<_> = watched.iter().map(|address| probe(handle.clone(), *address)).collect();
         let mut running = BTreeSet::new();
-        while let Some(found) = probes.join_next().await {
-            if let Ok(Some(former)) = found {
+        while let Some(probed) = probes.join_next().await {
+            if let Ok(Some(former)) = probed {
                 if !former.is_fenced {
                     running.insert(former.address);
                 }
@@ -64,6 +64,7 @@ struct FormerServer {
     is_fenced: bool,
 }
 
+/// Asks the server at `address` to stop if it runs this cluster from before a restore. `None` if no such server answers.
 async fn probe(handle: Handle, address: IpAddr) -> Option<FormerServer> {
     let view = handle.0.view.current();
     let former_view = handle.poll(address).await?.view;
@@ -71,8 +72,8 @@ async fn probe(handle: Handle, address: IpAddr) -> Option<FormerServer> {
         return None;
     }
     let request = HttpRequest { timeout: PROBE_TIMEOUT, ..json_request(FENCE_PATH, &view) };
-    let to = host_port(address, handle.ports().cluster);
-    let is_fenced = exchange::<bool>(handle.client(), &to, &request).await.unwrap_or(false);
+    let endpoint = host_port(address, handle.ports().cluster);
+    let is_fenced = exchange::<bool>(handle.client(), &endpoint, &request).await.unwrap_or(false);
     Some(FormerServer { address, peers: former_view.addresses(), is_fenced })
 }
 
@@ -86,6 +87,7 @@ pub(super) async fn fence(
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call").into());
     }
     let view = handle.0.view.current();
+    // A restore sets the generation to its time. Only one that happened before this server's start stops it.
     let is_replaced =
         restored.id == view.id && (view.generation + 1..=handle.0.started).contains(&restored.generation);
     audit::set_is_change(is_replaced);

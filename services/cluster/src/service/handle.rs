@@ -130,6 +130,7 @@ impl Handle {
         self.check(caller, Action::ManageServers, Some(attempt)).await
     }
 
+    /// Requires that the caller may do `action` on the whole cluster. A refusal names `attempt`, if given.
     async fn check(
         &self,
         caller: &Caller,
@@ -153,6 +154,7 @@ impl Handle {
     }
 
     /// The caller's rights; none until a master has sent the grants.
+    /// Waits up to `PROBE_TIMEOUT` for them.
     pub async fn rights(&self, caller: &Caller) -> Option<security::access::Rights> {
         let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
         Some(self.0.grants.current_access_policy().ok()?.rights(caller.subject()))
@@ -163,6 +165,7 @@ impl Handle {
         self.0.grants.current_access_policy().ok()
     }
 
+    /// The grants. Waits up to `PROBE_TIMEOUT` if no master has sent them yet.
     pub(super) async fn policy(&self) -> Result<AccessPolicy, Refusal> {
         // This service starts before its master, so its first request for the grants usually fails.
         let _ = tokio::time::timeout(PROBE_TIMEOUT, self.0.grants.record_changed_from(None)).await;
@@ -174,6 +177,7 @@ impl Handle {
         self.create_token_of(None, new).await
     }
 
+    /// Creates a token that depends on the rights of `maker`, if there is one. The leader stores only the secret's hash.
     pub(super) async fn create_token_of(
         &self,
         maker: Option<Maker>,
@@ -256,7 +260,7 @@ impl Handle {
         kind: Option<HostKind>,
     ) -> Result<HostInfo, ClusterError> {
         let view = self.0.view.current();
-        // The leader has a better reason to refuse the server with the embedded stores.
+        // The server with the embedded stores is left to the leader, whose refusal says that it has the only copy.
         let is_removable_server =
             view.server(address).is_some() && view.storage.embedded_server() != Some(address);
         if is_removable_server && kind != Some(HostKind::Agent) && self.is_reachable(address).await {
@@ -275,6 +279,7 @@ impl Handle {
         }
     }
 
+    /// Fetches another server's announcement; `None` if it doesn't answer in time.
     pub(super) async fn poll(&self, server: IpAddr) -> Option<Announcement> {
         let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(VIEW_PATH) };
         exchange(self.client(), &host_port(server, self.ports().cluster), &request).await.ok()
@@ -297,6 +302,7 @@ impl Handle {
         polls.join_all().await.into_iter().flatten().collect()
     }
 
+    /// This server's term as leader, while its lease holds.
     fn own_term(&self) -> Option<Leading> {
         self.0.leading.borrow().clone().filter(|term| term.lease.holds())
     }
@@ -324,16 +330,17 @@ impl Handle {
         serde_json::from_value(value).map_err(|_| Reason::Unavailable.because(why).into())
     }
 
+    /// Makes one attempt to reach the leader. `None` if there is none, it doesn't answer, or it changes meanwhile.
     async fn try_call(&self, call: &Call) -> Option<Result<Value, Refusal>> {
         if let Some(result) = self.call_locally(call.clone()).await {
             return Some(result);
         }
         let mut leader = self.0.other_leader.subscribe();
         let address = (*leader.borrow_and_update())?;
-        let to = host_port(address, self.ports().cluster);
+        let endpoint = host_port(address, self.ports().cluster);
         let request = json_request(CALL_PATH, call);
         tokio::select! {
-            result = exchange(self.client(), &to, &request) => result.ok(),
+            result = exchange(self.client(), &endpoint, &request) => result.ok(),
             _ = leader.changed() => None,
         }
     }

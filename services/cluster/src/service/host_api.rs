@@ -64,6 +64,7 @@ async fn ca_certificate(State(handle): State<Handle>, uri: Uri) -> Result<impl I
     let query = Query::parse(uri.query().unwrap_or_default());
     let keys = handle.0.view.current().keys;
     let new_fingerprint = keys.rotation(RotatedKey::Ca).map(|rotation| rotation.id.as_str());
+    // Prefer the requested CA, and otherwise the one that is not new: tuples compare in order, and `true` is greater.
     let best = keys.authorities.iter().max_by_key(|pem| {
         let fingerprint = authority::fingerprint(pem);
         (fingerprint.as_deref() == query.get("fingerprint"), fingerprint.as_deref() != new_fingerprint)
@@ -87,6 +88,7 @@ async fn join(
     client: ConnectionHandle,
     Json(request): Json<JoinRequest>,
 ) -> Result<Json<Admission>, ApiError> {
+    // A failure is returned only below, after the audit entry has its target.
     let verified = request.verify();
     let JoinRequest { secret, claim: Claim::Host(host), .. } = request else {
         return Err(Reason::Invalid
@@ -100,6 +102,7 @@ async fn join(
     audit::set_target([format!("{address} with token {id}")]);
     verified?;
     super::token_api::require_maker(&handle, &id).await?;
+    // A joining server may take over the address of a server that no longer answers.
     let mut dead_server = handle.0.view.current().server(address).map(|server| server.number);
     if dead_server.is_some() && (kind != HostKind::Server || handle.is_reachable(address).await) {
         dead_server = None;
@@ -124,6 +127,7 @@ async fn renew(
     let keys = Keys::read(handle.layout())?;
     let ca = keys.get(KeyFile::CaCertificate);
     let validity = request.certificate.as_deref().and_then(authority::validity);
+    // The certificate's time of issue, or 0 if the host has sent none.
     let issued = validity.map_or(0, |validity| validity.until.saturating_sub(CERTIFICATE_LIFETIME));
     let certified = request.certificate.and_then(|pem| authority::certified_key(ca, &pem, address, now()));
     let accepted =
@@ -148,7 +152,8 @@ async fn admit(
     Ok(Admission { issued: Issued { names, certificate }, view, keys: None })
 }
 
-/// `after` waits for a change. `key` lets an agent learn of its removal on a connection that was opened before it.
+/// Returns this server's announcement. If the query's `after` is the current tag, it first waits for a change. The
+/// query's `key` lets an agent learn of its removal on a connection that was opened earlier.
 async fn view(
     State(handle): State<Handle>,
     client: ConnectionHandle,

@@ -73,6 +73,7 @@ async fn list(
     Ok(Json(infos(&handle)?))
 }
 
+/// Starts the rotation of a key, or cuts its overlap short. Responds with the state of both keys.
 async fn change(
     State(handle): State<Handle>,
     Extension(caller): Extension<Caller>,
@@ -93,6 +94,7 @@ async fn change(
     Ok(Json(infos(&handle)?))
 }
 
+/// Generates a new key, and returns the call that starts its rotation with the key encrypted.
 fn generate(handle: &Handle, key: RotatedKey, overlap: u64) -> Result<KeyCall, ClusterError> {
     let (id, secret, authorities) = match key {
         RotatedKey::Token => {
@@ -101,9 +103,9 @@ fn generate(handle: &Handle, key: RotatedKey, overlap: u64) -> Result<KeyCall, C
         }
         RotatedKey::Ca => {
             let keys = Keys::read(handle.layout())?;
-            let new = keys.signer()?.successor(now())?;
+            let new_ca = keys.signer()?.successor(now())?;
             let current = keys.get(KeyFile::CaCertificate).to_owned();
-            (authority::fingerprint(&new.certificate), new.key, Some([current, new.certificate]))
+            (authority::fingerprint(&new_ca.certificate), new_ca.key, Some([current, new_ca.certificate]))
         }
     };
     let sealed = sealing_key(handle)?.seal(SEAL_CONTEXT, &secret);
@@ -139,9 +141,9 @@ async fn renew_login(
 /// returns.
 pub(super) async fn record_retirements(handle: Handle) -> ClusterError {
     loop {
-        let time = handle.0.view.current().keys.token_retired;
-        if handle.current_policy().is_some_and(|policy| policy.grants.tokens.key_retired() < time) {
-            let response = update_tokens(&handle, &json!({ "retire_key": { "time": time } })).await;
+        let retired_at = handle.0.view.current().keys.token_retired;
+        if handle.current_policy().is_some_and(|policy| policy.grants.tokens.key_retired() < retired_at) {
+            let response = update_tokens(&handle, &json!({ "retire_key": { "time": retired_at } })).await;
             if !response.is_ok_and(|response| response.status.is_success()) {
                 // A master of an earlier version refuses it.
                 tokio::time::sleep(RECORD_RETRY_PAUSE).await;
@@ -191,6 +193,7 @@ fn outdated_tokens(handle: &Handle, rotation: &Rotation) -> Option<Problem> {
     })
 }
 
+/// A problem if some servers have not confirmed the rotation's phase within `STALL_TIME`.
 fn stall(rotation: &Rotation, view: &ClusterView) -> Option<Problem> {
     let awaited = awaited_addresses(rotation, view);
     (!awaited.is_empty() && now() > rotation.since + STALL_TIME).then(|| {
@@ -232,10 +235,11 @@ async fn step(handle: &Handle, names: &[String], key: RotatedKey) -> Result<(), 
     handle.0.view.accept(handle.call(Call::Rotate(key, confirm)).await?).await
 }
 
+/// Writes the trusted CAs. After the distribution phase it also switches to the new CA and re-signs this server's certificate.
 fn write_authority(
     member: &Membership,
     names: &[String],
-    key: &str,
+    new_ca_key: &str,
     phase: Phase,
 ) -> Result<(), ClusterError> {
     member.write_authorities()?;
@@ -245,7 +249,7 @@ fn write_authority(
     let Some(certificate) = member.view.keys.authorities.first() else {
         return Ok(());
     };
-    Keys::replace_ca_key(&member.layout, key)?;
+    Keys::replace_ca_key(&member.layout, new_ca_key)?;
     files::replace(&member.layout.key(KeyFile::CaCertificate), certificate, files::PRIVATE)?;
     write_server_certificate(&member.layout, member.address, names)
 }

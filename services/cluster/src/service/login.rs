@@ -30,19 +30,19 @@ struct Signed {
     expires: u64,
 }
 
-/// The token is used up last, so that a failure of the master leaves it valid.
+/// Exchanges an invitation for a signed login. The token is used up last, so that a failure of the master leaves it valid.
 pub(super) async fn login(
     State(handle): State<Handle>,
     Json(request): Json<LoginRequest>,
 ) -> Result<Json<Login>, ApiError> {
-    let token = token::hash(&request.secret);
+    let token_hash = token::hash(&request.secret);
     let attempt = token::hash(&request.attempt);
     audit::set_sign_in(None, false);
     let CheckedLogin { invitation, is_repeated } =
-        handle.call(Call::CheckLogin { token: token.clone(), attempt: attempt.clone() }).await?;
-    let id = token::id_of(&token::hash(&token)).to_owned();
+        handle.call(Call::CheckLogin { token: token_hash.clone(), attempt: attempt.clone() }).await?;
+    let id = token::id_of(&token::hash(&token_hash)).to_owned();
     let signed = redeem(&handle, &Redemption { id, invitation, is_repeated, key: None }).await?;
-    let User { name, .. } = handle.call(Call::Login { token, attempt }).await?;
+    let User { name, .. } = handle.call(Call::Login { token: token_hash, attempt }).await?;
     audit::set_sign_in(Some(&name), true);
     tracing::info!(user = name, "a user has logged in with a join token");
     Ok(Json(Login { name, jwt: signed.token, until: signed.expires, view: handle.0.view.current() }))
@@ -58,7 +58,7 @@ async fn redeem(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiE
     Ok(serde_json::from_slice(&response.body).map_err(invalid)?)
 }
 
-/// During an upgrade, the leading master may not track logins yet.
+/// Makes the grant and signs the login here, since during an upgrade the leading master may not track logins yet.
 async fn redeem_untracked(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
     let Redemption { invitation, is_repeated, .. } = redemption;
     let record = handle.policy().await?.grants;
@@ -85,6 +85,7 @@ pub(super) async fn update_tokens(handle: &Handle, update: &Value) -> Result<Htt
     ask_master(handle, &HttpRequest { method: Method::PATCH, ..json_request("/access/tokens", update) }).await
 }
 
+/// Sends a request to the leading master, retrying until `MASTER_TIMEOUT`. Any response but a 5xx is returned as `Ok`.
 async fn ask_master(handle: &Handle, request: &HttpRequest) -> Result<HttpResponse, Refusal> {
     let mut cause = "there is no leading master".to_owned();
     let attempts = async {

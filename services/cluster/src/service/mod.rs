@@ -79,8 +79,8 @@ impl Service {
             .with_state(handle.clone());
         let router = router.merge(config.routes).layer(Extension(handle.clone()));
         let grants = handle.0.grants.clone();
-        let stored = AccessPolicy { acls: None, grants: handle.stored_grants().unwrap_or_default() };
-        let policy = move || grants.current_access_policy().unwrap_or_else(|_| stored.clone());
+        let stored_policy = AccessPolicy { acls: None, grants: handle.stored_grants().unwrap_or_default() };
+        let policy = move || grants.current_access_policy().unwrap_or_else(|_| stored_policy.clone());
         let http = HttpServer::start_with_policy(settings, router, policy)
             .map_err(|error| ClusterError::Server(error.into()))?;
         let mut upkeep = JoinSet::new();
@@ -92,9 +92,10 @@ impl Service {
         upkeep.spawn(keys::record_retirements(handle.clone()));
         upkeep.spawn(token_uses::keep_saving(handle.clone()));
         upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
-        let files = handle.client().follow_files();
+        let reload_files = handle.client().follow_files();
         let grants = handle.0.grants.clone().follow(handle.client().clone(), handle.0.master.leader());
-        upkeep.spawn(async { match tokio::join!(files, grants).1 {} });
+        // Following the grants never returns, so the empty match fits the task's result type.
+        upkeep.spawn(async { match tokio::join!(reload_files, grants).1 {} });
         Ok(Service { handle, http, upkeep, backend: JoinSet::new(), stop_backend: watch::Sender::new(false) })
     }
 
@@ -105,6 +106,7 @@ impl Service {
     /// Replaces the backend. The former one has then made its last write, left the election and dropped its store.
     pub async fn set_backend(&mut self, backend: Backend) {
         self.stop_backend.send_replace(true);
+        // An error of the former backend is handed to `ended`, as a task that has already failed.
         if let Some(Ok(Err(error))) = self.backend.join_next().await {
             self.upkeep.spawn(std::future::ready(error));
         }

@@ -21,7 +21,7 @@ impl Handle {
     }
 }
 
-/// Never returns.
+/// Writes each new access record to disk. Never returns.
 pub(super) async fn save_changes(handle: Handle) -> ClusterError {
     let mut saved = None;
     loop {

@@ -40,6 +40,7 @@ fn path_of(user: Option<&User>) -> Path {
     user.map_or_else(Path::root, |user| user.path.clone())
 }
 
+/// Checks that the grants still back a token: its invitation, or for a host's token its maker's rights.
 fn check(record: &AccessRecord, token: &TokenInfo) -> Result<(), Lapse> {
     match &token.user {
         Some(user) => record.check_invitation(&user.invitation(token.origin.clone()), now()).map(drop),
@@ -99,6 +100,7 @@ async fn require_managed(handle: &Handle, caller: &Caller, id: &str) -> Result<P
         .into())
 }
 
+/// The user on whose rights a new token depends. `None` if the caller is a server.
 async fn maker(
     handle: &Handle,
     caller: &Caller,
@@ -133,15 +135,15 @@ async fn create(
     Extension(caller): Extension<Caller>,
     Extension(guard): Extension<Arc<RequestGuard>>,
     headers: HeaderMap,
-    Json(new): Json<NewToken>,
+    Json(request): Json<NewToken>,
 ) -> Response<CreatedToken> {
-    let path = path_of(new.user.as_ref());
-    let user = new.user.as_ref().map(|user| format!(" for {user}")).unwrap_or_default();
-    audit::set_summary(format!("create {} token{user}", new.kind));
+    let path = path_of(request.user.as_ref());
+    let user = request.user.as_ref().map(|user| format!(" for {user}")).unwrap_or_default();
+    audit::set_summary(format!("create {} token{user}", request.kind));
     require_admin(&handle, &caller, path.clone()).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
     // Root on a server can also create invitations while there is no master.
-    if let Some(user) = &new.user
+    if let Some(user) = &request.user
         && let Ok(policy) = handle.policy().await
     {
         let invitation = user.invitation(policy.grants.origin(maker.clone(), &path, now()));
@@ -150,13 +152,13 @@ async fn create(
             check_room(&handle, &policy.grants, &path.top_level()).await?;
         }
     }
-    let token = handle.create_token_of(maker, new).await?;
+    let token = handle.create_token_of(maker, request).await?;
     audit::set_target([format!("{} token {}{user}", token.kind, token.id())]);
     tracing::info!(id = token.id(), kind = %token.kind, by = caller.name, "created a join token");
     Ok(Json(CreatedToken { id: token.id(), token: token.reveal() }))
 }
 
-/// Keeps the admins of a team from using up the cluster's tokens.
+/// Keeps the admins of a team from using up the cluster's tokens. Also revokes the void invitations that it finds.
 async fn check_room(handle: &Handle, record: &AccessRecord, team: &Path) -> Result<(), ApiError> {
     let tokens: Vec<TokenInfo> = handle.call(Call::Tokens).await?;
     let mut open_invitations = 0;
@@ -191,6 +193,7 @@ async fn revoke(
     Ok(Json(token))
 }
 
+/// Makes the caller the token's maker, so that it depends on the caller's rights from now on.
 async fn adopt(
     State(handle): State<Handle>,
     Extension(caller): Extension<Caller>,

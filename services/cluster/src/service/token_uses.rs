@@ -31,6 +31,7 @@ fn file(handle: &Handle) -> PathBuf {
     handle.layout().store("cluster").join("token_uses.json")
 }
 
+/// The last use of each token on this server, by token ID.
 fn local() -> Uses {
     let uses = token_uses::all().into_iter();
     uses.map(|(id, last)| (id, TokenUse { time: last.time, address: last.address })).collect()
@@ -84,11 +85,11 @@ pub(super) async fn list(
     let mut requests = JoinSet::new();
     for peer in handle.peers() {
         let client = handle.client().clone();
-        let to = host_port(peer, handle.ports().cluster);
+        let endpoint = host_port(peer, handle.ports().cluster);
         let request =
             HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(format!("{}?{LOCAL}", uri.path())) };
         requests.spawn(async move {
-            serde_json::from_slice::<Uses>(&client.send_request(&to, &request).await.ok()?.body).ok()
+            serde_json::from_slice::<Uses>(&client.send_request(&endpoint, &request).await.ok()?.body).ok()
         });
     }
     for (id, peer_use) in requests.join_all().await.into_iter().flatten().flatten() {

@@ -29,7 +29,7 @@ pub(super) async fn follow_peers(handle: Handle) -> ClusterError {
     loop {
         let answers = handle.poll_peers().await;
         let leader = answers.iter().find(|(_, announcement)| announcement.is_leader).map(|(peer, _)| *peer);
-        handle.0.other_leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
+        handle.0.other_leader.send_if_modified(|current| std::mem::replace(current, leader) != leader);
         silent_polls = if answers.is_empty() && !handle.peers().is_empty() { silent_polls + 1 } else { 0 };
         for (_, announcement) in answers {
             if let Err(error) = handle.0.view.accept(announcement.view).await {
@@ -56,6 +56,7 @@ fn peer_endpoints(handle: &Handle) -> Vec<HostPort> {
     handle.peers().into_iter().map(|peer| host_port(peer, port)).collect()
 }
 
+/// Lists the failure of `step` as a problem, or clears that problem if `failure` is `None`.
 fn report(step: &str, failure: Option<&str>) {
     let problem = failure.map(|why| {
         let remedy = "check that --work_dir is writable; the server keeps trying";
@@ -107,7 +108,7 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
     let Some(number) = handle.0.member.view.server(handle.address()).map(|server| server.number) else {
         return removed();
     };
-    let mut reported = None;
+    let mut reported_until = None;
     loop {
         if authority::is_due(&dir)
             && let Err(error) = write_server_certificate(handle.layout(), handle.address(), &names)
@@ -118,16 +119,18 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
         let ca = ca.and_then(|pem| authority::validity(&pem));
         serving::problems::set("expiry of the CA", ca.and_then(|ca| expiring_ca(ca.until, authority::now())));
         let until = authority::current_validity(&dir).map(|validity| validity.until);
-        if until != reported
+        if until != reported_until
             && let Some(certificate_until) = until
         {
+            // The response says whether this server is still a member. After an error, the next round tries again.
             match handle.call(Call::ServerStarted { number, certificate_until }).await {
-                Ok(true) => reported = until,
+                Ok(true) => reported_until = until,
                 Ok(false) => return removed(),
                 Err(_) => {}
             }
         }
-        tokio::time::sleep(if reported.is_some() { CERTIFICATE_CHECK_INTERVAL } else { POLL_INTERVAL }).await;
+        tokio::time::sleep(if reported_until.is_some() { CERTIFICATE_CHECK_INTERVAL } else { POLL_INTERVAL })
+            .await;
     }
 }
 

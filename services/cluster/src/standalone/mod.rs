@@ -95,7 +95,8 @@ impl Authority {
             .collect())
     }
 
-    /// The keys are hashes or canonical names, so they have no slash.
+    /// Writes the rows that differ from `old`, and removes the files of those that are gone. The keys are hashes or canonical
+    /// names, so they have no slash.
     fn write_table<T: Serialize + PartialEq>(
         &self,
         table: &str,
