@@ -29,6 +29,7 @@ impl Admission<'_> {
         for (id, app) in &mut change.apps {
             let Some(target) = &mut app.target else { continue };
             let Some(role) = self.required_role(id) else { continue };
+            // An app that only scales down keeps its definition, and so its role.
             match self.reduced_spec(id, target) {
                 Some(current) => target.spec = current.clone(),
                 None => drop(target.spec.role.get_or_insert(role)),
@@ -37,7 +38,7 @@ impl Admission<'_> {
         self.check(change)
     }
 
-    /// Checks a change as it is.
+    /// Checks a change against enforced roles, workload policies and team limits, without filling in roles.
     pub fn check(&self, change: &Change) -> Result<(), Refusal> {
         check_enforced_roles(self.view, self.rights, change)?;
         let mut growing = Vec::new();
@@ -52,7 +53,7 @@ impl Admission<'_> {
             growing.push(id);
         }
         for (id, group) in &change.groups {
-            if group.is_some() && group.as_ref() != self.view.groups.get(id).map(|known| &**known) {
+            if group.is_some() && group.as_ref() != self.view.groups.get(id).map(|stored| &**stored) {
                 growing.push(id);
             }
         }
@@ -121,7 +122,7 @@ impl Admission<'_> {
             return refuse("/role", role);
         }
         match spec.accepted_resource_roles.iter().flatten().find(|role| *role != "*" && **role != required) {
-            Some(other) => refuse("/acceptedResourceRoles", other),
+            Some(foreign_role) => refuse("/acceptedResourceRoles", foreign_role),
             None => Ok(()),
         }
     }
@@ -130,6 +131,7 @@ impl Admission<'_> {
 /// A team's usage of its limits once `change` is applied.
 fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
     let is_in_team = |id: &PathId| team.contains(id);
+    // An app that runs on all agents counts as one instance.
     let instances = |count: Count| u64::from(count.number().unwrap_or(1));
     let mut usage = TeamUsage::default();
     for (id, app) in view.apps.iter().filter(|(id, _)| is_in_team(id)) {
@@ -183,11 +185,11 @@ pub fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec
     example_launch(id, spec, &view.settings).check_policy(grants, &path)?;
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
     // The master never sees the checks that Marathon runs. With `port` they go to that port of the agent's host.
-    let own_checks = spec.health_checks.iter().filter(|check| !spec.is_checked_by_agent(check));
-    for port in own_checks.filter_map(|check| check.port) {
+    let marathon_checks = spec.health_checks.iter().filter(|check| !spec.is_checked_by_agent(check));
+    for port in marathon_checks.filter_map(|check| check.port) {
         if spec.host_ports().all(|requested| requested != PortRequest::Fixed(port)) {
-            let what = format_args!("a health check has the host's port {port} instead of a portIndex");
-            restrictions.require(Rule::AgentLoopback, what)?;
+            let violation = format_args!("a health check has the host's port {port} instead of a portIndex");
+            restrictions.require(Rule::AgentLoopback, violation)?;
         }
     }
     Ok(())

@@ -29,9 +29,9 @@ impl Api {
         &self,
         request: &ApiRequest,
         id: &PathId,
-        make: fn(&View, &PathId) -> Result<Change, Refusal>,
+        make_change: fn(&View, &PathId) -> Result<Change, Refusal>,
     ) -> Result<Response, Refusal> {
-        let accepted = self.change(request, &|view, _| make(view, id)).await?.accepted;
+        let accepted = self.change(request, &|view, _| make_change(view, id)).await?.accepted;
         request.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
         Ok(deployment(StatusCode::OK, &accepted))
     }
@@ -119,6 +119,7 @@ impl ApiRequest {
         self.parameters.is_set("dryRun", false)
     }
 
+    /// How to update: PATCH is always partial and never creates; PUT creates, and is partial unless `partialUpdate=false`.
     pub(super) fn update(&self) -> Update {
         let is_patch = self.method == http::Method::PATCH;
         Update { partial: is_patch || self.parameters.is_set("partialUpdate", true), create: !is_patch }
@@ -130,8 +131,8 @@ impl ApiRequest {
         let view = self.view();
         // Don't wait for offers if a known agent fits.
         view.placement_warning(self.now, id)?;
-        let waits = view.apps.get(id).is_some_and(|app| app.missing.is_some());
-        if !waits && view.agents_known_at < self.now {
+        let lacks_instances = view.apps.get(id).is_some_and(|app| app.missing.is_some());
+        if !lacks_instances && view.agents_known_at < self.now {
             return None;
         }
         let (now, event_loop) = (self.now, &self.leader.event_loop);
@@ -154,8 +155,8 @@ impl ApiRequest {
     pub(super) fn list_apps(&self) -> Result<Response, Refusal> {
         let selector = self.parameters.selector()?;
         let embed = self.parameters.embed(Embed { exits: self.treats_pods_as_apps(), ..Embed::LIST });
-        let part = |name| self.parameters.get(name).unwrap_or_default().to_lowercase();
-        let (id_part, cmd_part) = (part("id"), part("cmd"));
+        let lowercase_parameter = |name| self.parameters.get(name).unwrap_or_default().to_lowercase();
+        let (id_part, cmd_part) = (lowercase_parameter("id"), lowercase_parameter("cmd"));
         let view = self.view();
         let is_wanted = |id: &PathId, cmd: Option<&String>| {
             (id_part.is_empty() || id.as_str().to_lowercase().contains(&id_part))
@@ -183,6 +184,7 @@ impl ApiRequest {
         if self.treats_pods_as_apps()
             && let Some(Value::Array(tasks)) = app.get_mut("tasks")
         {
+            // Terminated tasks have no `stagedAt`.
             tasks.retain(|task| task.get("stagedAt").is_some());
         }
         ok(&json!({"app": app}))
@@ -199,8 +201,9 @@ impl ApiRequest {
         ok(&self.apps_in(group, Embed::default()))
     }
 
-    fn apps_in(&self, group: &PathId, always: Embed) -> Vec<Value> {
-        let (view, embed) = (self.view(), self.parameters.embed(always));
+    /// The apps in and below a group, with `always_embedded` and whatever the request's `embed` parameters add.
+    fn apps_in(&self, group: &PathId, always_embedded: Embed) -> Vec<Value> {
+        let (view, embed) = (self.view(), self.parameters.embed(always_embedded));
         view.apps_below(group).filter_map(|(id, ..)| view.app_json(self.now, id, embed)).collect()
     }
 

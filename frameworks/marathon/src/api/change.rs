@@ -22,6 +22,7 @@ pub struct Update {
     pub create: bool,
 }
 
+/// Always `Some`, to fit [`AppChange`], where `None` deletes the app.
 fn target(definition: Definition) -> Option<Target> {
     Some(Target { spec: definition.spec, count: definition.instances, restart: false })
 }
@@ -77,6 +78,7 @@ pub fn update_app(
         }
         _ => read_named(body, id, cluster)?,
     };
+    // A request that only scales keeps the pinned images.
     let is_scaling_field =
         |(key, value): (&String, &Value)| key == "id" || key == "instances" || value.is_null();
     let only_scales = merge::is_given(body.get("instances"))
@@ -267,13 +269,13 @@ pub fn create_group(
 ) -> Result<Change, Refusal> {
     let definition = read_group(body, path, cluster)?;
     let id = definition.id.clone();
-    let taken = |why| Err(Refusal::new(409, why));
+    let conflict = |why| Err(Refusal::new(409, why));
     if view.has_group(&id) {
-        return taken(format!("Group {id} is already created. Use PUT to change this group."));
+        return conflict(format!("Group {id} is already created. Use PUT to change this group."));
     }
     if let Some((_, goal)) = view.run_spec(&id) {
         let kind = if goal.spec.is_pod() { "A pod" } else { "An app" };
-        return taken(format!("{kind} with the path {id} already exists."));
+        return conflict(format!("{kind} with the path {id} already exists."));
     }
     whole(view, definition)
 }
@@ -297,6 +299,7 @@ pub fn delete_group(view: &View, id: &PathId) -> Result<Change, Refusal> {
     Ok(change)
 }
 
+/// Adds the deletion of all apps, pods and subgroups of a group to `change`. The group's own record is left alone.
 fn delete_below(view: &View, id: &PathId, change: &mut Change) {
     let apps = view.run_specs_below(id);
     change
@@ -305,7 +308,8 @@ fn delete_below(view: &View, id: &PathId, change: &mut Change) {
     change.groups.extend(view.groups.range(id.below()).map(|(id, _)| (id.clone(), None)));
 }
 
-/// A change that lists every app of a group, changed or not.
+/// Scales a group, returns it to an earlier version, or replaces its contents, whichever `definition` asks for.
+/// The change lists every app of the group, changed or not.
 fn whole(view: &View, definition: GroupDefinition) -> Result<Change, Refusal> {
     let id = definition.id.clone();
     let mut change = Change { whole_group: Some(id.clone()), ..Change::default() };
@@ -346,22 +350,25 @@ fn scaled(count: Count, factor: f64) -> Count {
     }
 }
 
-/// Changes each app and pod of a group; `next` returns its new target.
+/// Changes each app and pod of a group; `new_target` maps its current target to the new one, or to `None` to delete it.
 fn each_app(
     view: &View,
     group: &PathId,
     change: &mut Change,
-    next: impl Fn(&PathId, &AppState, Target) -> Option<Target>,
+    new_target: impl Fn(&PathId, &AppState, Target) -> Option<Target>,
 ) {
     for (id, app, goal) in view.run_specs_below(group) {
         let target = Target { spec: (*goal.spec).clone(), count: goal.count, restart: false };
-        change.apps.insert(id.clone(), AppChange { seen: Some(goal.version), target: next(id, app, target) });
+        change
+            .apps
+            .insert(id.clone(), AppChange { seen: Some(goal.version), target: new_target(id, app, target) });
     }
 }
 
 /// Replaces a group's apps and subgroups with the listed ones. Omitted lists change nothing, and pods are always kept.
 fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
     let GroupDefinition { id, dependencies, enforce_role, apps, groups, .. } = definition;
+    // With a list of apps, the group's direct children are first marked as deleted; the listed ones are then put back.
     let stays = |path: &PathId| apps.is_none() || path.parent().as_ref() != Some(&id);
     each_app(view, &id, change, |path, _, target| {
         let is_kept = target.spec.is_pod() || stays(path);
@@ -387,17 +394,19 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         }
     };
     let has_apps = change.apps.iter().any(|(path, app)| id.contains(path) && app.target.is_some());
-    let known = view.groups.get(&id).map(|group| Group::clone(group));
+    let stored = view.groups.get(&id).map(|group| Group::clone(group));
     let is_new_top = id.segments().count() == 1 && !view.has_group(&id);
     let enforces_role_by_default = is_new_top && view.settings.new_groups_enforce_role;
-    let is_known = known.is_some() || enforces_role_by_default;
-    let known = known.unwrap_or_else(|| Group { enforce_role: enforces_role_by_default, ..Group::default() });
+    let has_record = stored.is_some() || enforces_role_by_default;
+    let stored =
+        stored.unwrap_or_else(|| Group { enforce_role: enforces_role_by_default, ..Group::default() });
     let group = Group {
-        dependencies: dependencies.unwrap_or(known.dependencies),
-        enforce_role: enforce_role.unwrap_or(known.enforce_role),
+        dependencies: dependencies.unwrap_or(stored.dependencies),
+        enforce_role: enforce_role.unwrap_or(stored.enforce_role),
     };
     let is_empty = !has_groups && !has_apps && !id.is_root();
-    if is_known || group != Group::default() || is_empty {
+    // A new group needs a record only if it has settings, or no contents that imply it.
+    if has_record || group != Group::default() || is_empty {
         change.groups.insert(id, Some(group));
     }
 }
@@ -410,7 +419,8 @@ pub fn patch_group(view: &View, cluster: &Cluster, id: &PathId, body: &Value) ->
     }
     view.require_group(id)?;
     let definition = json!({"enforceRole": body.get("enforceRole")});
-    let known = view.groups.get(id).map(|group| Group::clone(group)).unwrap_or_default();
-    let enforce_role = read_group(&definition, Some(id), cluster)?.enforce_role.unwrap_or(known.enforce_role);
-    Ok(Change { groups: [(id.clone(), Some(Group { enforce_role, ..known }))].into(), ..Change::default() })
+    let stored = view.groups.get(id).map(|group| Group::clone(group)).unwrap_or_default();
+    let enforce_role =
+        read_group(&definition, Some(id), cluster)?.enforce_role.unwrap_or(stored.enforce_role);
+    Ok(Change { groups: [(id.clone(), Some(Group { enforce_role, ..stored }))].into(), ..Change::default() })
 }

@@ -29,19 +29,19 @@ impl Api {
         change: &Change,
     ) -> Result<(), Refusal> {
         let framework = &self.config.service.framework_name;
-        let client = &request.leader.claims;
-        let is_active = client.is_active();
+        let claims_client = &request.leader.claims;
+        let is_active = claims_client.is_active();
         let mut added = AppClaims::new();
         for (id, app) in &change.apps {
-            let before = view.run_spec(id).map(|(_, goal)| &*goal.spec);
-            let Some(target) = app.target.as_ref().filter(|target| before != Some(&target.spec)) else {
+            let current_spec = view.run_spec(id).map(|(_, goal)| &*goal.spec);
+            let Some(target) = app.target.as_ref().filter(|target| current_spec != Some(&target.spec)) else {
                 continue;
             };
             if let Some(excess) = target.spec.label_claims(framework).excess {
                 return Err(Refusal::rule("/labels", format!("{id}: {excess}")).about(id));
             }
             if is_active {
-                let held = before.map(|spec| spec.claims(id, framework)).unwrap_or_default();
+                let held = current_spec.map(|spec| spec.claims(id, framework)).unwrap_or_default();
                 added.insert(id.clone(), &target.spec.claims(id, framework) - &held);
             }
         }
@@ -49,15 +49,16 @@ impl Api {
         if added.is_empty() {
             return Ok(());
         }
+        // Permissions are checked before the master is asked about the names.
         request.check_change(change)?;
-        let Some(why) = client.refusal(&added).await else {
+        let Some(why) = claims_client.refusal(&added).await else {
             return Box::pin(self.check_stack_names(request, &added)).await;
         };
         if request.is_dry_run() {
             // The master's objection is only a text, so the app is found by asking for each one.
             for (id, claims) in added {
                 let app_claims = AppClaims::from([(id.clone(), claims)]);
-                if let Some(why) = client.refusal(&app_claims).await {
+                if let Some(why) = claims_client.refusal(&app_claims).await {
                     return Err(Refusal::rule("/", why).about(&id));
                 }
             }

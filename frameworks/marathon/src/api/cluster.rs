@@ -98,9 +98,9 @@ impl Api {
 
     /// The URL of the master's web page, for links from Marathon's.
     fn master_url(&self) -> Option<String> {
-        let found =
+        let leader_url =
             || Some(format!("{}://{}/", self.config.service.scheme(), self.context.master.leader()?.shown()));
-        self.config.master_url.clone().or_else(found)
+        self.config.master_url.clone().or_else(leader_url)
     }
 }
 
@@ -114,7 +114,7 @@ impl ApiRequest {
     /// `GET /v2/queue`. Marathon always lists all apps and pods; here `id` selects some, as in `/v2/apps`. Clients fail
     /// on unknown keys, so explanations are included only on request.
     pub(super) fn queue(&self) -> Response {
-        let embeds = |wanted: &str| self.parameters.all("embed").any(|embed| embed == wanted);
+        let embeds = |name: &str| self.parameters.all("embed").any(|embed| embed == name);
         let id_part = self.parameters.get("id").unwrap_or_default().to_lowercase();
         let view = self.view();
         let queue = view.queue(self.now, &id_part, embeds("lastUnusedOffers"));

@@ -30,9 +30,9 @@ impl DryRun {
     /// Makes a change to a copy of the state. Fails as the change itself would.
     pub(super) fn new(view: &View, now: Moment, change: Change) -> Result<DryRun, Refusal> {
         // Re-creating a deleted app destroys the old volumes, too.
-        let ending =
+        let deleted_or_new =
             change.apps.iter().filter(|(id, app)| app.target.is_none() || view.run_spec(id).is_none());
-        let destroyed = ending.flat_map(|(id, _)| view.volumes(id)).collect();
+        let destroyed = deleted_or_new.flat_map(|(id, _)| view.volumes(id)).collect();
         let mut stored = StoredState { epoch: 1, ..StoredState::default() };
         stored.groups.extend(view.groups.iter().map(|(id, group)| (id.clone(), (**group).clone())));
         for (id, app) in view.apps.iter() {
@@ -134,6 +134,7 @@ impl Api {
             _ => return Err(Refusal::new(400, "This request has no dry run; nothing was changed")),
         };
         request.check_change(&change)?;
+        // As in the real request, deleting an app is forced by default.
         let force =
             request.parameters.is_set("force", matches!(route, Route::App(id) if view.app(id).is_some()));
         let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;

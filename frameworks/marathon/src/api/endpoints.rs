@@ -34,6 +34,7 @@ pub(super) fn text(view: &View, apps: &[&PathId], networks: &[&str]) -> String {
     text
 }
 
+/// `host:hostPort` for the instance's port, or without a host port `containerIp:containerPort` in one of `networks`.
 fn address(instance: &Arc<InstanceState>, port_index: usize, networks: &[&str]) -> Option<String> {
     if let Some(mapped) = instance.record.ports.get(port_index).filter(|port_index| **port_index > 0) {
         return Some(format!("{}:{mapped}", instance.record.agent.host));
@@ -49,5 +50,5 @@ fn address(instance: &Arc<InstanceState>, port_index: usize, networks: &[&str]) 
 fn is_listed(network: &str, mapping: &PortMapping, networks: &[&str]) -> bool {
     let names = &mapping.network_names;
     let has_port = names.is_empty() || names.iter().any(|name| name == network);
-    has_port && networks.iter().any(|wanted| *wanted == "*" || *wanted == network)
+    has_port && networks.iter().any(|requested| *requested == "*" || *requested == network)
 }

@@ -45,7 +45,8 @@ fn publish_event(events: &EventHub, now: Moment, name: &str, about: Option<&Path
     send(events, name, &event, about.map(PathId::as_str).as_slice());
 }
 
-/// The key of an event has its name and format in the first line, and the paths that it is about in the others.
+/// Sends an event, in both plan formats if it has a light one. Subscribers filter by the event's key, which has its name and
+/// format in the first line, and the paths that it is about in the others.
 fn send(events: &EventHub, name: &str, event: &Value, paths: &[&str]) {
     let paths = paths.join("\n");
     let Some(light) = light_event(event) else {
@@ -60,12 +61,13 @@ fn send(events: &EventHub, name: &str, event: &Value, paths: &[&str]) {
 /// The events that a client requests: by `event_type`, which may be given several times, and `plan-format`.
 fn filter(parameters: &Parameters) -> impl Fn(&str) -> bool + Send + use<> {
     let types: Vec<String> = parameters.all("event_type").map(str::to_owned).collect();
-    let wanted = if parameters.all("plan-format").any(|format| format == LIGHT) { LIGHT } else { FULL };
+    let plan_format = if parameters.all("plan-format").any(|format| format == LIGHT) { LIGHT } else { FULL };
     move |key| {
-        let (name, format) = key.split_once(' ').unwrap_or((key, wanted));
+        // The key is `NAME FORMAT`, or just `NAME` for an event that is the same in both formats.
+        let (name, format) = key.split_once(' ').unwrap_or((key, plan_format));
         let is_sent_by_default = types.is_empty() && !name.starts_with(OPTIONAL_PREFIX);
         let is_requested = || types.iter().any(|event_type| event_type == name);
-        format == wanted && (is_sent_by_default || is_requested())
+        format == plan_format && (is_sent_by_default || is_requested())
     }
 }
 
@@ -105,6 +107,7 @@ impl Api {
         publish_event(events, request.now, "event_stream_attached", None, attached);
         let permissions = self.context.permissions.clone();
         let subject = request.rights.subject().clone();
+        // The stream is closed when the client loses the permission to view the cluster.
         let has_role =
             move || permissions.current_rights(subject.clone()).may(Action::ViewCluster, &Object::cluster());
         break_off(response.map(serving::body::Body::new), Revocation::new(has_role).revoked())

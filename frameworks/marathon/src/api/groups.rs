@@ -39,6 +39,7 @@ impl Api {
         Ok(with_warnings(deployment(StatusCode::OK, &accepted), self.ignored_in(request, &id, &body)))
     }
 
+    /// Warnings about a group's definition: unknown fields, values without effect, name conflicts, and pods that aren't created.
     fn ignored_in(&self, request: &ApiRequest, group: &PathId, body: &Value) -> Vec<String> {
         let view = request.view();
         let apps: Vec<PathId> = view.apps_below(group).map(|(id, ..)| id.clone()).collect();

@@ -29,6 +29,7 @@ impl ApiRequest {
         self.image_warnings().iter().filter(|(app, _)| app == id).map(|(_, text)| text.clone()).collect()
     }
 
+    /// Resolves the `lookups`, pins the chosen images in `change`, and adds warnings to the request.
     pub(super) async fn pin_images(
         &self,
         view: &View,
@@ -54,7 +55,7 @@ impl ApiRequest {
     /// Chooses the image for one name. If the current image is unknown, the running instances' agents are asked first.
     async fn choose(&self, lookup: &Lookup, deadline: Instant) -> ImageChoice {
         let (order, mut current) = (&lookup.order, lookup.current.clone());
-        let ask = async {
+        let resolving = async {
             if current.is_none() && lookup.is_running {
                 current = resolve(&self.master, order, true).await.image;
                 if !order.image.force {
@@ -70,8 +71,9 @@ impl ApiRequest {
             is_timeout: true,
             is_unauthorized: false,
         };
-        let resolution = timeout_at(deadline, ask).await.unwrap_or_else(timed_out);
+        let resolution = timeout_at(deadline, resolving).await.unwrap_or_else(timed_out);
         let name = &order.image.name;
+        // Neither an image nor an error: the name wasn't looked up, or the cluster can't resolve names.
         let is_unsupported = resolution.image.is_none() && resolution.message.is_empty();
         let is_current_unknown = current.is_none();
         let mut choice = resolution.choose(name, current);
@@ -91,8 +93,8 @@ impl ApiRequest {
         choice
     }
 
-    /// Marathon: with `forcePullImage`, users deploy by pushing an image and killing a task. The kill goes ahead even
-    /// if this fails.
+    /// Resolves the tags of the killed instances' apps again, and deploys those whose images have changed. Stacks are left alone.
+    /// Marathon: with `forcePullImage`, users deploy by pushing an image and killing a task. The kill goes ahead if this fails.
     pub(super) async fn follow_moved_tags(&self, killed: &[InstanceId]) -> Result<(), Refusal> {
         let view = self.view();
         let mut change = Change::default();

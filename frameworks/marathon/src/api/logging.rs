@@ -26,17 +26,17 @@ impl ApiRequest {
     /// `POST /logging`
     pub(super) fn set_log_level(&self) -> Result<Response, Refusal> {
         let change = self.json()?;
-        let wanted = change.get("level").and_then(Value::as_str).unwrap_or_default();
-        let level = match wanted.to_ascii_lowercase().as_str() {
+        let level_name = change.get("level").and_then(Value::as_str).unwrap_or_default();
+        let level = match level_name.to_ascii_lowercase().as_str() {
             "info" | "warn" | "error" | "off" => logging::START,
             "debug" => 1,
             "trace" | "all" => 2,
             _ => return Err(Refusal::rule("/level", "expected info, debug or trace")),
         };
-        let time =
+        let duration =
             change.get("durationSeconds").and_then(Value::as_u64).map_or(MAX_DURATION, Duration::from_secs);
         let failed = |error: logging::LevelError| Refusal::new(error.status().as_u16(), error.to_string());
-        logging::set(level, time.min(MAX_DURATION)).map_err(failed)?;
+        logging::set(level, duration.min(MAX_DURATION)).map_err(failed)?;
         Ok(ok(&change))
     }
 }

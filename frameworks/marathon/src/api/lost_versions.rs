@@ -36,6 +36,7 @@ enum Part {
     Secret(SecretPath),
 }
 
+/// The images in the servers' registry, and the secrets, that a definition needs.
 fn parts(spec: &Spec) -> BTreeSet<Part> {
     let images = spec.images().filter_map(|name| {
         let (launched, _) = spec.launched_image(name, false);
@@ -54,6 +55,8 @@ fn lacks_secret(list: &Value, path: &SecretPath, app: &str) -> bool {
 }
 
 impl Api {
+    /// Refuses a change that returns to an image or a secret of an earlier version that no longer exists. Those that are
+    /// `planned` count as present.
     pub(super) async fn check_earlier_versions(
         &self,
         view: &View,
@@ -65,13 +68,13 @@ impl Api {
         for (id, app) in &change.apps {
             let (Some(target), Some((state, goal))) = (&app.target, view.run_spec(id)) else { continue };
             let current = parts(&goal.spec);
-            let mut wanted = parts(&target.spec);
-            wanted.retain(|part| !current.contains(part));
-            if wanted.is_empty() {
+            let mut added = parts(&target.spec);
+            added.retain(|part| !current.contains(part));
+            if added.is_empty() {
                 continue;
             }
             let earlier: BTreeSet<Part> = state.specs.values().flat_map(|spec| parts(spec)).collect();
-            for part in wanted.intersection(&earlier) {
+            for part in added.intersection(&earlier) {
                 let lost = match (part, &self.config.image_registry) {
                     (Part::Image(repository, target), Some(registry)) if !planned.has_images => {
                         let lacks = timeout_at(deadline, registry.lacks(repository, target)).await;

@@ -22,10 +22,10 @@ pub(super) fn carry_team_ports(old: &mut Fields, new: &mut Fields) {
     let Some(Value::Object(stored)) = old.get_mut("container") else { return };
     if has_definitions {
         stored.remove("portMappings");
-    } else if let Some(container) = new.get_mut("container").filter(|given| given.is_object() && !has_network)
+    } else if let Some(container) = new.get_mut("container").filter(|value| value.is_object() && !has_network)
     {
-        let places = ["/portMappings", "/docker/portMappings", "/docker/network"];
-        if !places.iter().any(|place| is_given(container.pointer(place))) {
+        let pointers = ["/portMappings", "/docker/portMappings", "/docker/network"];
+        if !pointers.iter().any(|pointer| is_given(container.pointer(pointer))) {
             container["portMappings"] = stored.get("portMappings").cloned().unwrap_or_default();
         }
     }
@@ -35,7 +35,8 @@ pub(super) fn is_given(value: Option<&Value>) -> bool {
     value.is_some_and(|value| !value.is_null())
 }
 
-/// Clients change a response and send it back. Its `ports` repeat the old values of other fields, which is no change.
+/// Drops `ports` from `new` if it is unchanged and other fields define the ports. Clients edit a response and send it back,
+/// and its `ports` only repeat the old values of those fields.
 fn without_known_ports(old: &Fields, mut new: Fields, partial: bool) -> Fields {
     let container = new.get("container");
     let mut mappings = ["/portMappings", "/docker/portMappings"].iter();
@@ -64,6 +65,7 @@ fn without_known_files(old: &Fields, mut new: Fields, partial: bool) -> Fields {
 fn merged(mut old: Fields, new: &Fields) -> Fields {
     let new_field = |key: &str| new.get(key).filter(|value| !value.is_null());
     let in_container = |path: &str| new_field("container").and_then(|container| container.pointer(path));
+    // Collects the keys to remove from the old definition, before the new fields are added at the end.
     let mut replaced = vec!["ports", "uris", "version"];
     for (key, old) in
         [("uris", "fetch"), ("cmd", "args"), ("ports", "portDefinitions"), ("ipAddress", "networks")]

@@ -68,7 +68,7 @@ impl Api {
     ) -> Result<Change, Refusal> {
         let cluster = Cluster { grants: request.grants.clone(), ..self.cluster.clone() };
         let mut change = make(view, &cluster)?;
-        let newer = Box::pin(request.await_volume_reports(view, &change)).await;
+        let newer_view = Box::pin(request.await_volume_reports(view, &change)).await;
         let mut lookups = super::pins::lookups(view, &mut change, request.parameters.is_set("pull", false))?;
         self.admit(request, &mut change).await?;
         // Agents resolve names with the credentials of the app's path.
@@ -83,7 +83,7 @@ impl Api {
         // A client that may not make the change learns nothing about the images and secrets there.
         let checked = Box::pin(self.check_earlier_versions(view, &change, planned)).await;
         checked.or_else(|refusal| request.check_change(&change).and(Err(refusal)))?;
-        self.check_successors(newer.as_deref().unwrap_or(view), &change, &planned.secrets).await?;
+        self.check_successors(newer_view.as_deref().unwrap_or(view), &change, &planned.secrets).await?;
         if !uses_overlay_networks(view, &change) {
             return Ok(change);
         }
@@ -94,6 +94,7 @@ impl Api {
             let change = make(view, &Cluster { networks: Some(networks.clone()), ..cluster.clone() })?;
             check_networks(view, &change, &networks)
         };
+        // After a refusal the check is repeated once, since the master may not know yet that an address is free again.
         if let Some(Err(refusal)) = self.networks().await.map(check) {
             tokio::time::sleep(RELEASE_TIME).await;
             self.networks().await.map_or(Err(refusal), check)?;

@@ -41,12 +41,12 @@ impl Api {
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
         let (framework, gateway) = (&self.config.service.framework_name, self.config.gateway.get().copied());
-        let known = if vip_ports(&goal.spec, framework).is_empty() {
+        let vips = if vip_ports(&goal.spec, framework).is_empty() {
             VirtualAddresses::default()
         } else {
             self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default()
         };
-        let mut answer = addresses(&goal.spec, framework, gateway, &known);
+        let mut answer = addresses(&goal.spec, framework, gateway, &vips);
         mark_lost_addresses(&view, &id, &mut answer["addresses"]);
         answer["names"] = json!(dns_names(&id, &goal.spec, framework));
         Ok(ok(&answer))
@@ -55,10 +55,10 @@ impl Api {
 
 impl ApiRequest {
     /// `GET /overview/apps`: `q`, `state`, `stack`, `id`, `offset`, `limit`.
-    pub(super) fn overview(&self, silent: &BTreeSet<String>) -> Response {
+    pub(super) fn overview(&self, silent_agents: &BTreeSet<String>) -> Response {
         let query = ListQuery::new(|name| self.parameters.get(name));
         let id = self.parameters.get("id").map(str::trim).filter(|id| !id.is_empty()).map(PathId::new);
-        let mut overview = self.view().overview(self.now, &query, id.as_ref(), silent);
+        let mut overview = self.view().overview(self.now, &query, id.as_ref(), silent_agents);
         overview.problem = self.leader.event_loop.problem();
         if let (Some(id), Some(details)) = (&id, &mut overview.details) {
             details.explanation = match overview.apps.first() {
@@ -95,6 +95,7 @@ impl ApiRequest {
         restrictions.check_role(view.settings.role_of(&goal.spec)).err().map(|wrong| wrong.to_string())
     }
 
+    /// Explains an app's state. A problem of the scheduler itself takes precedence, then a violated workload policy.
     pub(super) fn explanation(&self, id: &PathId) -> Explanation {
         let view = self.view();
         let mut explained = view.explanation(self.now, id, true);

@@ -12,6 +12,7 @@ pub(super) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
     pub(super) fn parse(query: &str) -> Parameters {
+        // Pairs beyond the first 1000, and those that can't be decoded, are ignored.
         let pairs = query.split('&').take(1000).filter_map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             Some((decode(name, true)?, decode(value, true)?))
@@ -30,11 +31,12 @@ impl Parameters {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// A boolean parameter. Python's clients write `True`.
+    /// A boolean parameter; without a value it is true. Python's clients write `True`.
     pub(super) fn is_set(&self, name: &str, default: bool) -> bool {
         self.get(name).map_or(default, |value| value.is_empty() || value.eq_ignore_ascii_case("true"))
     }
 
+    /// The label selector in the `label` parameter.
     pub(super) fn selector(&self) -> Result<Selector, Refusal> {
         let text = self.get("label").unwrap_or_default();
         Selector::parse(text).map_err(|why| Refusal::new(422, why))
@@ -66,7 +68,7 @@ impl Parameters {
     }
 }
 
-/// Marathon: unknown values are ignored.
+/// Adds the parts that one value of the `embed` parameter names. Marathon: unknown values are ignored.
 fn with(mut embed: Embed, text: &str) -> Embed {
     let prefixes = ["group.apps.", "apps.", "app."];
     match prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(text) {

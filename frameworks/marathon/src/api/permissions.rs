@@ -66,7 +66,7 @@ impl ApiRequest {
     pub(super) fn require(&self, action: Action, id: &PathId) -> Result<(), Refusal> {
         let Err(denied) = self.rights.require(action, &object(id)) else { return Ok(()) };
         let mut refusal = ApiError::from(denied);
-        // The user probably omitted the team's path.
+        // With an id outside any group, the user probably omitted the team's path.
         if let (Some(name), None) = (id.segments().next(), id.top())
             && let Some(editable_path) = editable_paths(&self.rights).first()
         {
@@ -124,6 +124,7 @@ impl ApiRequest {
         check_enforced_roles(&self.leader.event_loop.view(), &self.rights, change)
     }
 
+    /// Requires the permission to edit each app and group that really changes; those listed unchanged need none.
     fn check_edits(&self, change: &Change) -> Result<(), Refusal> {
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
@@ -133,7 +134,7 @@ impl ApiRequest {
         let view = self.view();
         let apps = change.apps.iter().filter(|(id, app)| !is_unchanged(&view, id, app)).map(|(id, _)| id);
         let groups = change.groups.iter().filter(|(id, group)| {
-            group.as_ref().is_none_or(|group| view.groups.get(*id).is_none_or(|known| **known != *group))
+            group.as_ref().is_none_or(|group| view.groups.get(*id).is_none_or(|stored| **stored != *group))
         });
         let mut changed = apps.chain(groups.map(|(id, _)| id)).peekable();
         if changed.peek().is_none() {
@@ -154,17 +155,17 @@ fn is_unchanged(view: &View, id: &PathId, change: &AppChange) -> bool {
 }
 
 /// The part of the state that a client may see. A deployment is visible if all of its apps are.
-pub(super) fn visible(whole: Arc<View>, rights: &Rights) -> Arc<View> {
+pub(super) fn visible(full_view: Arc<View>, rights: &Rights) -> Arc<View> {
     if rights.may_all(&[ViewApp]) {
-        return whole;
+        return full_view;
     }
     let may_see = |id: &PathId| rights.may(ViewApp, &object(id));
-    let mut view = View::clone(&whole);
-    view.groups = filtered(&whole.groups, |id, _| may_see(id));
-    view.apps = filtered(&whole.apps, |id, _| may_see(id));
-    view.instances = filtered(&whole.instances, |id, _| view.apps.contains(&id.app));
-    view.reservations = filtered(&whole.reservations, |id, _| view.apps.contains(&id.app));
-    view.deployments = filtered(&whole.deployments, |_, deployment| {
+    let mut view = View::clone(&full_view);
+    view.groups = filtered(&full_view.groups, |id, _| may_see(id));
+    view.apps = filtered(&full_view.apps, |id, _| may_see(id));
+    view.instances = filtered(&full_view.instances, |id, _| view.apps.contains(&id.app));
+    view.reservations = filtered(&full_view.reservations, |id, _| view.apps.contains(&id.app));
+    view.deployments = filtered(&full_view.deployments, |_, deployment| {
         let planned = deployment.plan.steps.iter().flatten().map(|action| &action.app);
         deployment.apps.iter().chain(planned).all(may_see)
     });

@@ -43,7 +43,7 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
     let mut lookups = Vec::new();
     for (id, app) in &mut change.apps {
         let Some(target) = &mut app.target else { continue };
-        let open = std::mem::take(&mut target.spec.pins.open);
+        let unresolved = std::mem::take(&mut target.spec.pins.open);
         let is_pull = std::mem::take(&mut target.spec.pins.pull) || pull;
         let (spec, goal) = (&target.spec, view.run_spec(id).map(|(_, goal)| goal));
         let mut images = spec.wanted_images();
@@ -51,7 +51,7 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
             let why = format!("{id} has {PIN_LABEL}=false, so only forcePullImage gets it a new image");
             return Err(Refusal::new(422, why));
         }
-        images.retain(|image| is_pull || target.restart || open.contains(&image.name));
+        images.retain(|image| is_pull || target.restart || unresolved.contains(&image.name));
         for image in images {
             let replaces = target.restart || goal.is_none_or(|goal| !spec.repeats(&goal.spec));
             let has_name = |spec: &Spec| spec.images().any(|name| name == image.name);
@@ -77,6 +77,7 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
                 view.instances_of(id).map(|(_, instance)| instance).filter(|instance| instance.has_started())
             };
             let is_running = started().any(|instance| has_name(&instance.spec));
+            // Proposes the agents whose instances run this image, or else those of any started instance.
             let hosts = started().filter(|instance| !is_running || has_name(&instance.spec)).take(MAX_AGENTS);
             let order = PullOrder {
                 app: id.clone(),
@@ -95,15 +96,15 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
 impl Lookup {
     /// Puts the chosen image into the change.
     pub fn apply(&self, choice: ImageChoice, change: &mut Change) -> Result<(), Refusal> {
-        let PullOrder { app: id, image: wanted, .. } = &self.order;
-        if self.is_pull && wanted.force && choice.is_refused {
+        let PullOrder { app: id, image: requested, .. } = &self.order;
+        if self.is_pull && requested.force && choice.is_refused {
             return Err(Refusal::new(422, format!("{id}: {}", choice.warning.unwrap_or_default())).about(id));
         }
         let Some(target) = change.apps.get_mut(id).and_then(|app| app.target.as_mut()) else { return Ok(()) };
         if self.replaces || choice.is_moved {
             // Without a digest, the agents' forced pulls fail in the same way, and the old instances stay.
             let image = if choice.is_refused { None } else { choice.image };
-            target.spec.set_image(wanted.name.clone(), image.unwrap_or_default());
+            target.spec.set_image(requested.name.clone(), image.unwrap_or_default());
         }
         Ok(())
     }
@@ -121,6 +122,7 @@ pub fn volume_warning(view: &View, id: &PathId, spec: &Spec) -> Option<String> {
     ))
 }
 
+/// The paths of the image's VOLUMEs that are not at or below one of the app's mounts.
 fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
     let Some(docker) = spec.docker() else { return BTreeSet::new() };
     let stack = spec.labels.get(STACK_LABEL).map_or("", String::as_str);

@@ -99,6 +99,7 @@ impl ApiRequest {
         Ok(self.past_version(id, version, pod.ok_or_else(|| Refusal::no_pod(id, Some(version)))?))
     }
 
+    /// Deletes a pod and publishes the event. The callers differ only in their response.
     pub(super) async fn remove_pod(&self, id: &PathId) -> Result<Accepted, Refusal> {
         let accepted =
             self.change(self.parameters.is_set("force", false), &|view| delete_pod(view, id)).await?;

@@ -55,7 +55,7 @@ impl Api {
 impl ApiRequest {
     pub(super) fn treats_pods_as_apps(&self) -> bool {
         let (name, value) = PODS_AS_APPS;
-        self.headers.get(name).is_some_and(|given| given.as_bytes() == value.as_bytes())
+        self.headers.get(name).is_some_and(|header| header.as_bytes() == value.as_bytes())
     }
 
     fn show_as_app(&self, id: &PathId) -> Response {
@@ -69,11 +69,11 @@ impl ApiRequest {
     }
 
     /// Kills an instance, by its own id or that of one of its tasks.
-    async fn kill_as_app(&self, id: &PathId, text: &str) -> Result<Response, Refusal> {
-        let instance = InstanceId::of_name(text).or_else(|| InstanceId::of_task(text));
+    async fn kill_as_app(&self, id: &PathId, name: &str) -> Result<Response, Refusal> {
+        let instance = InstanceId::of_name(name).or_else(|| InstanceId::of_task(name));
         let (chosen, killed) = self.choose_instances(id, instance.into_iter().collect())?;
         if chosen.is_empty() {
-            return Err(Refusal::new(404, format!("Task '{text}' does not exist")));
+            return Err(Refusal::new(404, format!("Task '{name}' does not exist")));
         }
         self.kill(chosen, &json!(killed)).await
     }

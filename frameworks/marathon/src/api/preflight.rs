@@ -106,6 +106,7 @@ impl AgentState {
     }
 }
 
+/// Sums JSON lists of resources in Mesos' format. Entries that can't be read are skipped.
 fn read_resources<'a>(lists: impl IntoIterator<Item = &'a Value>) -> Resources {
     let read = |resource: &Value| {
         Resource::from_wire(&wire::json::from_slice(resource.to_string().as_bytes()).ok()?).ok()
@@ -123,8 +124,13 @@ fn kills_first(target: &Target) -> bool {
 }
 
 /// Why the master can't give an app its secrets, according to its `/secrets`.
-fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String]) -> Option<String> {
-    let listed = answer["secrets"].as_array()?;
+fn secret_obstacle(
+    id: &PathId,
+    spec: &Spec,
+    secret_list: &Value,
+    planned_secrets: &[String],
+) -> Option<String> {
+    let listed = secret_list["secrets"].as_array()?;
     spec.tasks().flat_map(|container| spec.secret_uses(container)).find_map(|secret_use| {
         let path: SecretPath = secret_use.source.parse().ok()?;
         // Access is checked before existence, so that the client learns nothing about the secrets of others.
@@ -134,7 +140,7 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value, planned: &[String])
         let find = |path: &SecretPath| listed.iter().find(|secret| secret["path"] == path.as_str());
         match find(&path).or_else(|| find(&path.in_top_level_of(id.as_str())?)) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
-            None if answer["partial"] == true || planned.contains(&secret_use.source) => None,
+            None if secret_list["partial"] == true || planned_secrets.contains(&secret_use.source) => None,
             // Suggest the name as the app has it, since a member's plain name resolves to the team's path.
             None => {
                 let name = if path.folder() == "/" { secret_use.source.as_str() } else { path.as_str() };
@@ -216,12 +222,15 @@ impl Api {
         // A client that may not make the change learns nothing about the volumes there.
         for (id, app) in change.apps.iter().filter(|(id, _)| may_edit(id.as_str())) {
             let Some(target) = &app.target else { continue };
-            let wanted = view.volumes_beyond_reach(id, &target.spec, &may_edit);
+            let requested = view.volumes_beyond_reach(id, &target.spec, &may_edit);
             let deployed =
                 view.run_spec(id).map(|(_, goal)| view.volumes_beyond_reach(id, &goal.spec, &may_edit));
-            let checked =
-                stack_volumes::require_unowned(&self.context.master, wanted, &deployed.unwrap_or_default())
-                    .await;
+            let checked = stack_volumes::require_unowned(
+                &self.context.master,
+                requested,
+                &deployed.unwrap_or_default(),
+            )
+            .await;
             checked.map_err(|error| Refusal::from(error).about(id))?;
         }
         Ok(())
@@ -313,6 +322,7 @@ impl Api {
         after.start_obstacle(request.now, id)
     }
 
+    /// Why the first of these agents that takes no new instance refuses it; `None` also if the master doesn't answer.
     async fn first_refusal(&self, view: &View, agents: BTreeSet<AgentId>) -> Option<String> {
         for id in agents {
             if let Some(why) =
@@ -334,16 +344,16 @@ impl Api {
         grows: bool,
         room: &mut Room,
     ) -> Result<Option<String>, Refusal> {
-        let active = |reservation: &crate::logic::Reservation| {
+        let is_active = |reservation: &crate::logic::Reservation| {
             reservation.is_usable(spec) && !reservation.suspended && reservation.stage > Stage::Requested
         };
         let reservations: Vec<_> =
-            view.reservations_of(app).filter(|(_, reservation)| active(reservation)).collect();
+            view.reservations_of(app).filter(|(_, reservation)| is_active(reservation)).collect();
         for (id, reservation) in reservations {
             let agent = match room.agents.entry(reservation.agent.id.clone()) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unknown) => match self.fetch_agent(unknown.key()).await {
-                    Ok(agent) => unknown.insert(agent),
+                Entry::Occupied(cached) => cached.into_mut(),
+                Entry::Vacant(vacant) => match self.fetch_agent(vacant.key()).await {
+                    Ok(agent) => vacant.insert(agent),
                     Err(refusal) => return if grows { Err(refusal) } else { Ok(None) },
                 },
             };
@@ -362,6 +372,7 @@ impl Api {
                 return Ok(Some(why));
             }
             if grows {
+                // What `take_room` takes is the difference of the free resources before and after.
                 let mut taken = agent.free.clone();
                 if let Err(why) = take_room(spec, &agent.held_by(&reservation.label(id)), &mut agent.free) {
                     return Ok(Some(format!("{host}, which has its volumes, lacks resources: {why}")));

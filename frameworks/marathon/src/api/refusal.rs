@@ -32,6 +32,7 @@ impl Refusal {
         Refusal::with_body(status, json!({"message": message.into()}))
     }
 
+    /// Records which app or pod is refused.
     pub(super) fn about(self, id: &PathId) -> Refusal {
         Refusal { object: Some(id.clone()), ..self }
     }

@@ -107,7 +107,7 @@ fn id(parts: &[&str]) -> PathId {
     PathId::new(&parts.join("/"))
 }
 
-/// The last part may be a keyword, such as `tasks`: no app's name ends in one.
+/// The route for the segments after `/v2/apps`. The last may be a keyword, such as `tasks`: no app's name ends in one.
 fn app(parts: &[&str]) -> Route {
     match parts {
         [] => Route::Apps,
@@ -124,6 +124,7 @@ fn app(parts: &[&str]) -> Route {
     }
 }
 
+/// The route for the segments after `/v2/pods`; `None` for an unknown subresource.
 fn pod(parts: &[&str]) -> Option<Route> {
     let path = parts.join("/");
     let (path, part) = match path.split_once("::") {
@@ -146,6 +147,7 @@ fn pod(parts: &[&str]) -> Option<Route> {
     Some(Route::Pod(PathId::new(path), part))
 }
 
+/// The route for the segments after `/v2/groups`.
 fn group(parts: &[&str]) -> Route {
     match parts {
         [group @ .., "apps"] => Route::GroupApps(id(group)),

@@ -75,10 +75,12 @@ impl Api {
         console.merge(Router::new().fallback(handle).with_state(Arc::new(api)))
     }
 
+    /// The leader's address as it is shown to clients.
     pub(super) fn known_leader(&self) -> Option<String> {
         self.context.leadership.known_leader().map(|leader| leader.shown().to_string())
     }
 
+    /// Authorizes and answers a request, or passes it on to the leader if its route needs the leader's state.
     async fn respond(
         self: &Arc<Self>,
         client: ConnectionHandle,
@@ -135,6 +137,7 @@ impl Api {
             warnings: Arc::default(),
         };
         request.check_path(&route)?;
+        // The handler fills the shared set of image warnings. A dry run has them in its body instead of the headers.
         let warnings = if request.is_dry_run() { Arc::default() } else { request.warnings.clone() };
         let response = self.handle_on_leader(request, route).await?;
         let texts =

@@ -92,19 +92,19 @@ fn id_of(definition: &Value) -> Option<PathId> {
 }
 
 /// The details of a refusal of one definition, with paths from the root of the body.
-fn details_below(item: &str, refusal: &Refusal) -> Vec<Value> {
+fn details_below(item_path: &str, refusal: &Refusal) -> Vec<Value> {
     let Some(details) = refusal.body["details"].as_array() else {
-        return vec![json!({"path": item, "errors": [refusal.body["message"]]})];
+        return vec![json!({"path": item_path, "errors": [refusal.body["message"]]})];
     };
     let detail = |detail: &Value| {
         let path = detail["path"].as_str().filter(|path| *path != "/").unwrap_or_default();
-        json!({"path": format!("{item}{path}"), "errors": detail["errors"]})
+        json!({"path": format!("{item_path}{path}"), "errors": detail["errors"]})
     };
     details.iter().map(detail).collect()
 }
 
 impl Api {
-    /// A refusal that is about one app or pod has its `id`.
+    /// `POST /v2/apps?dryRun=true`. A refusal that is about one app or pod gets its `id` in the body.
     pub(super) async fn plan_stack(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         self.try_stack(request).await.map_err(|mut refusal| {
             if let Some(id) = refusal.object.take() {
@@ -114,6 +114,7 @@ impl Api {
         })
     }
 
+    /// Checks all definitions of a stack as one change, and describes the change's effect on each app and pod.
     async fn try_stack(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let mut stack = Stack::read(request.json()?)?;
         if stack.apps.is_empty() && stack.pods.is_empty() {
@@ -131,7 +132,7 @@ impl Api {
         let force = request.parameters.is_set("force", false);
         let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
         let ids: Vec<PathId> = stack.apps.iter().chain(&stack.pods).filter_map(id_of).collect();
-        let about_claims = warnings_by_app(&dry_run.after, &ids);
+        let claim_warnings = warnings_by_app(&dry_run.after, &ids);
         let mut blockers = BTreeMap::new();
         if request.parameters.all("embed").any(|part| part == "blocker") {
             for id in &ids {
@@ -142,7 +143,7 @@ impl Api {
             let id = id_of(definition)?;
             let mut ignored =
                 self.ignored_fields(&dry_run.after, names, definition, std::slice::from_ref(&id));
-            ignored.extend(about_claims.get(&id).into_iter().flatten().cloned());
+            ignored.extend(claim_warnings.get(&id).into_iter().flatten().cloned());
             ignored.extend(request.image_warnings_of(&id));
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
             item["isNew"] = view.run_spec(&id).is_none().into();

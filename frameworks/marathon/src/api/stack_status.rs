@@ -26,6 +26,7 @@ struct Status {
 }
 
 impl ApiRequest {
+    /// `GET /overview/stack`, a long poll: responds once the status's token differs from `after`, or after [`MAX_WAIT`].
     pub(super) async fn stack_status(&self) -> Response {
         let name = self.parameters.get("name").unwrap_or_default();
         let after = self.parameters.get("after").unwrap_or_default();
@@ -33,20 +34,23 @@ impl ApiRequest {
         let event_loop = &self.leader.event_loop;
         let began = Instant::now();
         loop {
-            let round = Instant::now();
-            let seen = event_loop.view();
+            let round_began = Instant::now();
+            let seen_view = event_loop.view();
             let Status { body, changes_in } =
                 status(&self.view(), self.now.after(began.elapsed()), name, with_apps);
-            let left = MAX_WAIT.saturating_sub(began.elapsed());
-            if body["token"] != after || left.is_zero() {
+            let time_left = MAX_WAIT.saturating_sub(began.elapsed());
+            if body["token"] != after || time_left.is_zero() {
                 return ok(&body);
             }
-            tokio::time::sleep(round.elapsed() * REST_FACTOR).await;
-            event_loop.view_once(left.min(changes_in), |view| !std::ptr::eq(view, seen.as_ref())).await;
+            tokio::time::sleep(round_began.elapsed() * REST_FACTOR).await;
+            event_loop
+                .view_once(time_left.min(changes_in), |view| !std::ptr::eq(view, seen_view.as_ref()))
+                .await;
         }
     }
 }
 
+/// The status of the stack `name`. Its `token` is a hash of the content, by which a client detects changes.
 fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
     let is_in_stack = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
@@ -69,11 +73,11 @@ fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
             tasks.retain(|task| task.get("stagedAt").is_some());
         }
         // The countdown changes constantly, so the token covers only whether it is running.
-        let watch = app["progress"]["watchMillis"].take().as_u64().unwrap_or_default();
-        (app.to_string(), watch > 0).hash(&mut hasher);
-        app["progress"]["watchMillis"] = watch.into();
-        if watch > 0 {
-            changes_in = changes_in.min(Duration::from_millis(watch));
+        let watch_millis = app["progress"]["watchMillis"].take().as_u64().unwrap_or_default();
+        (app.to_string(), watch_millis > 0).hash(&mut hasher);
+        app["progress"]["watchMillis"] = watch_millis.into();
+        if watch_millis > 0 {
+            changes_in = changes_in.min(Duration::from_millis(watch_millis));
         }
         apps.push(app);
     }

@@ -13,11 +13,13 @@ use super::server::{Api, ApiRequest};
 /// The other problems must not wait for a master that is down.
 const MASTER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The value of a label; the master lists them as `key=value`.
 fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
     row.labels.iter().find_map(|label| label.strip_prefix(key)?.strip_prefix('='))
 }
 
 impl Api {
+    /// Problems about this framework's unused volumes that have no record, or that are back after they were lost.
     pub(super) async fn stray_volumes(&self, request: &ApiRequest) -> Vec<Problem> {
         let page = "/overview/reservations?q=disk&limit=1000";
         let listed: Reservations = self.context.master.get(page, MASTER_TIMEOUT).await.unwrap_or_default();

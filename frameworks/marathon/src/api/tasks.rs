@@ -25,6 +25,7 @@ fn wants_text(headers: &HeaderMap) -> bool {
 fn instance_of(id: &str) -> Option<InstanceId> {
     let newer = ["instance-", "marathon-"].iter().find_map(|kind| id.split_once(&format!(".{kind}")));
     match newer {
+        // The UUID is the first 36 characters.
         Some((app, rest)) => InstanceId::of_task(&format!("{app}.{}", rest.get(..36)?)),
         None => InstanceId::of_task(id),
     }
@@ -62,12 +63,12 @@ impl ApiRequest {
             return self.endpoints(&view, &apps);
         }
         // Marathon: other values are ignored.
-        let wanted: Vec<String> = self.parameters.all("status").map(str::to_lowercase).collect();
-        let has = |state: &str| wanted.iter().any(|wanted| wanted == state);
-        let is_unfiltered = !has("running") && !has("staging");
+        let requested: Vec<String> = self.parameters.all("status").map(str::to_lowercase).collect();
+        let is_requested = |state: &str| requested.iter().any(|requested| requested == state);
+        let is_unfiltered = !is_requested("running") && !is_requested("staging");
         let is_wanted = |instance: &InstanceState| match instance.shown_state() {
-            TaskState::Staging | TaskState::Starting => is_unfiltered || has("staging"),
-            TaskState::Running => is_unfiltered || has("running"),
+            TaskState::Staging | TaskState::Starting => is_unfiltered || is_requested("staging"),
+            TaskState::Running => is_unfiltered || is_requested("running"),
             _ => is_unfiltered,
         };
         let with_pods = self.treats_pods_as_apps();
@@ -96,8 +97,9 @@ impl ApiRequest {
         let ended = view
             .idle_reservations(id)
             .map(|(id, reservation)| (reservation.instance_id(id), &reservation.agent));
-        let chosen =
-            running.chain(ended).filter(|(_, at)| host.is_none_or(|host| at.host.eq_ignore_ascii_case(host)));
+        let chosen = running
+            .chain(ended)
+            .filter(|(_, agent)| host.is_none_or(|host| agent.host.eq_ignore_ascii_case(host)));
         let chosen: Vec<InstanceId> = chosen.map(|(id, _)| id).collect();
         let killed = json!({"tasks": tasks_json(&view, &chosen)});
         self.kill(chosen, &killed).await
@@ -143,8 +145,8 @@ impl ApiRequest {
         Ok(())
     }
 
-    /// Kills instances. Their apps replace them unless `scale` reduces the number of instances. Without that, `killed`
-    /// is the response. `wipe` destroys their persistent volumes.
+    /// Kills instances. With `?scale` the number of instances is reduced and the response is the deployment;
+    /// otherwise they are replaced and the response is `killed`. `?wipe` destroys their persistent volumes.
     pub(super) async fn kill(&self, instances: Vec<InstanceId>, killed: &Value) -> Result<Response, Refusal> {
         self.check_scale_and_wipe()?;
         let scale = self.parameters.is_set("scale", false);
@@ -156,6 +158,7 @@ impl ApiRequest {
         };
         if let Request::Kill { instances, scale: false, .. } | Request::Wipe(instances) = &request {
             self.check_request(&request)?;
+            // The replacements should get the tag's current image, but a failure must not prevent the kill.
             let _ = Box::pin(self.follow_moved_tags(instances)).await;
         }
         let accepted = self.submit(request).await?;

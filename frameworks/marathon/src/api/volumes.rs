@@ -55,8 +55,9 @@ impl Api {
             })
         });
         // This includes the reservations of deleted apps.
-        let whole = request.leader.event_loop.view();
-        let labels = whole.reservations.iter().map(|(id, reservation)| reservation.record.label(id).name());
+        let unfiltered_view = request.leader.event_loop.view();
+        let labels =
+            unfiltered_view.reservations.iter().map(|(id, reservation)| reservation.record.label(id).name());
         ok(&json!({
             "frameworkId": view.framework.as_ref().map(|id| id.as_str()),
             "takesHandovers": true,
@@ -65,6 +66,7 @@ impl Api {
         }))
     }
 
+    /// Reads and authorizes the body of a restore, and asks the master for the state of the agent that it names.
     async fn read_target(&self, request: &ApiRequest) -> Result<Target, Refusal> {
         let body: Restore =
             serde_json::from_value(request.json()?).map_err(|why| Refusal::no_json(&why.to_string()))?;

@@ -27,6 +27,7 @@ fn free_addresses(
     first: Ipv4Addr,
     count: u32,
 ) -> impl Iterator<Item = Ipv4Addr> {
+    // The key is reused, so that the name is allocated only once.
     let mut key = (network.to_owned(), first);
     addresses_from(first, count).filter(move |address| {
         key.1 = *address;

@@ -74,14 +74,15 @@ impl State {
         instance.save(id, out);
         self.instances.insert(id.clone(), instance);
         // The survivor may have replaced an instance from the backup, probably on the same agent: request those statuses.
-        let here = instances_of(&self.instances, &id.app)
+        let on_same_agent = instances_of(&self.instances, &id.app)
             .filter(|(_, instance)| instance.record.agent.id == survivor.agent);
-        let unconfirmed = here.filter(|(_, instance)| !instance.is_confirmed(self.session));
+        let unconfirmed = on_same_agent.filter(|(_, instance)| !instance.is_confirmed(self.session));
         out.extend(Effect::reconcile(&unconfirmed.flat_map(tasks_and_agent).collect::<Vec<_>>()));
         Some(())
     }
 
-    /// The reservation that a survivor runs on, which may be newer than the backup as well.
+    /// The reservation that a survivor runs on, which may be newer than the backup as well. `None` if its volumes aren't those
+    /// of the goal, or if it is recorded under another id or as released.
     fn reservation_among(
         &self,
         now: Moment,
@@ -96,13 +97,13 @@ impl State {
         let role = volume.reserved_for().to_string();
         let mut record = Reservation::requested(now, &reservation_id, goal, facts.agent.clone(), role);
         let sizes = volume_sizes(&facts.resources);
-        let known = self.reservations.get(&recorded).map(|known| &known.record);
+        let stored = self.reservations.get(&recorded).map(|stored| &stored.record);
         if !record.volumes.keys().eq(sizes.keys())
-            || known.is_some_and(|known| recorded != reservation_id || known.released.is_some())
+            || stored.is_some_and(|stored| recorded != reservation_id || stored.released.is_some())
         {
             return None;
         }
-        record.created = known.map_or(record.created, |known| known.created);
+        record.created = stored.map_or(record.created, |stored| stored.created);
         record.stage = Stage::Used;
         record.instance = id.uuid;
         record.origin = Some(labelled.app).filter(|origin| *origin != id.app);
@@ -120,7 +121,7 @@ pub(super) fn without_readiness_checks(spec: &Spec) -> SharedSpec {
 fn host_ports(spec: &Spec, facts: &TaskFacts) -> Vec<u16> {
     let mut listed: Vec<_> = facts.ports.iter().collect();
     listed.retain(|port| {
-        let mut labels = port.labels.iter().flat_map(|all| &all.labels);
+        let mut labels = port.labels.iter().flat_map(|list| &list.labels);
         labels.any(|label| label.key == "network-scope" && label.value() == "host")
     });
     // The tasks of a pod come in the order of their ids.
@@ -136,10 +137,11 @@ fn host_ports(spec: &Spec, facts: &TaskFacts) -> Vec<u16> {
     spec.host_ports().map(port).collect()
 }
 
+/// The address that a survivor reports in each network where the definition chooses addresses.
 fn chosen_addresses(spec: &Spec, survivor: &Survivor) -> BTreeMap<String, core::net::Ipv4Addr> {
-    let found = spec.chosen_addresses().filter_map(|(name, _)| {
+    let addresses = spec.chosen_addresses().filter_map(|(name, _)| {
         let network = survivor.networks.iter().find(|reported| reported.network.as_deref() == Some(name))?;
         Some((name.to_owned(), network.addresses.first()?.parse().ok()?))
     });
-    found.collect()
+    addresses.collect()
 }

@@ -22,8 +22,8 @@ impl State {
             let (id, size) = (&offer.agent.id, AgentSize::of(&offer.resources));
             match self.last_offers.get(id) {
                 None => drop(new_agents.insert(id, (offer, size))),
-                Some(known) if known.size.covers(&size) => {}
-                Some(known) => grown_agents.push((offer, known.size.or_larger(&size))),
+                Some(last_offer) if last_offer.size.covers(&size) => {}
+                Some(last_offer) => grown_agents.push((offer, last_offer.size.or_larger(&size))),
             }
         }
         if new_agents.is_empty() && grown_agents.is_empty() {
@@ -38,8 +38,8 @@ impl State {
             }
         }
         for (offer, size) in new_agents.into_values().chain(grown_agents) {
-            let known = LastOffer { offer: offer.clone(), at: now, size: Arc::new(size) };
-            self.last_offers.insert(offer.agent.id.clone(), known);
+            let last_offer = LastOffer { offer: offer.clone(), at: now, size: Arc::new(size) };
+            self.last_offers.insert(offer.agent.id.clone(), last_offer);
         }
         self.dirty.extend(self.apps_on_all_agents.iter().cloned());
     }
@@ -52,15 +52,15 @@ impl State {
 
     /// The number of agents for an app that has an instance on each. Lost and drained agents don't count.
     pub(super) fn matching_agents(&self, now: Moment, app: &PathId, goal: &Goal) -> u32 {
-        let fits = |known: &LastOffer| known.unfit(now, &self.settings, &goal.spec).is_none();
+        let fits = |last: &LastOffer| last.unfit(now, &self.settings, &goal.spec).is_none();
         let instances = instances_of(&self.instances, app).map(|(_, instance)| instance);
         let reachable = instances.filter(|instance| !instance.is_leaving && !instance.is_unreachable());
         // An agent where the app runs already has enough resources for it. A full agent sends no offers.
         let remaining = reachable.filter(|instance| {
-            let known = self.last_offers.get(&instance.record.agent.id);
-            instance.record.config == goal.config || known.is_none_or(|known| fits(known))
+            let last = self.last_offers.get(&instance.record.agent.id);
+            instance.record.config == goal.config || last.is_none_or(|last| fits(last))
         });
-        let offered = self.last_offers.values().filter(|known| fits(known)).map(|known| &known.offer.agent);
+        let offered = self.last_offers.values().filter(|last| fits(last)).map(|last| &last.offer.agent);
         places(goal, remaining.map(|instance| &instance.record.agent).chain(offered))
     }
 }
@@ -88,6 +88,7 @@ impl LastOffer {
         self.kept_for_gpus(settings, spec).or(mismatch.map(Unfit::Mismatch))
     }
 
+    /// `Some` if the agent has GPUs and the app must stay off such agents.
     pub(super) fn kept_for_gpus(&self, settings: &Settings, spec: &Spec) -> Option<Unfit> {
         (self.size.has_gpus() && avoids_gpus(settings, spec)).then_some(Unfit::KeptForGpus)
     }

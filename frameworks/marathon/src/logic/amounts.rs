@@ -22,12 +22,13 @@ impl Amounts {
         Amounts::of_those(resources, |_| true)
     }
 
-    fn of_those(resources: &Resources, counts: impl Fn(&Resource) -> bool) -> Amounts {
+    /// Sums the plain resources that `is_included` accepts.
+    fn of_those(resources: &Resources, is_included: impl Fn(&Resource) -> bool) -> Amounts {
         let mut amounts = Amounts::default();
         let is_plain = |r: &&Resource| {
             !r.kind.revocable && !r.kind.shared && r.kind.disk.is_none() && r.kind.provider.is_none()
         };
-        for resource in resources.iter().filter(is_plain).filter(|resource| counts(resource)) {
+        for resource in resources.iter().filter(is_plain).filter(|resource| is_included(resource)) {
             match (&*resource.name, &resource.amount) {
                 ("cpus", Amount::Scalar(amount)) => amounts.cpus = amounts.cpus + *amount,
                 ("mem", Amount::Scalar(amount)) => amounts.mem = amounts.mem + *amount,
@@ -40,6 +41,7 @@ impl Amounts {
         amounts
     }
 
+    /// What an instance with these host ports uses. Port 0 stands for no host port.
     pub(super) fn used_by(spec: &Spec, ports: &[u16]) -> Amounts {
         let ports = ports.iter().filter(|port| **port > 0).map(|port| (u64::from(*port), u64::from(*port)));
         Amounts {
@@ -68,6 +70,7 @@ impl Amounts {
             && self.ports.contains(&other.ports)
     }
 
+    /// Raises each amount to at least that in `other`; ports are united.
     fn raise_to(&mut self, other: &Amounts) {
         self.cpus = self.cpus.max(other.cpus);
         self.mem = self.mem.max(other.mem);
@@ -129,6 +132,7 @@ impl AgentSize {
         part.add(used);
     }
 
+    /// The larger amount of each resource.
     #[must_use]
     pub(super) fn or_larger(&self, other: &AgentSize) -> AgentSize {
         let mut larger = self.clone();
@@ -151,6 +155,7 @@ impl AgentSize {
         if accepts_reserved && has_reserved {
             amounts.add(&self.reserved);
         }
+        // Nothing at all is left if the agent has no resources in the accepted roles.
         if amounts == Amounts::default() { Some(Mismatch::Role) } else { amounts.mismatch(spec) }
     }
 }

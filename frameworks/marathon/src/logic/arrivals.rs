@@ -37,6 +37,7 @@ pub(super) fn awaited_backups(
             awaited.extend(ids.find(|volume| backed_up.contains_key(volume)));
         }
     }
+    // Volume ids are `APP#NAME#UUID`. Adds one foreign volume for each UUID that has no reservation here.
     let prefix = format!("{}#", app.flat());
     let app_volumes = backed_up.range(prefix.clone()..).take_while(|(volume, _)| volume.starts_with(&prefix));
     for (volume, _) in app_volumes.filter(|(_, is_foreign)| **is_foreign) {
@@ -80,6 +81,7 @@ impl State {
             || copies.any(|copy| map.context.held.contains_key(&copy.id))
     }
 
+    /// Carries out the handovers that the master announces, and moves host pins to where the volumes have arrived.
     pub(super) fn follow_arrivals(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let context = self.volumes.known.map.context.clone();
         for arrival in &context.arrivals {
@@ -124,7 +126,7 @@ impl State {
         let id = ReservationId::of_name(&handover.reservation).filter(|id| id.app.as_str() == handover.app);
         // Ignore unknown apps, which may belong to another Marathon.
         let Some(id) = id.filter(|id| self.desired(&id.app).is_some()) else { return Ok(()) };
-        let Some(new_record) = self.reservations.get(&id).map(|known| known.record.clone()) else {
+        let Some(new_record) = self.reservations.get(&id).map(|state| state.record.clone()) else {
             if !arrival.is_final {
                 let agent =
                     Arc::new(Agent::new(AgentId::from(arrival.agent_id.as_str()), arrival.host.clone()));

@@ -91,6 +91,7 @@ impl Spread {
         constraints.position(|(constraint, counts)| !self.allows(constraint, counts, agent))
     }
 
+    /// Whether the constraint allows one more instance on the agent. `counts` has the instances by the field's value.
     fn allows(&self, constraint: &Constraint, counts: &BTreeMap<String, u32>, agent: &Agent) -> bool {
         let value = agent.value(&constraint.field);
         if !constraint.rule.allows(value) {
@@ -105,7 +106,7 @@ impl Spread {
             Operator::GroupBy(Some(groups)) => {
                 self.wanted.is_none_or(|wanted| count < wanted.div_ceil((*groups).max(1)))
             }
-            Operator::MaxPer(most) => count < *most,
+            Operator::MaxPer(limit) => count < *limit,
             Operator::Cluster(Some(_)) | Operator::Like | Operator::Unlike | Operator::Is => true,
         }
     }
@@ -142,6 +143,7 @@ impl Spread {
     }
 }
 
+/// Whether both agents have the field, with the same value.
 pub(super) fn share_value(field: &str, a: &Agent, b: &Agent) -> bool {
     a.value(field).is_some() && a.value(field) == b.value(field)
 }

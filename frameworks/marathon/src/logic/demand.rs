@@ -93,6 +93,7 @@ impl State {
         self.all_roles().cloned().partition(|role| needed.contains(role))
     }
 
+    /// Revives or suppresses offers according to the current need, and sets the timers for the next decision.
     pub(super) fn update_offer_demand(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let suppress_from = self.offer_demand.suppress_from;
         let is_searching = self.offer_demand.is_searching && now < suppress_from;

@@ -78,6 +78,7 @@ impl State {
         let created = goals.iter().filter(|(_, goal)| goal.is_some()).map(|(id, _)| id);
         for id in created {
             let is_inside_app = id.ancestors().any(|path| after.spec(&path).is_some());
+            // `apps_at` includes the app itself, so a second entry is an app below it.
             if is_inside_app || after.group(id).is_some() || after.apps_at(id).len() > 1 {
                 return Err(RequestError::PathTaken(id.clone()));
             }
@@ -99,22 +100,24 @@ impl State {
         for app in changed {
             // The nodes on the path from `app`, each with its dependencies that are still to be visited.
             let mut path = vec![(Node::App(app), None::<Vec<Node>>)];
-            while let Some((node, rest)) = path.last_mut() {
-                let rest = match rest {
-                    Some(rest) => rest,
+            while let Some((node, unvisited)) = path.last_mut() {
+                let unvisited = match unvisited {
+                    Some(unvisited) => unvisited,
                     None if visits.contains_key(node) => {
                         path.pop();
                         continue;
                     }
                     None => {
                         visits.insert(node.clone(), Visit::Open);
-                        rest.insert(match node {
+                        unvisited.insert(match node {
                             Node::App(app) => after.dependencies(app).into_iter().map(Node::Target).collect(),
-                            Node::Target(at) => after.apps_at(at).into_iter().map(Node::App).collect(),
+                            Node::Target(target) => {
+                                after.apps_at(target).into_iter().map(Node::App).collect()
+                            }
                         })
                     }
                 };
-                let Some(next) = rest.pop() else {
+                let Some(next) = unvisited.pop() else {
                     visits.insert(node.clone(), Visit::Done);
                     path.pop();
                     continue;

@@ -58,12 +58,12 @@ impl State {
         let Change { apps, mut groups, whole_group, force, limits, author } = change;
         self.add_new_groups(&apps, &mut groups);
         let version = self.last_version.next(now.wall);
-        let (mut goals, mut assigned) = (Goals::new(), BTreeSet::new());
+        let (mut goals, mut assigned_ports) = (Goals::new(), BTreeSet::new());
         let mut restarted = Vec::new();
         for (app, AppChange { target, .. }) in apps {
             let is_restart = target.as_ref().is_some_and(|target| target.restart);
             let goal = target
-                .map(|target| self.new_goal(&app, target, version, &groups, &mut assigned))
+                .map(|target| self.new_goal(&app, target, version, &groups, &mut assigned_ports))
                 .transpose()?;
             if let (Some(old), Some(new)) = (self.apps.get(&app), &goal) {
                 check_change(&self.settings, old, &new.spec, force)?;
@@ -118,7 +118,7 @@ impl State {
         target: Target,
         version: Version,
         groups: &Groups,
-        assigned: &mut BTreeSet<u16>,
+        assigned_ports: &mut BTreeSet<u16>,
     ) -> Result<Goal, RequestError> {
         let Target { mut spec, count, restart } = target;
         let current = self.desired(app).cloned();
@@ -126,7 +126,7 @@ impl State {
             return Err(RequestError::PathTaken(app.clone()));
         }
         self.assign_role(app, &mut spec, current.as_ref().map(|goal| &*goal.spec), groups)?;
-        self.assign_service_ports(&mut spec, current.as_ref().map(|goal| &*goal.spec), assigned)?;
+        self.assign_service_ports(&mut spec, current.as_ref().map(|goal| &*goal.spec), assigned_ports)?;
         if let Some(matching_goal) = current.filter(|current| !restart && *current.spec == spec) {
             let version = if matching_goal.count == count { matching_goal.version } else { version };
             return Ok(Goal { version, count, ..matching_goal });
@@ -155,6 +155,7 @@ impl State {
         self.apps.get(app)?.record.rollout.as_ref()
     }
 
+    /// Refuses a change of apps that are part of a running deployment, unless it is forced.
     pub(super) fn check_locks<'a>(
         &self,
         apps: impl Iterator<Item = &'a PathId>,
@@ -201,7 +202,8 @@ impl State {
             unfinished.extend(replaced.unfinished.keys().cloned());
             self.publish_end(now, &replaced, Err(reason.clone()), out);
         }
-        let mut before: Goals = apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
+        let mut previous_goals: Goals =
+            apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
         for (app, goal) in goals {
             if unfinished.contains(&app) {
                 if goal.as_ref().is_some_and(|new| new.config == version) {
@@ -229,13 +231,14 @@ impl State {
             let record = &mut state.record;
             let (previous, cancelled, replaced) = match record.rollout.take() {
                 Some(rollout) => {
-                    let goal = before.remove(app).flatten();
+                    let goal = previous_goals.remove(app).flatten();
                     (rollout.previous, rollout.cancelled, Some(Replaced { goal }))
                 }
                 None => (record.active.clone(), record.any_config, None),
             };
             let label_limits = || record.desired.as_ref().map(|goal| Limits::of_labels(&goal.spec));
             let limit = limits.or_else(label_limits).and_then(|limits| RolloutLimit::new(limits, now));
+            // Only the first app's rollout stores the groups; the others get an empty map.
             let groups = std::mem::take(&mut groups);
             record.rollout =
                 Some(Rollout { deployment: id, version, previous, cancelled, replaced, limit, groups });
@@ -250,19 +253,20 @@ impl State {
         id
     }
 
-    /// Marks the app's current version as never reached, so that no rollback returns to it.
+    /// Marks the app's desired config as never reached, so that no rollback returns to it, unless its rollout has proven it.
     pub(super) fn mark_unfinished(&mut self, id: &PathId) {
         let Some(app) = self.apps.get_mut(id) else { return };
         let reached = app.record.rollout.as_ref().and_then(Rollout::proven);
         let reached = reached.map(|goal| goal.config);
         let Some(config) = app.record.desired.as_ref().map(|goal| goal.config) else { return };
-        let same = app.record.versions.iter_mut().filter(|past| past.config == config);
-        same.for_each(|past| past.unfinished = reached != Some(config));
+        let with_config = app.record.versions.iter_mut().filter(|past| past.config == config);
+        with_config.for_each(|past| past.unfinished = reached != Some(config));
         if reached != Some(config) {
             app.record_failure();
         }
     }
 
+    /// Sets the desired goal, stores its definition if that is new, and adds it to the versions. The caller stores the app.
     fn set_desired(&mut self, id: &PathId, goal: Option<Goal>, author: &Author, out: &mut Vec<Effect>) {
         if !self.apps.contains(id) {
             self.apps.insert(id.clone(), AppState::default());
@@ -339,15 +343,15 @@ impl State {
 
     /// Changes groups, and returns the previous settings of those that differ.
     pub(super) fn set_groups(&mut self, groups: Groups, out: &mut Vec<Effect>) -> Groups {
-        let mut before = Groups::new();
+        let mut previous = Groups::new();
         for (id, group) in groups {
             let old = self.groups.get(&id).map(|group| Group::clone(group));
             if old != group {
-                before.insert(id.clone(), old);
+                previous.insert(id.clone(), old);
                 self.set_group(id, group, out);
             }
         }
-        before
+        previous
     }
 
     fn set_group(&mut self, id: PathId, group: Option<Group>, out: &mut Vec<Effect>) {

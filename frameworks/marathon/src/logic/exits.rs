@@ -70,13 +70,15 @@ impl State {
         let count = app.record.active.as_ref().and_then(|goal| goal.count.number()).unwrap_or(app.agents);
         let exits = &mut app.record.exits;
         let began = app.exits_began.unwrap_or_else(|| super::tasks::instant_of(now, exits.since));
+        // The first exit, and one after the window is over, start a new window.
         if exits.attempts == 0 || options.restart_window.is_some_and(|window| now > began + window) {
             app.exits_began = Some(now.instant);
             exits.attempts = 0;
             exits.since = Version::default().next(now.wall);
         }
+        // The limit is per instance, but attempts are counted for the app as a whole.
         let is_exhausted =
-            options.restart.max_attempts.is_some_and(|most| exits.attempts >= most.saturating_mul(count));
+            options.restart.max_attempts.is_some_and(|limit| exits.attempts >= limit.saturating_mul(count));
         let is_final = is_done || is_exhausted;
         if is_final {
             exits.finished.insert(id.uuid, has_succeeded);

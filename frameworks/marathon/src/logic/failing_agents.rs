@@ -46,6 +46,7 @@ struct FailedLaunches {
 }
 
 impl FailedLaunches {
+    /// How long the agent is avoided after the last failure. `count` must be at least [`MIN_FAILURES`].
     fn avoid_time(&self) -> Duration {
         AVOID_TIME.nth(self.count - MIN_FAILURES)
     }
@@ -93,22 +94,22 @@ impl FailingAgents {
     /// Records that an instance started. Apps whose launches failed on the agent say nothing about whether it works for
     /// others.
     pub(super) fn on_start(&mut self, id: &InstanceId, agent: &AgentId) {
-        if let Some(known) = self.0.get_mut(agent)
-            && !known.launches.keys().any(|(app, _)| *app == id.app)
+        if let Some(failing) = self.0.get_mut(agent)
+            && !failing.launches.keys().any(|(app, _)| *app == id.app)
         {
-            known.last_started = Some(id.clone());
+            failing.last_started = Some(id.clone());
         }
     }
 
     pub(super) fn forget_old(&mut self, now: Moment) {
         let is_old = |failed: &FailedLaunches| now > failed.last + FORGET_AFTER;
-        let has_old = |known: &FailingAgent| known.launches.values().any(is_old);
+        let has_old = |failing: &FailingAgent| failing.launches.values().any(is_old);
         let agents: Vec<AgentId> =
-            self.0.iter().filter(|(_, known)| has_old(known)).map(|(agent, _)| agent.clone()).collect();
+            self.0.iter().filter(|(_, failing)| has_old(failing)).map(|(agent, _)| agent.clone()).collect();
         for agent in agents {
-            let Some(known) = self.0.get_mut(&agent) else { continue };
-            known.launches.retain(|_, failed| !is_old(failed));
-            if known.launches.is_empty() {
+            let Some(failing) = self.0.get_mut(&agent) else { continue };
+            failing.launches.retain(|_, failed| !is_old(failed));
+            if failing.launches.is_empty() {
                 self.0.remove(&agent);
             }
         }
@@ -116,8 +117,8 @@ impl FailingAgents {
 
     /// How many launches of a config failed on an agent. Agents with fewer failures are preferred.
     pub(super) fn failures(&self, agent: &AgentId, app: &PathId, config: ConfigId) -> u32 {
-        let known = self.0.get(agent).and_then(|known| known.launches.get(&(app.clone(), config)));
-        known.map_or(0, |failed| failed.count)
+        let entry = self.0.get(agent).and_then(|entry| entry.launches.get(&(app.clone(), config)));
+        entry.map_or(0, |failed| failed.count)
     }
 
     /// The agents that get no new instances at the moment.
@@ -129,26 +130,27 @@ impl FailingAgents {
         // The last successful launch of each config on each agent.
         let mut by_config: BTreeMap<&(PathId, ConfigId), BTreeMap<&AgentId, Instant>> = BTreeMap::new();
         let mut avoided = BTreeMap::new();
-        for (id, known) in self.0.iter() {
+        for (id, failing) in self.0.iter() {
             let (mut apps, mut message) = (BTreeSet::new(), "");
-            for (config, failed) in &known.launches {
+            for (config, failed) in &failing.launches {
                 if failed.count < MIN_FAILURES || now >= failed.last + failed.avoid_time() {
                     continue;
                 }
                 let successes =
                     by_config.entry(config).or_insert_with(|| self.last_successes(now, config, instances));
+                // The config hasn't worked here since it began to fail, but it works on another agent.
                 if failed.is_current(successes.get(id)) && successes.keys().any(|agent| *agent != id) {
                     apps.insert(config.0.clone());
                     message = &failed.message;
                 }
             }
             if !apps.is_empty() {
-                let last = known.last_started.as_ref().and_then(|id| instances.get(id));
+                let last = failing.last_started.as_ref().and_then(|id| instances.get(id));
                 let works_for_others = last.is_some_and(|instance| instance.runs_well(now));
                 let cause = if message.is_empty() { String::new() } else { format!(": {message}") };
                 let text = format!(
                     "Launches keep failing on {} ({id}), so other agents are used for a while{cause}",
-                    known.agent.host
+                    failing.agent.host
                 );
                 avoided.insert(id.clone(), AvoidedAgent { apps, works_for_others, text });
             }
@@ -172,8 +174,8 @@ impl FailingAgents {
             }
         }
         let (mut failing, mut working) = (0, successes.len());
-        for (agent, known) in self.0.iter() {
-            let failed = known.launches.get(config).filter(|failed| failed.count >= MIN_FAILURES);
+        for (agent, failing_agent) in self.0.iter() {
+            let failed = failing_agent.launches.get(config).filter(|failed| failed.count >= MIN_FAILURES);
             if failed.is_some_and(|failed| failed.is_current(successes.get(agent))) {
                 failing += 1;
                 working -= usize::from(successes.contains_key(agent));
@@ -196,6 +198,7 @@ struct AvoidedAgent {
 }
 
 impl AvoidedAgents {
+    /// Whether `app` avoids the agent.
     pub(super) fn has(&self, agent: &AgentId, app: &PathId) -> bool {
         self.0.get(agent).is_some_and(|avoided| avoided.concerns(app))
     }
@@ -212,6 +215,7 @@ impl AvoidedAgents {
 }
 
 impl AvoidedAgent {
+    /// Whether `app` avoids the agent: all apps do unless it works for others, and then only those that failed there.
     fn concerns(&self, app: &PathId) -> bool {
         !self.works_for_others || self.apps.contains(app)
     }

@@ -61,6 +61,7 @@ impl CheckState {
         self.first_success.get_or_insert(now);
     }
 
+    /// Records a failure. `retries` is the failure limit for checks that never kill (`max_consecutive_failures` is 0).
     /// Marathon: failures in the grace period count neither then nor later, until a check has passed.
     fn fail(
         &mut self,
@@ -84,6 +85,7 @@ impl CheckState {
 }
 
 impl State {
+    /// Records the result of the health check with the index `check`, and publishes the events that follow from it.
     pub(super) fn on_health_check(
         &mut self,
         now: Moment,
@@ -94,10 +96,11 @@ impl State {
     ) {
         let Some(instance) = self.instances.get_mut(id) else { return };
         let Some(definition) = instance.spec.health_checks.get(check).cloned() else { return };
+        // An adopted instance may not have been launched with this check, so its failures don't count before it has passed.
         if result.is_err() && instance.is_unproven(check) && !instance.is_checked_by_agent(check) {
             return;
         }
-        let (before, was_alive) = (instance.health(), instance.is_alive());
+        let (old_health, was_alive) = (instance.health(), instance.is_alive());
         instance.take_result(now, check, result);
         let failed = instance.checks.get(check).is_some_and(|check| check.failures > 0);
         let (health, is_alive) = (instance.health(), instance.is_alive());
@@ -105,7 +108,7 @@ impl State {
             (instance.record.healthy, instance.unsaved) = (is_alive, true);
         }
         let info = instance.info(id);
-        if health != before {
+        if health != old_health {
             self.dirty.insert(id.app.clone());
         }
         // Marathon: there are events about the checks of apps only.
@@ -218,6 +221,7 @@ impl InstanceState {
         self.record.healthy == Some(true) || active_checks.all(|(state, _)| state.first_success.is_some())
     }
 
+    /// Updates the state of the health check with the index `check`.
     fn take_result(&mut self, now: Moment, check: usize, result: Result<(), String>) {
         self.checks.resize_with(self.spec.health_checks.len(), CheckState::default);
         let (Some(state), Some(definition)) =
@@ -236,7 +240,7 @@ impl InstanceState {
         }
     }
 
-    /// The task whose check fails.
+    /// The index of the task whose check is unhealthy; 0 if there is none.
     pub(super) fn unhealthy_task(&self) -> usize {
         let mut checks = self.checks.iter().zip(&self.spec.health_checks);
         let failed = checks.find(|(state, _)| state.health == Health::Unhealthy);

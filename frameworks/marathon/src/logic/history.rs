@@ -20,6 +20,7 @@ impl StoredState {
         for (id, app) in &self.apps {
             let needed = self.needed_configs(id, app);
             for past in app.versions.iter().filter(|past| !needed.contains(&past.config)) {
+                // Versions are sorted newest first, so the first entry of a config stays.
                 history.entry((id.clone(), past.config)).or_insert(past.version);
             }
         }

@@ -65,10 +65,10 @@ impl State {
     /// Stores that an instance is being stopped, and informs load balancers. Without the record the next leader might
     /// stop other instances.
     pub(super) fn stop(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
-        let default = self.settings.drain_delay;
+        let default_delay = self.settings.drain_delay;
         let needs_drain = self.needs_drain(id);
         let Some(instance) = self.instances.get_mut(id) else { return };
-        let delay = if needs_drain { instance.drain_delay(default) } else { Duration::ZERO };
+        let delay = if needs_drain { instance.drain_delay(default_delay) } else { Duration::ZERO };
         if !delay.is_zero() && instance.spec.is_balanced_service() {
             let agent = instance.record.agent.id.clone();
             out.push(Effect::ReportReadiness { task: id.task_id_of(None), agent, is_ready: false });
@@ -96,11 +96,11 @@ impl State {
         if !instance.spec.is_balanced_service() {
             return !instance.record.ports.is_empty();
         }
-        let stays = self.desired(&id.app).is_some_and(|goal| goal.count.number() != Some(0));
+        let app_stays = self.desired(&id.app).is_some_and(|goal| goal.count.number() != Some(0));
         let mut others =
             super::state::instances_of(&self.instances, &id.app).filter(|(other, _)| *other != id);
         instance.spec.options().drain_delay.is_some()
-            || (stays && others.any(|(_, other)| other.record.stopping.is_none() && other.is_serving()))
+            || (app_stays && others.any(|(_, other)| other.record.stopping.is_none() && other.is_serving()))
     }
 
     /// Sends a KILL to an instance whose drain time is over. Each later status sends another KILL, since the last one
@@ -141,15 +141,16 @@ impl InstanceState {
         };
         let serving: Vec<usize> = (0..self.tasks.len()).filter(|task| serves(&self.tasks[*task])).collect();
         serving.iter().for_each(|task| self.tasks[*task].state = TaskState::Killing);
+        // Only the first notice also reports the change of the instance as a whole.
         let notice = |(i, task): (usize, &usize)| self.changed(id, *task, message.to_owned(), i == 0);
         serving.iter().enumerate().map(notice).collect()
     }
 
     /// Resumes the drain that an earlier leader began, and returns the time of the KILL. That leader's clock may have
     /// been ahead, so the delay is capped.
-    pub(super) fn resume_drain(&mut self, now: Moment, default: Duration) -> Option<Instant> {
+    pub(super) fn resume_drain(&mut self, now: Moment, default_delay: Duration) -> Option<Instant> {
         let planned = self.record.stopping?;
-        let when = planned.min(Version::default().next(now.wall + self.drain_delay(default)));
+        let when = planned.min(Version::default().next(now.wall + self.drain_delay(default_delay)));
         self.record.stopping = Some(when);
         self.kill_at = Some(now.instant_of(when.time()));
         self.kill_at.filter(|when| *when > now)

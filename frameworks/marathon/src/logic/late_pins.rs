@@ -47,11 +47,12 @@ impl View {
 }
 
 impl State {
+    /// Stores the image that an agent has reported for a tag, unless the definition has got a digest meanwhile.
     pub(super) fn on_resolved(&mut self, order: &PullOrder, image: ImageInfo, out: &mut Vec<Effect>) {
-        let PullOrder { app: id, config, image: wanted, .. } = order;
+        let PullOrder { app: id, config, image: requested, .. } = order;
         let spec = self.apps.get(id).and_then(|app| app.specs.get(config));
-        if spec.is_some_and(|spec| spec.lacks_digest(&wanted.name)) {
-            self.edit_in_place(id, *config, out, |spec| spec.set_image(wanted.name.clone(), image));
+        if spec.is_some_and(|spec| spec.lacks_digest(&requested.name)) {
+            self.edit_in_place(id, *config, out, |spec| spec.set_image(requested.name.clone(), image));
         }
     }
 

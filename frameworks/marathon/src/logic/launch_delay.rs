@@ -55,6 +55,7 @@ impl State {
         id: &PathId,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
+        // This also clears the app's note of a rollback, even if the app isn't queued.
         if self.apps.get_mut(id).is_some_and(|app| app.record.rolled_back.take().is_some()) {
             self.store_app(id, out);
         }

@@ -58,9 +58,9 @@ impl State {
         self.update_leaving(now);
     }
 
-    /// Forgets one inverse offer, or all of them.
+    /// Forgets the inverse offer `id`, or all of them if it is `None`.
     pub(super) fn end_inverse_offers(&mut self, now: Moment, id: Option<&OfferId>) {
-        self.moves.offers.retain(|known, _| id.is_some_and(|id| id != known));
+        self.moves.offers.retain(|offer_id, _| id.is_some_and(|id| id != offer_id));
         self.update_leaving(now);
     }
 
@@ -118,7 +118,7 @@ impl State {
         let was_waiting = self.moves.awaiting_room.remove(id);
         self.moves.apps.remove(id);
         let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
-        let (Some(goal), Some(first)) = (&app.active, leaving.first()) else { return };
+        let (Some(goal), Some(first_leaving)) = (&app.active, leaving.first()) else { return };
         let count = match goal.count {
             Count::Number(count) if !goal.spec.is_resident() && !stops_first(&goal.spec, count) => {
                 self.moves.apps.insert(id.clone());
@@ -126,6 +126,7 @@ impl State {
             }
             count => count,
         };
+        // The others stay for now. Those of an app on all agents get no replacement, so they become outdated at once.
         for i in &leaving {
             (views[*i].moving, views[*i].up_to_date) = (false, count != Count::All);
         }
@@ -143,14 +144,14 @@ impl State {
         };
         // An instance stops for a move only if no other one is being replaced or starting, and enough others serve.
         let is_steady = is_steady && !views.iter().enumerate().any(is_starting);
-        let others = views.iter().enumerate().filter(|(i, _)| i != first);
+        let others = views.iter().enumerate().filter(|(i, _)| i != first_leaving);
         let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();
         let (floor, _) = update_bounds(count, &goal.spec);
         if !is_steady || serving < floor as usize {
             return;
         }
         if self.has_room(now, id, app, goal) {
-            views[*first].up_to_date = false;
+            views[*first_leaving].up_to_date = false;
         } else {
             self.moves.awaiting_room.insert(id.clone());
             if !was_waiting {

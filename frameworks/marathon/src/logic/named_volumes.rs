@@ -54,6 +54,7 @@ impl VolumePlaces {
         possible.min_by_key(|places| !places.is_bound()).map(|places| places.replica)
     }
 
+    /// Whether this entry's own replica can run on the agent, regardless of `others`.
     fn allows_own(&self, agent: &Agent) -> bool {
         self.absent.is_none()
             && self.placement.as_ref().is_ok_and(|placement| placement.allows(agent.id.as_str()))
@@ -73,6 +74,7 @@ impl VolumePlaces {
 
     /// Whether the app can't turn to other agents, so that it must also try those where launches fail.
     pub fn is_bound(&self) -> bool {
+        // Any limit at all on the agents counts.
         self.has_at_most(usize::MAX)
     }
 
@@ -84,6 +86,7 @@ impl VolumePlaces {
     }
 }
 
+/// Whether a hostname constraint of the definition rules out this host.
 fn excludes(spec: &Spec, host: &str) -> bool {
     spec.constraints
         .iter()
@@ -94,7 +97,7 @@ fn excludes(spec: &Spec, host: &str) -> bool {
 fn hosts_needed(spec: &Spec, count: u32) -> usize {
     let needed = spec.constraints.iter().map(|constraint| match constraint.operator {
         Operator::Unique => count,
-        Operator::MaxPer(most) => count.div_ceil(most.max(1)),
+        Operator::MaxPer(limit) => count.div_ceil(limit.max(1)),
         Operator::GroupBy(Some(groups)) => count.div_ceil(count.div_ceil(groups.max(1)).max(1)),
         _ => 1,
     });
@@ -133,6 +136,7 @@ impl View {
 }
 
 impl NamedVolumes {
+    /// The named volumes of a definition by path, before replicas and placement terms are applied.
     pub(super) fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
         self.known.map.demand(id.as_str(), settings.role_of(spec), &named_volumes(spec), Terms::default())
     }
@@ -192,6 +196,7 @@ impl NamedVolumes {
         }
     }
 
+    /// Where one replica of an app may run.
     fn places_of(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> VolumePlaces {
         let demand = self.demand(settings, id, goal, replica);
         let mut last_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
@@ -241,6 +246,7 @@ impl State {
     }
 
     pub(super) fn on_volumes(&mut self, now: Moment, update: VolumeUpdate, out: &mut Vec<Effect>) {
+        // A path without copies no longer exists, so the hosts recorded for it are forgotten.
         for (removed, _) in update.paths.iter().filter(|(_, copies)| copies.is_empty()) {
             for (id, record) in
                 self.volumes.last_hosts.clone().iter().filter(|(_, hosts)| hosts.contains_key(removed))
@@ -252,8 +258,8 @@ impl State {
             }
         }
         let has_takeover = update.paths.values().flatten().any(|copy| !copy.taken_over_by.is_empty());
-        let before = self.volumes.known.map.context.clone();
-        if update.context.held != before.held || update.context.backed_up != before.backed_up {
+        let old_context = self.volumes.known.map.context.clone();
+        if update.context.held != old_context.held || update.context.backed_up != old_context.backed_up {
             let resident =
                 self.apps.keys().filter(|id| self.desired(id).is_some_and(|goal| goal.spec.is_resident()));
             self.dirty.extend(Vec::from_iter(resident.cloned()));
@@ -280,18 +286,19 @@ impl State {
     ) -> Option<(String, String)> {
         let demand = self.volumes.demand(&self.settings, id, goal, instance.replica.unwrap_or(1));
         let label = demand.label()?;
-        let known = &mut self.volumes.known;
-        known.assume(now.instant, &demand, &instance.agent);
-        let before = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
-        let mut record = VolumeHosts::clone(&before);
+        let known_volumes = &mut self.volumes.known;
+        known_volumes.assume(now.instant, &demand, &instance.agent);
+        // The rest keeps the record of hosts up to date, which earlier versions of the scheduler read.
+        let old_record = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
+        let mut record = VolumeHosts::clone(&old_record);
         for path in demand.mounts.keys().filter(|path| demand.terms.copies.is_some() && demand.mounts[*path])
         {
             let hosts = record.entry(path.clone()).or_default();
-            hosts.retain(|host| !known.is_tracked && !excludes(&goal.spec, host));
-            let used_copies = known.map.copies(path).iter().filter(|copy| demand.has_used(copy));
+            hosts.retain(|host| !known_volumes.is_tracked && !excludes(&goal.spec, host));
+            let used_copies = known_volumes.map.copies(path).iter().filter(|copy| demand.has_used(copy));
             hosts.extend(used_copies.map(|copy| copy.host.clone()));
         }
-        if record != *before {
+        if record != *old_record {
             out.push(Effect::Store(RecordChange::VolumeHosts(id.clone(), record.clone())));
             self.volumes.last_hosts.insert(id.clone(), record);
         }

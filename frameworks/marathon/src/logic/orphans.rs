@@ -27,14 +27,22 @@ pub(super) struct Orphan {
 pub(super) type Orphans = BTreeMap<PathId, BTreeMap<TaskId, Orphan>>;
 
 impl State {
-    pub(super) fn on_orphan(&mut self, now: Moment, status: &Status, runs: bool, out: &mut Vec<Effect>) {
-        if self.track_survivor(status, runs, out) {
+    /// Handles the status of a task without a record. Unless it is a survivor, a running one is killed: at once, or after
+    /// [`ORPHAN_TIMEOUT`] while its app still needs it.
+    pub(super) fn on_orphan(
+        &mut self,
+        now: Moment,
+        status: &Status,
+        is_running: bool,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.track_survivor(status, is_running, out) {
             return;
         }
         let Status { task, agent, .. } = status;
         let id = InstanceId::of_task(task.as_str());
         let app = id.as_ref().map(|id| id.app.clone());
-        if !runs {
+        if !is_running {
             if let Some(id) = id {
                 self.publish(now, NoticeKind::UnknownTerminated(id, status.state), out);
             }
@@ -52,7 +60,7 @@ impl State {
         }
     }
 
-    /// Returns when the orphan was first found.
+    /// Records an orphan unless it is known, and returns when it was first found.
     fn add_orphan(&mut self, now: Moment, app: PathId, task: TaskId, agent: Option<AgentId>) -> Instant {
         self.orphans.entry(app).or_default().entry(task).or_insert(Orphan { agent, found: now.instant }).found
     }

@@ -47,14 +47,15 @@ impl State {
         let pull = if instance.spec.images().next().is_some() { MAX_PULL_TIME } else { Duration::ZERO };
         let prepared = instance.prepared.unwrap_or(instance.launched_at + pull);
         let is_confirmed = instance.is_confirmed(self.session);
-        let confirmed = self.offer_demand.session_began + MAX_STATUS_INTERVAL;
-        let from = if is_confirmed { prepared } else { prepared.max(confirmed) };
+        // Without a status in this session, wait until the agent must have repeated its last one.
+        let repeated_by = self.offer_demand.session_began + MAX_STATUS_INTERVAL;
+        let from = if is_confirmed { prepared } else { prepared.max(repeated_by) };
         from + self.settings.launch_timeout
     }
 }
 
 impl InstanceState {
-    /// The first task that doesn't run yet.
+    /// The index of the first task that doesn't run yet; 0 if there is none.
     fn late_task(&self) -> usize {
         let is_late = |task: &InstanceTask| matches!(task.state, TaskState::Staging | TaskState::Starting);
         self.tasks.iter().position(is_late).unwrap_or_default()

@@ -61,13 +61,13 @@ pub(super) fn accepted_roles<'a>(settings: &'a Settings, spec: &'a Spec) -> Opti
     Some(settings.accepted_roles.as_ref()?.iter().map(resolve_role).collect())
 }
 
-/// The part of an offer that an app may use.
+/// The part of an offer that an app may use; `None` if it may use all of it.
 fn accepted(resources: &Resources, spec: &Spec, settings: &Settings) -> Option<Resources> {
     let roles = accepted_roles(settings, spec)?;
     Some(resources.filter(|resource| roles.contains(&resource.reserved_for().as_str())))
 }
 
-/// The amounts of resources in that part.
+/// The amounts in the part of an offer that an app may use.
 pub(super) fn accepted_amounts(settings: &Settings, spec: &Spec, offer: &Offer) -> Amounts {
     Amounts::of(accepted(&offer.resources, spec, settings).as_ref().unwrap_or(&offer.resources))
 }
@@ -93,9 +93,9 @@ pub(super) fn mismatch(
     if offer.maintenance.is_some_and(|start| start <= now.wall) {
         return Some(Mismatch::Maintenance);
     }
-    let from = accepted.as_ref().unwrap_or(&offer.resources);
-    let lacks_disks = || (spec.is_resident() && pick_disks(from, spec).is_none()).then_some(Mismatch::Disk);
-    Amounts::of(from).mismatch(spec).or_else(lacks_disks)
+    let usable = accepted.as_ref().unwrap_or(&offer.resources);
+    let lacks_disks = || (spec.is_resident() && pick_disks(usable, spec).is_none()).then_some(Mismatch::Disk);
+    Amounts::of(usable).mismatch(spec).or_else(lacks_disks)
 }
 
 /// Bytes that the reference to a secret takes in a task, with long names.
@@ -103,7 +103,7 @@ const SECRET_USE_SIZE: usize = 1024;
 
 /// How many instances of an app fit into one ACCEPT.
 fn max_launches(spec: &Spec) -> usize {
-    let texts = |map: &BTreeMap<String, String>| -> usize {
+    let map_size = |map: &BTreeMap<String, String>| -> usize {
         map.iter().map(|(name, value)| name.len() + value.len()).sum()
     };
     let variables = |environment: &Environment| -> usize {
@@ -112,10 +112,10 @@ fn max_launches(spec: &Spec) -> usize {
     let secrets = |container: Option<&PodContainer>| spec.secret_uses(container).len() * SECRET_USE_SIZE;
     let command = spec.cmd.iter().chain(&spec.args).map(String::len).sum::<usize>();
     // Labels become environment variables, too. The rest of a task is short.
-    let shared = command + variables(&spec.env) + 2 * texts(&spec.labels) + 2000;
+    let shared = command + variables(&spec.env) + 2 * map_size(&spec.labels) + 2000;
     let container_length = |container: Option<&PodContainer>| {
         container.map_or(0, |container| {
-            container.exec_length() + variables(&container.environment) + 2 * texts(&container.labels)
+            container.exec_length() + variables(&container.environment) + 2 * map_size(&container.labels)
         })
     };
     let length: usize =
@@ -133,16 +133,16 @@ pub(super) struct Allocation {
 }
 
 /// Picks the resources of an instance with these ports, without its volumes.
-pub(super) fn pick_resources(from: &Resources, spec: &Spec, ports: &[u16]) -> Option<Resources> {
+pub(super) fn pick_resources(available: &Resources, spec: &Spec, ports: &[u16]) -> Option<Resources> {
     let scalars = [("cpus", spec.cpus), ("mem", spec.mem), ("disk", spec.disk), ("gpus", whole(spec.gpus))];
-    let wanted: Resources =
+    let needed: Resources =
         scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
-    let mut picked = sdk::fit::pick(from, &wanted)?;
+    let mut picked = sdk::fit::pick(available, &needed)?;
     // Ports are picked one by one, since some may be reserved and others not.
     for port in ports.iter().filter(|port| **port > 0).map(|port| u64::from(*port)) {
         let amount = Amount::Ranges(Ranges::one(port, port));
-        let wanted = Resource { name: "ports".into(), amount, kind: Default::default() };
-        picked.add(&sdk::fit::pick(from, &std::iter::once(wanted).collect())?);
+        let needed = Resource { name: "ports".into(), amount, kind: Default::default() };
+        picked.add(&sdk::fit::pick(available, &std::iter::once(needed).collect())?);
     }
     Some(picked)
 }
@@ -184,10 +184,11 @@ impl Candidate {
         random: &mut model::random::SeededRng,
     ) -> Option<(Resources, Vec<u16>)> {
         let accepted = accepted(&self.offer.resources, spec, settings);
-        let from = accepted.as_ref().unwrap_or(&self.offer.resources);
+        let usable = accepted.as_ref().unwrap_or(&self.offer.resources);
         let preferred = settings.random_ports.as_ref();
-        let ports = ports::choose(spec, &published.avoid(spec, Amounts::of(from).ports), preferred, random)?;
-        let picked = pick_resources(from, spec, &ports)?;
+        let ports =
+            ports::choose(spec, &published.avoid(spec, Amounts::of(usable).ports), preferred, random)?;
+        let picked = pick_resources(usable, spec, &ports)?;
         self.take(&picked)?;
         Some((picked, ports))
     }
@@ -251,8 +252,8 @@ impl State {
         self.volumes.known.expire(now.instant);
         self.learn_agents(now, candidates.iter().map(|candidate| &candidate.offer));
         for candidate in &mut candidates {
-            let known = self.last_offers.get(&candidate.offer.agent.id);
-            candidate.has_gpus = known.is_some_and(|known| known.size.has_gpus());
+            let last_offer = self.last_offers.get(&candidate.offer.agent.id);
+            candidate.has_gpus = last_offer.is_some_and(|last_offer| last_offer.size.has_gpus());
         }
         self.observe_reservations(now, &candidates, out);
         // Earlier events may have changed the pending launches.
@@ -268,6 +269,7 @@ impl State {
         let free = |last: &Arc<LastOffer>| (last.offer.resources.cpus(), last.offer.resources.mem());
         let has_other_roles =
             || candidates.iter().any(|candidate| candidate.offer.role != candidates[0].offer.role);
+        // The round is partial if some known agents have no offer in it, or if its offers are for different roles.
         let is_partial =
             !pending.is_empty() && (candidates.len() < self.last_offers.len() || has_other_roles());
         let known = if is_partial { self.last_offers.values().map(free).collect() } else { Vec::new() };
@@ -343,7 +345,7 @@ impl State {
                 && (places.is_bound() || !avoided.has(&candidate.offer.agent.id, id))
         };
         // A choice that depends on the values of all agents must compare all offers.
-        let limit =
+        let candidate_limit =
             if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
         let mut places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
         let order = (round.start..round.start + count).map(|i| i % count);
@@ -351,12 +353,16 @@ impl State {
         // Agents with the images are compared in addition to others, since they may have instances already.
         let matching = |has_images: bool| {
             let kind = order.clone().filter(|i| (missing_images(&offers[*i].offer.agent) == 0) == has_images);
-            kind.filter(|i| matches(&spread, &places, &offers[*i])).take(limit).collect::<Vec<_>>()
+            kind.filter(|i| matches(&spread, &places, &offers[*i])).take(candidate_limit).collect::<Vec<_>>()
         };
-        let others = if pulls.is_some() { matching(false) } else { Vec::new() };
-        let mut best: BinaryHeap<Reverse<Rank>> =
-            matching(true).into_iter().chain(others).map(|i| Reverse(rank(&spread, offers, i))).collect();
-        let before = launch.count;
+        let without_images = if pulls.is_some() { matching(false) } else { Vec::new() };
+        // Greedy placement: take the best-ranked offer, launch one instance on it, and queue it again with its new rank.
+        let mut best: BinaryHeap<Reverse<Rank>> = matching(true)
+            .into_iter()
+            .chain(without_images)
+            .map(|i| Reverse(rank(&spread, offers, i)))
+            .collect();
+        let initial_count = launch.count;
         while launch.count > 0
             && let Some(Reverse(queued_rank)) = best.pop()
         {
@@ -399,7 +405,7 @@ impl State {
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
         }
-        launch.count < before
+        launch.count < initial_count
     }
 
     /// Decides for which offers an app waits, instead of using those of a round.
@@ -500,12 +506,20 @@ impl State {
     }
 }
 
-fn rank(spec: &Spec, spread: &Spread, offers: &[Candidate], i: usize, failures: u32, lacked: usize) -> Rank {
+/// The [`Rank`] of `offers[i]`. `failures` counts the config's failed launches on its agent. The last element is `i`.
+fn rank(
+    spec: &Spec,
+    spread: &Spread,
+    offers: &[Candidate],
+    i: usize,
+    failures: u32,
+    missing_images: usize,
+) -> Rank {
     let agent = &offers[i].offer.agent;
     // The first instance of a CLUSTER constraint goes where the most CPUs are left for the others.
     let cpus = spread.open_cluster(spec).map_or(Milli::ZERO, |field| {
-        let same = offers.iter().filter(|other| share_value(field, agent, &other.offer.agent));
-        same.fold(Milli::ZERO, |sum, other| sum + other.free.cpus)
+        let same_value = offers.iter().filter(|other| share_value(field, agent, &other.offer.agent));
+        same_value.fold(Milli::ZERO, |sum, other| sum + other.free.cpus)
     });
     let shared = spread.sharing(spec, agent);
     let repeated = failures.saturating_sub(1);
@@ -515,7 +529,7 @@ fn rank(spec: &Spec, spread: &Spread, offers: &[Candidate], i: usize, failures: 
         Reverse(cpus),
         [spread.current_on(agent), spread.on_agent(agent)],
         failures,
-        lacked,
+        missing_images,
         Reverse(offers[i].free.cpus),
         i,
     )

@@ -62,6 +62,7 @@ pub struct PlanGoal<'a> {
 }
 
 impl PlanGoal<'_> {
+    /// Like [`update_bounds`], but an in-place update has no extra instances, and may always stop one.
     fn capacity_bounds(&self) -> (u32, u32) {
         let (floor, ceiling) = update_bounds(self.count, self.spec);
         if self.in_place { (floor.min(self.count.saturating_sub(1)), self.count) } else { (floor, ceiling) }
@@ -73,6 +74,7 @@ pub fn update_bounds(count: u32, spec: &Spec) -> (u32, u32) {
     let options = spec.options();
     let batch = match options.update_parallelism {
         None => return capacity_bounds(count, &spec.upgrade_strategy),
+        // A parallelism of 0 replaces all instances at once.
         Some(0) => count,
         Some(batch) => batch.min(count),
     };
@@ -151,9 +153,9 @@ impl Budget {
 }
 
 /// Compares an app's instances with its goal.
-pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
-    let PlanGoal { count, spec, .. } = wanted;
-    let (floor, ceiling) = wanted.capacity_bounds();
+pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
+    let PlanGoal { count, spec, .. } = goal;
+    let (floor, ceiling) = goal.capacity_bounds();
     let replacing = instances.iter().any(|i| (!i.up_to_date || i.moving) && !i.inactive);
     let ceiling = if replacing { ceiling } else { count };
     // Among equally available instances, the one with the smallest key is kept longest.
@@ -178,6 +180,7 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let mut kill: Vec<usize> = surplus.into_iter().rev().collect();
     let surplus_count = kill.len();
     kill.extend(outdated.chain(unhealthy));
+    // The second sort is stable: the least available go first, and among equals the surplus, then the others by age.
     kill[surplus_count..].sort_by_key(|i| Reverse(age(*i)));
     kill.sort_by_key(|i| instances[*i].availability);
 
@@ -189,15 +192,15 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
 
     let mut is_killed = vec![false; instances.len()];
     kill.iter().for_each(|i| is_killed[*i] = true);
-    let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let kept = number(keep.iter().filter(|i| !is_killed[**i]).count());
-    let present = number(instances.iter().filter(|i| !i.inactive).count());
+    let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let kept = to_u32(keep.iter().filter(|i| !is_killed[**i]).count());
+    let present = to_u32(instances.iter().filter(|i| !i.inactive).count());
     let launch = count.saturating_sub(kept).min(ceiling.saturating_sub(present));
     let is_gone = |i: &InstanceView| i.inactive || (i.stopping && !i.reachable);
     let serves_goal =
         |i: &InstanceView| i.up_to_date && !i.stopping && i.availability == Availability::Serving;
     // A deployment doesn't wait for instances that have no place to move to.
-    let is_complete = kept + number(moving.len()) == count;
+    let is_complete = kept + to_u32(moving.len()) == count;
     let converged = kill.is_empty() && is_complete && instances.iter().all(|i| is_gone(i) || serves_goal(i));
     Plan { kill, launch, converged }
 }
@@ -211,9 +214,9 @@ fn spread(keep: &mut [usize], instances: &[InstanceView]) {
     let mut seen: BTreeMap<usize, usize> = BTreeMap::new();
     let mut rank = vec![0; instances.len()];
     for i in keep.iter() {
-        let before = seen.entry(instances[*i].group).or_default();
-        rank[*i] = *before;
-        *before += 1;
+        let seen_in_group = seen.entry(instances[*i].group).or_default();
+        rank[*i] = *seen_in_group;
+        *seen_in_group += 1;
     }
     keep.sort_by_key(|i| (Reverse(instances[*i].availability), rank[*i]));
 }

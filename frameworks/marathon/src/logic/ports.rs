@@ -43,7 +43,7 @@ impl Spec {
     }
 }
 
-/// The host port that each endpoint of a container requests.
+/// The host port that each endpoint of a container requests: `None` for no port, 0 for any.
 fn endpoint_ports(container: &PodContainer) -> impl Iterator<Item = Option<u16>> + '_ {
     container.endpoints.iter().enumerate().map(move |(i, endpoint)| {
         endpoint.host_port.or_else(|| exposes(&container.labels, &endpoint.labels, i).then_some(0))
@@ -120,6 +120,7 @@ pub(super) fn choose(
     spec.host_ports().map(choose).collect()
 }
 
+/// The part of `ranges` that lies in `bounds`.
 fn within(ranges: &Ranges, bounds: &RangeInclusive<u16>) -> Ranges {
     let (first, last) = (u64::from(*bounds.start()), u64::from(*bounds.end()));
     let pairs = ranges.pairs().iter().map(|&(begin, end)| (begin.max(first), end.min(last)));
@@ -130,6 +131,7 @@ fn number_of(ranges: &Ranges) -> u64 {
     ranges.pairs().iter().map(|(begin, end)| end - begin + 1).sum()
 }
 
+/// The port at position `n` in the ranges, counted from 0.
 fn nth(ranges: &Ranges, mut n: u64) -> Option<u64> {
     for (begin, end) in ranges.pairs() {
         let length = end - begin + 1;

@@ -75,6 +75,7 @@ impl Progress {
         }
     }
 
+    /// Records that `app` waits for `dependency`, in place of any earlier one.
     fn block(&mut self, app: &PathId, dependency: PathId) {
         self.unblock(app);
         self.waiting.entry(dependency.clone()).or_default().insert(app.clone());
@@ -182,6 +183,7 @@ impl State {
         }
     }
 
+    /// Publishes the end of a deployment; after an error, the failure of its current step first.
     pub(super) fn publish_end(
         &self,
         now: Moment,
@@ -217,7 +219,7 @@ impl State {
         }
     }
 
-    /// Apps that waited for this app, or for a group around it that is complete now.
+    /// Takes from the waiting list the apps that waited for this app, or for a group around it that is complete now.
     fn unblocked_apps(&mut self, id: DeploymentId, app: &PathId) -> Vec<PathId> {
         let (Some(deployment), Some(progress)) = (self.deployments.get(&id), self.progress.get_mut(&id))
         else {
@@ -234,6 +236,7 @@ impl State {
         self.apps.get(app).is_some_and(differs)
     }
 
+    /// Activates the app's desired goal, or records the dependency that it still waits for.
     fn release_unless_blocked(&mut self, id: DeploymentId, app: &PathId, out: &mut Vec<Effect>) {
         if let Some(dependency) = self.missing_dependency(id, app)
             && let Some(progress) = self.progress.get_mut(&id)
@@ -252,6 +255,7 @@ impl State {
         if goal.count == Count::Number(0) && goal.spec.labels.contains_key(STOPPED_LABEL) {
             return None;
         }
+        // The label lists the dependencies that only need to have started; all others must be healthy.
         let started = goal.spec.labels.get(STARTED_LABEL);
         let needs_health =
             |path: &PathId| started.is_none_or(|ids| ids.split(',').all(|id| id != path.as_str()));
@@ -275,6 +279,7 @@ impl State {
     }
 
     /// Makes the desired goal the active one. This is stored, so later failures of dependencies don't undo it.
+    /// With `any_config`, instances of every config count as up to date.
     pub(super) fn release(&mut self, id: &PathId, any_config: bool, out: &mut Vec<Effect>) {
         let Some(app) = self.apps.get_mut(id) else { return };
         let config = |goal: &Option<Goal>| goal.as_ref().map(|goal| goal.config);
@@ -317,7 +322,7 @@ impl State {
     /// Orders the apps of a deployment by their dependencies.
     pub(super) fn make_plan(&mut self, id: DeploymentId) {
         let Some(deployment) = self.deployments.get(&id) else { return };
-        let (mut stops, mut starts, mut rest) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let (mut stops, mut starts, mut ordered) = (Vec::new(), Vec::new(), BTreeMap::new());
         for id in &*deployment.apps {
             let Some(app) = self.apps.get(id) else { continue };
             let previous = app.record.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
@@ -336,9 +341,10 @@ impl State {
             let kind = if is_restart { ActionKind::Restart } else { ActionKind::Scale };
             let mut dependencies = self.dependencies_of(id);
             dependencies.retain(|path| !path.contains(id));
-            rest.insert(id.clone(), (action(kind), dependencies));
+            ordered.insert(id.clone(), (action(kind), dependencies));
         }
-        let steps = [stops, starts].into_iter().chain(layers(rest)).filter(|step| !step.is_empty()).collect();
+        let steps =
+            [stops, starts].into_iter().chain(layers(ordered)).filter(|step| !step.is_empty()).collect();
         let plan = DeploymentPlan { id: Some(id), version: deployment.version, steps };
         self.progress.insert(id, Progress::new(&plan));
         if let Some(deployment) = self.deployments.get_mut(&id) {
@@ -353,7 +359,8 @@ fn layers(mut waiting: BTreeMap<PathId, (Action, Vec<PathId>)>) -> Vec<Vec<Actio
     while !waiting.is_empty() {
         let is_waiting =
             |path: &PathId| waiting.contains_key(path) || waiting.range(path.below()).next().is_some();
-        let is_free = |(_, (_, needs)): &(&PathId, &(Action, Vec<PathId>))| !needs.iter().any(is_waiting);
+        let is_free =
+            |(_, (_, dependencies)): &(&PathId, &(Action, Vec<PathId>))| !dependencies.iter().any(is_waiting);
         let free: Vec<PathId> = waiting.iter().filter(is_free).map(|(app, _)| app.clone()).collect();
         let next: Vec<(Action, Vec<PathId>)> = if free.is_empty() {
             // A dependency cycle, see `break_cycle`.

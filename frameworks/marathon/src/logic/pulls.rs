@@ -86,8 +86,8 @@ impl ImagePull {
     }
 
     /// Whether old instances on an agent have to stay.
-    pub fn is_awaited(&self, on: &OnAgent) -> bool {
-        match on.status.state {
+    pub fn is_awaited(&self, on_agent: &OnAgent) -> bool {
+        match on_agent.status.state {
             PullState::Pulling => true,
             PullState::Failed | PullState::Unreachable => !self.is_pullable,
             PullState::Present | PullState::Unsupported => false,
@@ -104,21 +104,21 @@ impl ImagePull {
                 // The credentials may be among the fetched files, so only a launch can tell whether the pull works.
                 status.state = PullState::Unsupported;
             }
-            let Some(on) = self.agents.get_mut(status.id.as_str()) else { continue };
-            has_changed |= on.status.state != status.state;
+            let Some(on_agent) = self.agents.get_mut(status.id.as_str()) else { continue };
+            has_changed |= on_agent.status.state != status.state;
             if status.state == PullState::Present {
                 self.is_pullable = true;
-                holders.insert(on.agent.id.clone());
+                holders.insert(on_agent.agent.id.clone());
             }
-            on.status = status;
-            on.reported = now.instant;
+            on_agent.status = status;
+            on_agent.reported = now.instant;
         }
         has_changed
     }
 
     /// One of the failures, if the attempt has just failed on all agents that respond.
     fn take_failure(&mut self) -> Option<OnAgent> {
-        let with_state = |state| self.agents.values().find(|on| on.status.state == state);
+        let with_state = |state| self.agents.values().find(|on_agent| on_agent.status.state == state);
         if self.is_pullable || self.has_failed || with_state(PullState::Pulling).is_some() {
             return None;
         }
@@ -127,17 +127,20 @@ impl ImagePull {
         Some(failed)
     }
 
+    /// Begins another attempt on the agents where the pull has failed.
     fn retry(&mut self, now: Moment) {
         self.has_failed = false;
         self.began = now.instant;
-        for on in self.agents.values_mut().filter(|on| on.status.state == PullState::Failed) {
-            on.status = AgentPull::default();
+        for on_agent in self.agents.values_mut().filter(|on_agent| on_agent.status.state == PullState::Failed)
+        {
+            on_agent.status = AgentPull::default();
         }
     }
 }
 
 impl State {
     /// Updates the pulls of an app that should have `count` instances, and marks the instances that wait for them.
+    /// `ids` and `views` describe the same instances in the same order.
     pub(super) fn plan_pulls(
         &mut self,
         now: Moment,
@@ -178,6 +181,7 @@ impl State {
             if pull.has_failed && app.backoff.until <= now {
                 pull.retry(now);
             }
+            // Rebuilds the agents that must pull, from those of the outdated instances. Their known states carry over.
             let mut agents = BTreeMap::new();
             for (instance, view) in instances.iter().zip(views.iter_mut()) {
                 if !pulls_first || view.up_to_date || !view.reachable {

@@ -37,10 +37,10 @@ impl AgentSearch {
             return sharing > 0 || on_agent > 0;
         }
         let is_better = |other: &Arc<Agent>| {
-            let others = spread.sharing(spec, other);
+            let other_sharing = spread.sharing(spec, other);
             let has_fewer =
-                others == sharing && on_agent >= self.share && spread.current_on(other) < on_agent;
-            (others < sharing || has_fewer) && spread.mismatch(spec, other).is_none()
+                other_sharing == sharing && on_agent >= self.share && spread.current_on(other) < on_agent;
+            (other_sharing < sharing || has_fewer) && spread.mismatch(spec, other).is_none()
         };
         self.agents.iter().any(is_better)
     }
@@ -57,6 +57,7 @@ impl State {
         let spec = &*launch.goal.spec;
         let role = self.settings.role_of(spec).as_str();
         let mut roles = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
+        // Returns `None` unless the role or one of its ancestors has a quota.
         roles.find(|role| self.quotas.contains_key(*role))?;
         let (_, since) = self.apps.get(id)?.missing?;
         let launches = instances_of(&self.instances, id).map(|(_, instance)| instance.launched_at);

@@ -49,9 +49,9 @@ impl State {
             || spec.has_chosen_addresses()
             || spec.is_resident()
             || spec.has_exclusive_volume();
-        let wanted_count =
+        let goal_count =
             self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
-        let mut plan = plan(PlanGoal { count: wanted_count, spec, in_place: old_stops_first }, &views);
+        let mut plan = plan(PlanGoal { count: goal_count, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
         let mut failed_start = None;
@@ -61,13 +61,13 @@ impl State {
             }
             self.stop(now, &ids[*i], out);
         }
-        let until = app.backoff.until;
-        let wakeup = wakeup.into_iter().chain(Some(until).filter(|until| *until > now)).min();
+        let retry_at = app.backoff.until;
+        let wakeup = wakeup.into_iter().chain(Some(retry_at).filter(|retry_at| *retry_at > now)).min();
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
         let launch_count = self.limit_to_places(id, spec, count, plan.launch);
         let launch_count = self.limit_to_gaps(now, id, launch_count);
         let launch_count = self.limit_to_replicas(id, goal, launch_count);
-        let may_launch = launch_count > 0 && until <= now && !self.cluster_ends;
+        let may_launch = launch_count > 0 && retry_at <= now && !self.cluster_ends;
         let mut launch_count = if may_launch { launch_count } else { 0 };
         match goal.filter(|goal| goal.spec.is_resident()) {
             Some(goal) => launch_count = self.plan_reservations(id, goal, count, launch_count, out),
@@ -80,6 +80,7 @@ impl State {
         };
         self.set_pending(id, launch);
 
+        // Updates what the API shows. `missing` keeps the time since which instances have been lacking.
         let since = app.missing.map_or(now, |(_, since)| since);
         let missing = (plan.launch > 0).then_some((plan.launch, since));
         let agents = if in_place { count } else { 0 };
@@ -135,8 +136,9 @@ impl State {
                 wakeup = wakeup.into_iter().chain(Some(end)).min();
             }
             let record = &instance.record;
+            // Groups are numbered from 1; 0 means that the instance has no GROUP_BY value.
             let next_group = groups.len() + 1;
-            let value = group_value(spec, &record.agent);
+            let group_key = group_value(spec, &record.agent);
             let up_to_date = app.record.is_up_to_date(record.config);
             views.push(InstanceView {
                 availability,
@@ -148,7 +150,7 @@ impl State {
                 // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.
                 inactive: is_overdue || (!is_reachable && (on_all_agents || self.is_wiped(id, record))),
                 launched: record.launched,
-                group: value.map_or(0, |value| *groups.entry(value).or_insert(next_group)),
+                group: group_key.map_or(0, |group_key| *groups.entry(group_key).or_insert(next_group)),
             });
             ids.push(id.clone());
         }
@@ -206,6 +208,7 @@ impl State {
         let goals = record.desired.iter().chain(&record.active).chain(earlier).map(|goal| goal.config);
         let mut used: BTreeSet<ConfigId> =
             goals.chain(record.versions.iter().map(|version| version.config)).collect();
+        // Every used config has a definition, so equal numbers mean that none is unused.
         if app.specs.len() == used.len() {
             return;
         }

@@ -105,6 +105,7 @@ impl StoredState {
         for (key, content) in records {
             state.read_one(key, content).map_err(|why| BadRecord { key: key.to_owned(), why })?;
         }
+        // A stored goal has only its config. Fill in each goal's definition from its own record.
         for (id, app) in &mut state.apps {
             let rollout = app.rollout.iter_mut().flat_map(|rollout| {
                 let replaced = rollout.replaced.as_mut().and_then(|replaced| replaced.goal.as_mut());

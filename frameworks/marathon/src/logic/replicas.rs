@@ -22,6 +22,7 @@ impl Spec {
         self.is_numbered() && self.external_volumes().any(|volume| replica_of(&volume.name) == Some(1))
     }
 
+    /// Whether instances get replica numbers: those of a stack's apps do.
     fn is_numbered(&self) -> bool {
         self.labels.contains_key(STACK_LABEL) && !self.is_pod()
     }

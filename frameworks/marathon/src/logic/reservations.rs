@@ -221,10 +221,10 @@ impl State {
         out: &mut Vec<Effect>,
         change: impl FnOnce(&mut Reservation),
     ) {
-        let Some(known) = self.reservations.get(id) else { return };
-        let mut changed = ReservationState::clone(known);
+        let Some(current) = self.reservations.get(id) else { return };
+        let mut changed = ReservationState::clone(current);
         change(&mut changed.record);
-        if changed.record != known.record {
+        if changed.record != current.record {
             out.push(Effect::Store(RecordChange::Reservation(
                 id.clone(),
                 Some(changed.record.clone().into()),
@@ -246,6 +246,7 @@ impl State {
         self.reservations.insert(id, ReservationState::new(record, now, false));
     }
 
+    /// Restarts the time within which an offer must show the reservation, see [`State::reservation_deadline`].
     pub(super) fn expect_in_offers(&mut self, now: Moment, id: &ReservationId) {
         if let Some(reservation) = self.reservations.get_mut(id) {
             reservation.since = now.instant;
@@ -271,6 +272,7 @@ impl State {
         ids.iter().for_each(|id| self.release_reservation(now, id, out));
     }
 
+    /// Deletes a reservation's record, without any operation on its resources.
     pub(super) fn forget_reservation(&mut self, id: &ReservationId, out: &mut Vec<Effect>) {
         self.released.remove(id);
         self.reservations.remove(id);
@@ -319,7 +321,7 @@ impl State {
                     continue;
                 }
                 // An inherited record may come from a backup and have data after all, so it is marked lost and not released.
-                if snapshot.get(id).is_some_and(|known| known.is_inherited) {
+                if snapshot.get(id).is_some_and(|state| state.is_inherited) {
                     self.update_reservation(id, out, |record| {
                         (record.stage, record.lost) = (Stage::Created, true);
                     });
@@ -385,12 +387,12 @@ impl State {
             .number()
             .map_or(0, |_| awaited_backups(&context.backed_up, &self.reservations, app).len());
         let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
-        let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let new_count = launches.saturating_sub(number(reservations.len()));
-        let new_count = new_count.min(count.saturating_sub(number(active.len() + awaited)));
-        let before = self.reserved_launches.remove(app);
+        let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let new_count = launches.saturating_sub(to_u32(reservations.len()));
+        let new_count = new_count.min(count.saturating_sub(to_u32(active.len() + awaited)));
+        let previous = self.reserved_launches.remove(app);
         if launches > 0 && !reservations.is_empty() {
-            if before.is_none_or(|before| !before.reservations.is_superset(&reservations)) {
+            if previous.is_none_or(|previous| !previous.reservations.is_superset(&reservations)) {
                 self.offer_demand.requests.increase();
             }
             let waiting =
@@ -433,6 +435,7 @@ impl State {
     /// reservation's agent, see [`State::reserved_agents_to_reconcile`].
     pub(super) fn on_resident_status(&mut self, status: &Status, out: &mut Vec<Effect>) -> bool {
         let Some(task) = InstanceId::of_task(status.task.as_str()) else { return false };
+        // A probe uses the reservation's own id as its task id.
         let is_probe = self.reservations.contains(&task);
         let instance_reservation = || self.instances.get(&task)?.record.reservation_id(&task);
         let Some(id) = is_probe.then(|| task.clone()).or_else(instance_reservation) else { return false };
@@ -458,6 +461,7 @@ impl State {
         awaited.filter_map(|id| Some((id.task_id(), self.reservations.get(id)?.record.agent.id.clone())))
     }
 
+    /// Deletes the records of reservations that were released long ago, and expires the notes of sent releases.
     pub(super) fn forget_old_reservations(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let is_old = |id: &&ReservationId| {
             let released = self.reservations.get(*id).and_then(|reservation| reservation.released_at);

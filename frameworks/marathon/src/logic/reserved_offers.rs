@@ -27,19 +27,19 @@ pub(super) type Reserved = BTreeMap<ReservationId, Resources>;
 
 /// Picks a disk for each persistent volume from unreserved resources, with the volume's name. Of the disks that are
 /// large enough, each gets the smallest.
-pub(super) fn pick_disks<'a>(from: &Resources, spec: &'a Spec) -> Option<Vec<(&'a str, Resource)>> {
-    pick_disks_at(from, spec, &DiskRoots::new())
+pub(super) fn pick_disks<'a>(available: &Resources, spec: &'a Spec) -> Option<Vec<(&'a str, Resource)>> {
+    pick_disks_at(available, spec, &DiskRoots::new())
 }
 
 /// Like [`pick_disks`], but `roots` pins some volumes to specific disks.
 pub(super) fn pick_disks_at<'a>(
-    from: &Resources,
+    available: &Resources,
     spec: &'a Spec,
     roots: &DiskRoots,
 ) -> Option<Vec<(&'a str, Resource)>> {
     let mut volumes: Vec<_> = spec.persistent_volumes().collect();
     volumes.sort_by_key(|(_, volume)| std::cmp::Reverse(volume.size));
-    let mut rest = from.filter(|resource| &*resource.name == "disk");
+    let mut rest = available.filter(|resource| &*resource.name == "disk");
     let mut pick = |(name, volume): (&'a String, &PersistentVolume)| {
         let has_root = |disk: &&Resource| {
             roots.get(name).is_none_or(|root| disk_source(disk).is_some_and(|source| source.root == root))
@@ -69,13 +69,15 @@ fn fitting_size(disk: &Resource, volume: &PersistentVolume) -> Option<Milli> {
     let meets_constraints = volume.constraints.iter().all(|constraint| constraint.rule.allows(Some(root)));
     let is_free = kind.reservations.is_empty() && !kind.revocable;
     let has_profile = source.and_then(|source| source.profile) == volume.profile_name.as_deref();
-    let has_size = *size >= whole(volume.size) && volume.max_size.is_none_or(|most| *size <= whole(most));
+    let has_size =
+        *size >= whole(volume.size) && volume.max_size.is_none_or(|max_size| *size <= whole(max_size));
     (disk_type == volume.r#type && is_free && has_profile && has_size && meets_constraints).then_some(*size)
 }
 
+/// Whether all volumes of the reservation are among the offered resources.
 fn has_volumes(id: &ReservationId, reservation: &Reservation, offered: &Resources) -> bool {
     let is_offered =
-        |wanted: String| offered.iter().any(|resource| resource.volume_id() == Some(wanted.as_str()));
+        |volume_id: String| offered.iter().any(|resource| resource.volume_id() == Some(volume_id.as_str()));
     let label = reservation.label(id);
     reservation.volumes.keys().map(|name| label.volume_id(name)).all(is_offered)
 }
@@ -119,11 +121,11 @@ impl State {
         if self.reservations.contains(&label) {
             return label;
         }
-        let found = self
+        let restored = self
             .reservations
             .iter()
             .find(|(id, reservation)| id.uuid == label.uuid && reservation.record.label(id) == label);
-        found.map_or(label, |(id, _)| id.clone())
+        restored.map_or(label, |(id, _)| id.clone())
     }
 
     /// Compares the records with the reservations that are present in offers or missing from them.
@@ -142,8 +144,8 @@ impl State {
             .map(|candidate| ((&candidate.offer.agent.id, &candidate.offer.role), &candidate.reserved))
             .collect();
         for id in due {
-            let Some(known) = self.reservations.get(&id).cloned() else { continue };
-            let record = &known.record;
+            let Some(snapshot) = self.reservations.get(&id).cloned() else { continue };
+            let record = &snapshot.record;
             // The reservation's host may have rejoined as a new agent.
             let elsewhere =
                 || offers.iter().map(|candidate| &candidate.reserved).find(|held| held.contains_key(&id));
@@ -189,23 +191,23 @@ impl State {
         offer: &Offer,
         out: &mut Vec<Effect>,
     ) {
-        let Some(known) = self.reservations.get(id).cloned() else { return };
-        let instance_id = known.record.instance_id(id);
+        let Some(previous) = self.reservations.get(id).cloned() else { return };
+        let instance_id = previous.record.instance_id(id);
         // While the instance's own agent is there, volumes on another one are a copy.
         let is_reachable = |instance: &Arc<InstanceState>| !instance.is_unreachable();
-        if !has_volumes(id, &known.record, offered)
+        if !has_volumes(id, &previous.record, offered)
             || self.instances.get(&instance_id).is_some_and(is_reachable)
         {
             return;
         }
-        if known.record.lost {
+        if previous.record.lost {
             self.mark_replaced(&id.app, out);
         }
         self.update_reservation(id, out, |record| {
             (record.stage, record.lost) = (record.stage.max(Stage::Created), false);
             record.agent = offer.agent.clone();
         });
-        if known.record.stage == Stage::Requested
+        if previous.record.stage == Stage::Requested
             && let Some(app) = self.apps.get_mut(&id.app)
         {
             app.failed_reservation = None;
@@ -239,15 +241,15 @@ impl State {
     pub(super) fn use_reservations(&mut self, now: Moment, offer: &mut Candidate, out: &mut Vec<Effect>) {
         self.create_awaited_volumes(now, offer);
         for (id, offered) in std::mem::take(&mut offer.reserved) {
-            let known = self.reservations.get(&id).cloned();
+            let state = self.reservations.get(&id).cloned();
             if self.is_in_use(&id) {
                 continue;
             }
-            if known.is_none() && offered.volumes().next().is_some() {
+            if state.is_none() && offered.volumes().next().is_some() {
                 self.log_orphan(id, &offered, &offer.offer);
                 continue;
             }
-            match known.as_ref().map(|known| &known.record).filter(|record| record.released.is_none()) {
+            match state.as_ref().map(|state| &state.record).filter(|record| record.released.is_none()) {
                 // Replaced volumes keep only their disk.
                 Some(record) if record.replaced && record.stage > Stage::Requested => {
                     let rest = offered.filter(|resource| resource.volume_id().is_none());
@@ -270,6 +272,7 @@ impl State {
         }
     }
 
+    /// Warns about volumes without a record, once for each reservation.
     fn log_orphan(&mut self, id: ReservationId, offered: &Resources, offer: &Offer) {
         if !self.logged_orphans.insert(id) {
             return;
@@ -297,6 +300,7 @@ impl State {
 
     /// Launches an instance on a reservation if one waits for it. If the definition has changed, the reservation
     /// first takes what it lacks from the rest of the offer, and gives up what it no longer needs.
+    /// `None` if nothing was launched.
     fn launch_on(
         &mut self,
         now: Moment,
@@ -327,6 +331,7 @@ impl State {
         let picked = with_old_ports.or_else(with_new_ports);
         self.reservations.get_mut(id)?.lacks_room = picked.is_none();
         let (mut resources, ports) = picked?;
+        // The picked resources that the reservation doesn't hold yet are reserved; those it holds beyond them are unreserved.
         let lacking = resources.unreserved();
         let added = self.with_labels(&lacking, &record.label(id), &offer.offer)?;
         offer.take(&lacking)?;

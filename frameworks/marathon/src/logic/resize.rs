@@ -54,9 +54,10 @@ pub fn volume_sizes(resources: &Resources) -> BTreeMap<String, u32> {
 /// The volumes of a reservation that are smaller than a definition's, each with the reserved disk that it lacks.
 fn additions<'a>(spec: &Spec, held: &'a Resources) -> Vec<(&'a Resource, Resource)> {
     let addition = |volume: &'a Resource| {
-        let (_, wanted) = spec.persistent_volumes().find(|(name, _)| Some(*name) == volume_name(volume))?;
-        let wanted = Some(whole(wanted.size)).filter(|wanted| *wanted > volume.size())?;
-        let amount = Amount::Scalar(wanted - volume.size());
+        let (_, requested) =
+            spec.persistent_volumes().find(|(name, _)| Some(*name) == volume_name(volume))?;
+        let requested = Some(whole(requested.size)).filter(|requested| *requested > volume.size())?;
+        let amount = Amount::Scalar(requested - volume.size());
         Some((volume, Resource { amount, ..volume.clone().without_volume() }))
     };
     held.volumes().filter(|volume| !volume.is_on_mount_disk()).filter_map(addition).collect()
@@ -71,10 +72,10 @@ pub fn take_room(spec: &Spec, held: &Resources, free: &mut Resources) -> Result<
         lacking.map(|((name, unit), amount)| (Resource::scalar(name, amount - plain.scalar(name)), unit));
     let disks =
         additions(spec, held).into_iter().map(|(_, disk)| (disk.without_last_reservation(), "MiB of disk"));
-    for (wanted, unit) in lacking.chain(disks) {
-        if !free.try_subtract(&std::iter::once(wanted.clone()).collect()) {
-            let same = free.filter(|resource| resource.kind == wanted.kind);
-            return Err(NoRoom::Scalar { unit, needed: wanted.size(), free: same.scalar(&wanted.name) });
+    for (needed, unit) in lacking.chain(disks) {
+        if !free.try_subtract(&std::iter::once(needed.clone()).collect()) {
+            let same_kind = free.filter(|resource| resource.kind == needed.kind);
+            return Err(NoRoom::Scalar { unit, needed: needed.size(), free: same_kind.scalar(&needed.name) });
         }
     }
     let mut available = plain.ports();
@@ -91,7 +92,8 @@ pub fn take_room(spec: &Spec, held: &Resources, free: &mut Resources) -> Result<
 /// Whether instances of the new definition may need resources that those of the old one don't have.
 pub fn needs_more(old: &Spec, new: &Spec) -> bool {
     let has_grown = |(name, volume): (&String, &super::spec::PersistentVolume)| {
-        old.persistent_volumes().any(|(other, before)| other == name && before.size < volume.size)
+        old.persistent_volumes()
+            .any(|(old_name, old_volume)| old_name == name && old_volume.size < volume.size)
     };
     new.cpus > old.cpus
         || new.mem > old.mem
@@ -102,6 +104,7 @@ pub fn needs_more(old: &Spec, new: &Spec) -> bool {
 }
 
 /// Describes the first limit of a role, or of a role above it, that has no room for further resources.
+/// Also returns the needed amount of that resource.
 pub fn exceeded_limit(quotas: &Quotas, role: &str, needed: &Resources) -> Option<(String, Milli)> {
     let mut roles = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
     roles.find_map(|role| {
@@ -143,14 +146,14 @@ impl State {
         if additions.is_empty() {
             return false;
         }
-        let Some(known) = self.reservations.get_mut(id) else { return false };
+        let Some(state) = self.reservations.get_mut(id) else { return false };
         let disks: Resources = additions.iter().map(|(_, disk)| disk.clone()).collect();
         let unreserved: Resources = disks.iter().cloned().map(Resource::without_last_reservation).collect();
         let why =
-            match *known.growth.get_or_insert(Growth::AwaitsDisk(now + self.settings.reservation_timeout)) {
+            match *state.growth.get_or_insert(Growth::AwaitsDisk(now + self.settings.reservation_timeout)) {
                 Growth::Requested => "GROW_VOLUME had no effect; the master's log has the cause",
                 Growth::AwaitsDisk(_) if offer.take(&unreserved).is_some() => {
-                    known.growth = Some(Growth::Requested);
+                    state.growth = Some(Growth::Requested);
                     offer.operations.push(Operation::Reserve(disks));
                     let grow =
                         |(volume, disk): (&Resource, Resource)| Operation::Grow(volume.clone(), disk.size());
@@ -158,7 +161,7 @@ impl State {
                     return true;
                 }
                 Growth::AwaitsDisk(deadline) if now < deadline => {
-                    known.lacks_room = true;
+                    state.lacks_room = true;
                     return true;
                 }
                 Growth::AwaitsDisk(_) => "the agent has too little free disk",

@@ -38,6 +38,7 @@ pub struct Restarts {
 impl Restarts {
     /// Counts the failure of an instance that was `launched` then. Its replacement is launched at `next_launch`.
     fn add(&mut self, now: Moment, launched: Instant, next_launch: Instant) {
+        // After a stable period a new series begins; only the total count is kept.
         if now >= self.stable_at {
             *self = Restarts { count: self.count, series_began: now.instant, ..Restarts::default() };
         } else if launched >= self.series_began {

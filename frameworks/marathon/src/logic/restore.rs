@@ -56,10 +56,10 @@ impl View {
         let Some((_, goal)) = self.run_spec(app) else { return Ok(None) };
         let mut reservations = self.reservations_of(app);
         if let Some(instance) = instance {
-            let found = reservations.find(|(id, reservation)| reservation.instance_id(id) == *instance);
+            let matching = reservations.find(|(id, reservation)| reservation.instance_id(id) == *instance);
             let missing =
                 || refusal(format!("{app} has no instance {} with volumes", self.shown_id(instance)));
-            return found.map(|(id, _)| Some(id.clone())).ok_or_else(missing);
+            return matching.map(|(id, _)| Some(id.clone())).ok_or_else(missing);
         }
         let active: Vec<_> = reservations
             .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
@@ -81,6 +81,8 @@ impl State {
         goal.ok_or_else(|| refusal(format!("{app} is not an app or a pod with persistent volumes")))
     }
 
+    /// Records a reservation whose volumes are created with the agent's next offer. It is marked replaced and suspended, so
+    /// that no instance gets it before it is adopted.
     pub(super) fn create_volumes(
         &mut self,
         now: Moment,
@@ -103,8 +105,8 @@ impl State {
     /// Sends the operations for the creations that wait for this offer.
     pub(super) fn create_awaited_volumes(&mut self, now: Moment, offer: &mut Candidate) {
         for (id, roots) in self.creations.clone() {
-            let is_here = self.reservations.get(&id).is_some_and(|known| {
-                known.record.agent.id == offer.offer.agent.id && known.record.role == offer.offer.role
+            let is_here = self.reservations.get(&id).is_some_and(|state| {
+                state.record.agent.id == offer.offer.agent.id && state.record.role == offer.offer.role
             });
             if !is_here {
                 continue;
@@ -118,6 +120,8 @@ impl State {
         }
     }
 
+    /// Makes existing volumes a usable reservation of the app, in place of the one that they replace. Fails if they don't
+    /// match the app's volumes, are in use, or are being destroyed.
     pub(super) fn adopt_volumes(
         &mut self,
         now: Moment,
@@ -129,20 +133,21 @@ impl State {
         let id = ReservationId { app, uuid: label.uuid };
         let mut record = Reservation::requested(now, &id, &goal, agent, role);
         if !record.volumes.keys().eq(sizes.keys()) {
-            let (wanted, found): (Vec<_>, Vec<_>) = (record.volumes.keys().collect(), sizes.keys().collect());
+            let (defined, reserved): (Vec<_>, Vec<_>) =
+                (record.volumes.keys().collect(), sizes.keys().collect());
             return Err(refusal(format!(
-                "{} has the volumes {wanted:?}, but the reservation has {found:?}",
+                "{} has the volumes {defined:?}, but the reservation has {reserved:?}",
                 id.app
             )));
         }
         let previous = self.reservation_with_label(label.clone());
-        match self.reservations.get(&previous).map(|known| &known.record) {
-            Some(known) if known.released.is_some() => {
+        match self.reservations.get(&previous).map(|stored| &stored.record) {
+            Some(stored) if stored.released.is_some() => {
                 return Err(refusal(
                     "the volumes are being destroyed; restore them from the trash".to_owned(),
                 ));
             }
-            Some(known) if self.is_in_use(&previous) || (!known.suspended && !known.lost) => {
+            Some(stored) if self.is_in_use(&previous) || (!stored.suspended && !stored.lost) => {
                 return Err(refusal(format!("{} uses the volumes", previous.app)));
             }
             _ if previous != id && self.reservations.contains(&id) => {

@@ -38,11 +38,11 @@ impl State {
             return;
         }
         let apps = apps.iter().filter(|(_, app)| app.target.is_some()).map(|(id, _)| id);
-        let inner = groups.iter().filter(|(_, group)| group.is_some()).map(|(id, _)| id);
+        let changed_groups = groups.iter().filter(|(_, group)| group.is_some()).map(|(id, _)| id);
         let view = self.view();
-        let new: Vec<PathId> =
-            apps.chain(inner).filter_map(PathId::top).filter(|id| !view.has_group(id)).collect();
-        for id in new {
+        let new_groups: Vec<PathId> =
+            apps.chain(changed_groups).filter_map(PathId::top).filter(|id| !view.has_group(id)).collect();
+        for id in new_groups {
             groups.entry(id).or_insert(Some(Group { enforce_role: true, ..Group::default() }));
         }
     }

@@ -98,6 +98,7 @@ impl State {
     /// Counts a failed launch, and aborts the app's deployment if there were too many.
     pub(super) fn count_failure(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         let Some(id) = self.deployment_of(app) else { return };
+        // Failures of a Compose service count only during an update.
         if self.is_compose_service(app) && self.goal_before_update(app).is_none() {
             return;
         }
@@ -142,6 +143,7 @@ impl State {
         self.start_deployment(now, new, out);
         let Some(app) = self.apps.get_mut(id) else { return };
         let record = &mut app.record;
+        // The rollback is now the newest version, so the failed one is second.
         let failure = record.versions.get(1).and_then(|failed| failed.failure.clone());
         // An exit with 0 isn't recorded as a failure.
         let exit = if record.exits.finished() > 0 {

@@ -20,7 +20,7 @@ fn ingress_ports(spec: &Spec) -> impl Iterator<Item = u16> {
 
 impl State {
     /// Replaces service ports of 0, at first by those that the app had before, so that sending the same definition
-    /// again changes nothing.
+    /// again changes nothing. `assigned` collects the ports that the same change has given out.
     pub(super) fn assign_service_ports(
         &mut self,
         spec: &mut Spec,

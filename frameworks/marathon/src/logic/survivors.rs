@@ -94,6 +94,7 @@ impl Survivors {
 }
 
 impl State {
+    /// Whether a leader before the last restore launched the instance. Its id contains that leader's epoch.
     pub(super) fn precedes_restore(&self, id: &InstanceId) -> bool {
         self.restore_point.is_some_and(|point| id.uuid.epoch() < point.epoch)
     }
@@ -104,6 +105,7 @@ impl State {
         versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
     }
 
+    /// After a restore, starts the time in which restored apps wait for survivors before they launch. Only the first call counts.
     pub(super) fn expect_survivors(&mut self, now: Moment) {
         if let Some(point) = self.restore_point {
             self.survivors.expected_until.get_or_insert(now + point.launch_delay(self.epoch));
@@ -111,7 +113,12 @@ impl State {
     }
 
     /// Handles the status of a task without an instance record. Returns whether it is a running survivor.
-    pub(super) fn track_survivor(&mut self, status: &Status, runs: bool, out: &mut Vec<Effect>) -> bool {
+    pub(super) fn track_survivor(
+        &mut self,
+        status: &Status,
+        is_running: bool,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         let task = &status.task;
         let Some(id) = InstanceId::of_task(task.as_str()).filter(|id| self.precedes_restore(id)) else {
             return false;
@@ -119,26 +126,29 @@ impl State {
         self.dirty.insert(id.app.clone());
         // A container that the restored definition of a pod lacks exits with the others.
         let agent = match &status.agent {
-            Some(agent) if runs && !self.instances.contains(&id) => agent.clone(),
+            Some(agent) if is_running && !self.instances.contains(&id) => agent.clone(),
             _ => {
                 self.survivors.remove(&id.app, task, out);
-                return runs;
+                return is_running;
             }
         };
-        let known = self.survivors.tasks.get(&id.app).and_then(|tasks| tasks.get(task)).cloned();
-        if known.is_none() {
+        let tracked = self.survivors.tasks.get(&id.app).and_then(|tasks| tasks.get(task)).cloned();
+        if tracked.is_none() {
             tracing::warn!(%task, app = %id.app, "found a task that is newer than the restored backup");
             out.push(Effect::Store(RecordChange::Survivor(task.clone(), Some(agent.clone()))));
             if status.facts.is_none() {
                 out.extend(Effect::reconcile(&[(task.clone(), agent.clone())]));
             }
         }
-        let before = known.and_then(|known| known.facts);
-        if let (None, Some(facts)) = (&before, &status.facts) {
+        let previous_facts = tracked.and_then(|tracked| tracked.facts);
+        if let (None, Some(facts)) = (&previous_facts, &status.facts) {
             facts.volumes.iter().for_each(|volume| self.hold_former_users(volume, &id.app, out));
         }
-        let survivor =
-            Survivor { agent, facts: status.facts.clone().or(before), networks: status.networks.clone() };
+        let survivor = Survivor {
+            agent,
+            facts: status.facts.clone().or(previous_facts),
+            networks: status.networks.clone(),
+        };
         self.survivors.insert(&id.app, task.clone(), survivor);
         // Withdraw pending launches now: an offer of the survivor's agent may arrive before the app is reconciled.
         self.set_pending(&id.app, None);
@@ -216,20 +226,21 @@ impl State {
     pub(super) fn settle_survivors(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         if self.survivors.holds.contains(app) {
             // An app that has run all along was not replaced.
-            let runs =
+            let is_running =
                 instances_of(&self.instances, app).any(|(_, instance)| instance.phase == Phase::Running);
             let applies = self.is_as_restored(app)
                 || self.desired(app).is_some_and(|goal| self.hold_on(app, goal).is_some());
-            if runs || !applies {
+            if is_running || !applies {
                 self.release_hold(app, out);
             }
         }
         let Some(tasks) = self.survivors.tasks.get(app).cloned() else { return };
-        let Some(record) = self.apps.get(app).map(|known| &known.record) else { return };
+        let Some(record) = self.apps.get(app).map(|state| &state.record) else { return };
         let awaits_dependencies = record.active.is_none() && record.desired.is_some();
         let is_replaced = !awaits_dependencies && !self.is_as_restored(app);
         for (task, survivor) in tasks.iter() {
             let Some(id) = InstanceId::of_task(task.as_str()) else { continue };
+            // A survivor that can't be adopted is killed only once its app has been deployed again.
             if self.instances.contains(&id) || self.adopt(now, &id, survivor, out).is_some() {
                 self.survivors.remove(app, task, out);
             } else if is_replaced && survivor.facts.is_some() {
@@ -282,6 +293,7 @@ impl State {
         let mut unconfirmed =
             self.instances.iter().filter(|(_, instance)| !instance.is_confirmed(self.session));
         if self.restore_point.is_some() && unconfirmed.any(|(id, _)| self.precedes_restore(id)) {
+            // Mesos: an empty list requests the status of all tasks.
             out.push(Effect::Reconcile(Vec::new()));
         }
     }

@@ -19,19 +19,20 @@ pub(super) struct TaskEnd {
 
 impl State {
     /// Handles a task's terminal status. An instance terminates with its last task, or as soon as one task fails: the
-    /// agent then kills the others.
+    /// agent then kills the others. `has_exited` means that the task ended by itself, which delays the next launches.
     pub(super) fn end_task(
         &mut self,
         now: Moment,
         id: &InstanceId,
         task: usize,
         status: &Status,
-        failed: bool,
+        has_exited: bool,
         out: &mut Vec<Effect>,
     ) {
         let Some(instance) = self.instances.get(id).cloned() else { return };
         let have_all_ended = instance.tasks.iter().all(|task| task.has_ended());
         // The exit is stored before the instance is removed, or the next leader might launch it again.
+        // `is_final` means that the restart policy doesn't launch the instance again.
         let is_final = (have_all_ended || status.state != TaskState::Finished)
             && !status.is_interrupted
             && self.record_exit(now, id, &instance, status.state, out);
@@ -53,6 +54,7 @@ impl State {
         // The agent killed the task because its health check failed.
         let is_unhealthy = status.state == TaskState::Killed && status.healthy == Some(false);
         let end = TaskEnd { task, state: status.state, message: status.message.clone(), is_unhealthy };
+        // A kill by the master, to move or restore a volume, is no failure.
         let is_for_volume = status.state == TaskState::Killed && self.uses_held_volume(id, &instance);
         if instance.record.is_stopping() || is_for_volume {
             if have_all_ended {
@@ -74,7 +76,7 @@ impl State {
         if is_final && status.state == TaskState::Finished {
             self.note_end(now, id, &instance, &end, false);
         } else {
-            self.note_failure(now, id, &instance, end, failed, out);
+            self.note_failure(now, id, &instance, end, has_exited, out);
             if status.is_oom_kill
                 && let Some(app) = self.apps.get_mut(&id.app)
             {
@@ -96,20 +98,20 @@ impl State {
         }
     }
 
-    /// Records an instance that exited or timed out as its app's last failure. If it `counts`, the next launches are
-    /// delayed.
+    /// Records an instance that exited or timed out as its app's last failure. With `delays_launches`, it also
+    /// counts towards the launch backoff.
     pub(super) fn note_failure(
         &mut self,
         now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
         end: TaskEnd,
-        counts: bool,
+        delays_launches: bool,
         out: &mut Vec<Effect>,
     ) {
         let TaskEnd { task, state, .. } = end;
         // A command that succeeded or a task that was killed is no evidence against the agent.
-        if (counts && state != TaskState::Finished) || state == TaskState::Dropped {
+        if (delays_launches && state != TaskState::Finished) || state == TaskState::Dropped {
             self.failing_agents.on_failure(now, id, instance, &end.message);
         }
         let Some(app) = self.apps.get_mut(&id.app) else { return };
@@ -128,10 +130,10 @@ impl State {
             at: now,
         });
         let is_current = app.record.is_up_to_date(config);
-        let is_new_failure = counts
+        let is_new_failure = delays_launches
             && is_current
             && app.backoff.on_failure(now, instance.launched_at, started, &instance.spec);
-        self.note_end(now, id, instance, &end, counts || end.is_unhealthy);
+        self.note_end(now, id, instance, &end, delays_launches || end.is_unhealthy);
         if is_new_failure {
             self.count_failure(now, &id.app, out);
         }

@@ -55,6 +55,7 @@ impl Condition {
 }
 
 impl State {
+    /// Builds the state from the stored records, and resumes the drains and deployments that were in progress.
     pub(super) fn on_elected(&mut self, now: Moment, stored: StoredState, out: &mut Vec<Effect>) {
         self.roles = stored.roles();
         self.roles.remove(&self.settings.role);
@@ -79,6 +80,7 @@ impl State {
         }
         for (id, record) in instances {
             let spec = specs.get(&(id.app.clone(), record.config)).cloned().unwrap_or_default();
+            // Session 0 precedes every real one, so the instance is unconfirmed until a status arrives.
             let mut instance = InstanceState::new(now, record, spec, 0, true);
             let drained = instance.resume_drain(now, self.settings.drain_delay);
             self.timers.extend(drained.map(|when| (when, Timer::Kill(id.clone()))));
@@ -127,8 +129,8 @@ impl State {
         }
         self.search_survivors(out);
         self.update_leaving(now);
-        let known: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
-        out.extend(Effect::reconcile(&known));
+        let known_tasks: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
+        out.extend(Effect::reconcile(&known_tasks));
         self.reconcile_all(now, out);
         if !self.reservations.is_empty() || self.restore_point.is_some() {
             self.timers.extend(EARLY_RECONCILIATIONS.map(|delay| (now + delay, Timer::ReconcileResidents)));
@@ -207,18 +209,20 @@ impl State {
         }
     }
 
+    /// Applies a status update to its instance, or handles it as an orphan's, and acknowledges it.
     pub(super) fn on_status(&mut self, now: Moment, status: Status, out: &mut Vec<Effect>) {
         if !self.reservations.is_empty() && self.on_resident_status(&status, out) {
             return;
         }
-        let known = InstanceId::read_task_id(status.task.as_str()).and_then(|(id, container)| {
+        let recorded_task = InstanceId::read_task_id(status.task.as_str()).and_then(|(id, container)| {
             let task = self.instances.get(&id)?.spec.task_index(container)?;
             Some((id, task))
         });
-        match known {
+        match recorded_task {
             None => {
-                let runs = matches!(Condition::of(status.state), Condition::Running | Condition::Launching);
-                self.on_orphan(now, &status, runs, out);
+                let is_running =
+                    matches!(Condition::of(status.state), Condition::Running | Condition::Launching);
+                self.on_orphan(now, &status, is_running, out);
             }
             Some((id, task)) => {
                 self.dirty.insert(id.app.clone());
@@ -246,12 +250,12 @@ impl State {
     ) {
         let session = self.session;
         let Some(instance) = self.instances.get_mut(id) else { return };
-        let known = instance.tasks[task];
+        let previous = instance.tasks[task];
         // A terminal state is final. The agent resends it until it is acknowledged.
-        if known.has_ended() {
+        if previous.has_ended() {
             return;
         }
-        let task_state_before = instance.shown(known.state);
+        let task_state_before = instance.shown(previous.state);
         let instance_state_before = instance.shown_state();
         let state = match status.state {
             // Otherwise load balancers would use the instance again.
@@ -263,8 +267,8 @@ impl State {
             Condition::Running | Condition::Unreachable => session,
             // The agent returned before the task ran. It may be running already: the master reports the oldest
             // unacknowledged state.
-            Condition::Launching if known.state == TaskState::Unreachable => 0,
-            Condition::Launching | Condition::Gone { .. } => known.confirmed_session,
+            Condition::Launching if previous.state == TaskState::Unreachable => 0,
+            Condition::Launching | Condition::Gone { .. } => previous.confirmed_session,
         };
         instance.tasks[task] = InstanceTask { state, confirmed_session };
         instance.last_status = now.instant;
@@ -334,6 +338,7 @@ pub(super) fn instant_of(now: Moment, date: Version) -> Instant {
     now.instant - current_time.time().since(date.time())
 }
 
+/// The newest version that the app's record mentions.
 pub(super) fn last_version(app: &App) -> Version {
     let rollout = app.rollout.as_ref().map(|rollout| rollout.version);
     let goals = app.desired.iter().chain(&app.active).map(|goal| goal.version);
@@ -348,12 +353,13 @@ pub(super) fn tasks_and_agent<'a>(
 }
 
 impl InstanceState {
+    /// `session` is the one in which the tasks count as confirmed; 0 for none.
     pub(super) fn new(
         now: Moment,
         record: Instance,
         spec: SharedSpec,
         session: u64,
-        unobserved: bool,
+        is_unobserved: bool,
     ) -> InstanceState {
         let spec = if record.adopted { super::adoption::without_readiness_checks(&spec) } else { spec };
         let launched_at = instant_of(now, record.launched);
@@ -369,7 +375,7 @@ impl InstanceState {
             networks: Vec::new(),
             prepared: None,
             checks: Vec::new(),
-            health_unobserved: unobserved,
+            health_unobserved: is_unobserved,
             last_response: None,
             readiness_observed: false,
             reported_readiness: None,
@@ -379,6 +385,7 @@ impl InstanceState {
         }
     }
 
+    /// Stores the instance's record now, including any change that was delayed.
     pub(super) fn save(&mut self, id: &InstanceId, out: &mut Vec<Effect>) {
         self.unsaved = false;
         let record = Box::new(self.record.clone());

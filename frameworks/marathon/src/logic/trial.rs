@@ -53,7 +53,7 @@ impl<'a> Trial<'a> {
     }
 
     /// When a running instance begins to count as serving. First starts and scaling replace nothing, so they have no
-    /// trial.
+    /// trial: `None`.
     pub(super) fn end(&mut self, instance: &InstanceState) -> Option<Instant> {
         let config = instance.record.config;
         if self.proven.is_some_and(|proven| proven.config == config) {
@@ -63,8 +63,8 @@ impl<'a> Trial<'a> {
         if !replaces_proven && self.oldest.is_none_or(|oldest| oldest == config) {
             return None;
         }
-        let default = self.default_delay;
-        let delay = *self.delays.entry(config).or_insert_with(|| ready_delay(instance, default));
+        let default_delay = self.default_delay;
+        let delay = *self.delays.entry(config).or_insert_with(|| ready_delay(instance, default_delay));
         let started = instance.started_at?;
         // After a failure, all young instances of the same config are on trial again.
         let failure = self.app.last_failure.as_ref().filter(|failure| failure.config == config);
@@ -100,9 +100,10 @@ impl State {
     }
 }
 
-fn ready_delay(instance: &InstanceState, default: Duration) -> Duration {
+/// The length of an instance's trial: its label's or the default, and at most [`MAX_TRIAL_WITH_CHECKS`] if it has checks.
+fn ready_delay(instance: &InstanceState, default_delay: Duration) -> Duration {
     let spec = &instance.spec;
-    let delay = spec.options().ready_delay.unwrap_or(default);
+    let delay = spec.options().ready_delay.unwrap_or(default_delay);
     let is_checked = spec.health_checks.iter().any(|check| spec.has_port_of(check));
     let has_checks = is_checked || !spec.readiness_checks.is_empty();
     if has_checks { delay.min(MAX_TRIAL_WITH_CHECKS) } else { delay }

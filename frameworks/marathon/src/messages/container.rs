@@ -64,6 +64,7 @@ pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch,
     }
 }
 
+/// Converts a volume. An image volume gets its pinned image.
 fn volume_to_wire(spec: &Spec, volume: &Volume, pull: bool) -> Option<v1::Volume> {
     let Some(name) = &volume.image else { return volume.to_wire(pull) };
     let (name, pull) = spec.launched_image(name, pull);

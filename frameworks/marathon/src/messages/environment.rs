@@ -109,9 +109,12 @@ fn container_port(id: &InstanceId, i: usize, requested: u16, host_port: u16) -> 
     }
 }
 
-/// All variables of an app's task. The user's take precedence over Marathon's, and the app's over `more`, those in its
-/// `docker run` options.
-pub(super) fn variables(launch: &Launch, more: Vec<(String, String)>) -> BTreeMap<String, String> {
+/// All variables of an app's task. The user's take precedence over Marathon's, and the app's `env` over
+/// `option_variables`, those in its `docker run` options.
+pub(super) fn variables(
+    launch: &Launch,
+    option_variables: Vec<(String, String)>,
+) -> BTreeMap<String, String> {
     let Launch { id, instance, spec, settings, enforces_role, .. } = launch;
     let mut environment: BTreeMap<String, String> = BTreeMap::new();
     let mut set = |name: &str, value: String| drop(environment.insert(name.to_owned(), value));
@@ -133,7 +136,7 @@ pub(super) fn variables(launch: &Launch, more: Vec<(String, String)>) -> BTreeMa
         let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
         environment.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
     }
-    environment.extend(more);
+    environment.extend(option_variables);
     environment.extend(plain_variables(&spec.env));
     environment
 }
@@ -195,6 +198,7 @@ const PLACEHOLDER: char = ' ';
 /// Variables for the labels. In names, each run of characters other than letters, digits and underscores becomes one
 /// underscore.
 fn label_variables(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
+    // Lengths count UTF-16 units, as Java's strings do.
     let length = |text: &str| text.encode_utf16().count();
     let is_short =
         |(key, value): &(&String, &String)| length(key) < MAX_LABEL_KEY && length(value) < MAX_LABEL_VALUE;
@@ -207,6 +211,7 @@ fn label_variables(labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
     std::iter::once(name_list).chain(values).collect()
 }
 
+/// Converts to upper case, and replaces each run of characters other than letters, digits and `_` by one `_`.
 fn variable_name(text: &str) -> String {
     let mut name = String::new();
     for c in text.chars() {
@@ -219,6 +224,7 @@ fn variable_name(text: &str) -> String {
     name.replace(PLACEHOLDER, "_")
 }
 
+/// Marathon's `PORT0`, `PORT_<number>`, `PORT_<NAME>`, `PORT` and `PORTS`.
 fn port_variables(ports: &[Port<'_>]) -> Vec<(String, String)> {
     if ports.is_empty() {
         return Vec::new();

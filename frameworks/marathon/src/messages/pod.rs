@@ -24,13 +24,14 @@ use crate::logic::spec::{
 /// Marathon: the directory in the executor's sandbox with the volumes that aren't on the host.
 const VOLUMES: &str = "volumes";
 
+/// The default executor and a task for each container. The executor gets the resources that the containers leave.
 pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let Launch { id, instance, spec, .. } = launch;
     let ports = ports(launch);
-    let mut rest = launch.resources.clone();
-    let mut resources = take(&mut rest, &pod.executor_resources);
+    let mut remaining = launch.resources.clone();
+    let mut resources = take(&mut remaining, &pod.executor_resources);
     let task = |(i, container): (usize, &PodContainer)| {
-        let container_resources = take(&mut rest, &container.resources);
+        let container_resources = take(&mut remaining, &container.resources);
         let description = describe(launch, pod, container, &ports, pod.endpoints_of(i));
         let mut task = description.into_task_info(&(&instance.agent.id).into(), &container_resources);
         spec.secret_uses(Some(container)).iter().for_each(|secret| secret.add_to(&mut task));
@@ -38,7 +39,7 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     };
     let tasks = pod.containers.iter().enumerate().map(task).collect();
     // Marathon: the ports and the persistent volumes belong to the executor.
-    resources.add(&rest);
+    resources.add(&remaining);
     let network_infos = networks(launch, ContainerType::Mesos, &ports);
     let container = (!network_infos.is_empty()).then(|| v1::ContainerInfo {
         r#type: Type::Mesos.into(),
@@ -59,13 +60,14 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
 }
 
 /// Takes the part of a container or of the executor from the resources of the instance, which has enough for all.
-fn take(from: &mut Resources, wanted: &PodResources) -> Resources {
-    let gpus = Milli::from_millis(i64::from(wanted.gpus.unwrap_or_default()) * 1000);
-    let scalars = [("cpus", wanted.cpus), ("mem", wanted.mem), ("disk", wanted.disk), ("gpus", gpus)];
-    let wanted: Resources =
+fn take(remaining: &mut Resources, requested: &PodResources) -> Resources {
+    let gpus = Milli::from_millis(i64::from(requested.gpus.unwrap_or_default()) * 1000);
+    let scalars =
+        [("cpus", requested.cpus), ("mem", requested.mem), ("disk", requested.disk), ("gpus", gpus)];
+    let requested: Resources =
         scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
-    let taken = sdk::fit::pick(from, &wanted).unwrap_or_default();
-    from.subtract_up_to(&taken);
+    let taken = sdk::fit::pick(remaining, &requested).unwrap_or_default();
+    remaining.subtract_up_to(&taken);
     taken
 }
 
@@ -130,6 +132,7 @@ fn command(container: &PodContainer) -> Command {
     }
 }
 
+/// The volume for a container's mount: a named volume, an absolute path on the host, or a path in the executor's sandbox.
 fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
     let defined = pod.volumes.iter().find(|volume| volume.name == mount.name);
     if let Some(external) = defined.and_then(|volume| volume.external.as_ref()) {

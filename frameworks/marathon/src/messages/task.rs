@@ -19,8 +19,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let (ports, docker) = (ports(launch), spec.docker());
     let image = docker.map(|docker| launch.spec.launched_image(&docker.image, docker.force_pull_image));
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
-    let (mut options, for_agent) = model::docker::split(parameters.map(Parameter::as_pair));
+    let (mut options, agent_parameters) = model::docker::split(parameters.map(Parameter::as_pair));
     let environment = variables(launch, std::mem::take(&mut options.env));
+    // Mesos: a task has only one health check, so it gets the first that the agent can run.
     let checks = spec.health_checks.iter().enumerate();
     let mut by_agent = checks.filter(|(i, _)| instance.is_checked_by_agent(spec, *i)).map(|(_, check)| check);
     let check = by_agent.find(|check| spec.has_port_of(check));
@@ -43,7 +44,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         },
         uris: spec.fetch.iter().map(Fetch::to_wire).collect(),
         options,
-        container: container(launch, &ports, for_agent),
+        container: container(launch, &ports, agent_parameters),
         labels: app_labels(launch),
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
@@ -56,6 +57,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     task
 }
 
+/// The labels of an app's task: the user's, and those that Marathon adds for the gateway, the agent and the master.
 fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     let mut labels = task_labels(&launch.spec.labels_with_service_ports(), launch.id.app.as_str());
     if routing::labels::has_any(&launch.spec.labels) {

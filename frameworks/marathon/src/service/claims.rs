@@ -85,6 +85,7 @@ impl ClaimClient {
         self.event_loop.view().framework.clone()
     }
 
+    /// Whether claims are in use: the cluster has teams, and the framework is registered.
     pub(crate) fn is_active(&self) -> bool {
         self.framework().is_some()
     }
@@ -104,13 +105,14 @@ impl ClaimClient {
         let _ = timeout(SUBMISSION_TIMEOUT, self.sync()).await;
     }
 
+    /// Sends the master the claims that differ from what it has stored, in batches. Refused claims are logged and are no error.
     async fn sync(&self) -> Result<(), String> {
-        let mut known = self.declared.lock().await;
+        let mut cache = self.declared.lock().await;
         // The cache stays empty if this call fails or is cancelled, since it is then unknown what the master has.
-        let before = known.take();
+        let cached = cache.take();
         let Some(framework) = self.framework() else { return Ok(()) };
-        let mut declared = match before {
-            Some(before) if before.framework == framework && Instant::now() < before.valid_until => before,
+        let mut declared = match cached {
+            Some(cached) if cached.framework == framework && Instant::now() < cached.valid_until => cached,
             _ => self.read(framework).await?,
         };
         let mut changes = declared.update(&self.event_loop.view(), &self.framework_name);
@@ -130,10 +132,11 @@ impl ClaimClient {
                 declared.valid_until = declared.valid_until.min(Instant::now() + RETRY_INTERVAL);
             }
         }
-        *known = Some(declared);
+        *cache = Some(declared);
         Ok(())
     }
 
+    /// Reads this framework's claims from the master.
     async fn read(&self, framework: FrameworkId) -> Result<Declared, String> {
         let response = self.send(HttpRequest::get(PATH)).await?;
         let answer: Value = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
@@ -163,22 +166,22 @@ impl ClaimClient {
 }
 
 impl Declared {
-    /// Recomputes the apps' claims, and returns the changed ones.
+    /// Recomputes the apps' claims, and returns the changed ones. A deleted app has an empty set.
     fn update(&mut self, view: &View, framework_name: &str) -> AppClaims {
         let deleted = self.apps.extract_if(.., |id, _| !view.apps.contains(id));
         let mut changes: AppClaims = deleted.map(|(id, _)| (id, BTreeSet::new())).collect();
         for (id, app) in view.apps.iter() {
             let specs = specs_in_use(view, id, app);
-            let known = self.apps.entry(id.clone()).or_default();
-            if !specs.is_empty() && specs == known.specs {
+            let declared = self.apps.entry(id.clone()).or_default();
+            if !specs.is_empty() && specs == declared.specs {
                 continue;
             }
             let claims: BTreeSet<Claim> =
                 specs.iter().flat_map(|spec| spec.claims(id, framework_name)).collect();
-            if claims != known.claims {
+            if claims != declared.claims {
                 changes.insert(id.clone(), claims.clone());
             }
-            *known = DeclaredApp { specs, claims };
+            *declared = DeclaredApp { specs, claims };
         }
         changes
     }

@@ -111,23 +111,23 @@ fn new_groups_enforce_role(flags: &Flags) -> Result<bool, BadFlag> {
     }
 }
 
-/// The default roles of apps, by either of Marathon's flags.
+/// The default roles of apps, by either of Marathon's flags; the newer one wins. `None` means all that are offered.
 fn accepted_roles(flags: &Flags, scheduler_role: &str) -> Result<Option<Vec<String>>, BadFlag> {
-    let new = &flags.accepted_resource_roles_default_behavior;
-    let old = &flags.default_accepted_resource_roles;
-    if let Some(text) = new.non_empty() {
+    let new_flag = &flags.accepted_resource_roles_default_behavior;
+    let old_flag = &flags.default_accepted_resource_roles;
+    if let Some(text) = new_flag.non_empty() {
         return match text {
             "any" => Ok(None),
             "unreserved" => Ok(Some(vec!["*".to_owned()])),
             "reserved" => Ok(Some(vec![scheduler_role.to_owned()])),
-            _ => Err(new.invalid("expected any, unreserved or reserved")),
+            _ => Err(new_flag.invalid("expected any, unreserved or reserved")),
         };
     }
-    let Some(text) = old.text().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+    let Some(text) = old_flag.text().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let roles: Vec<String> = text.split(',').map(|role| role.trim().to_owned()).collect();
     if roles.iter().any(|role| role != "*" && role != scheduler_role) {
         let why = format!("only resources of * and of --mesos_role, which is {scheduler_role}, are offered");
-        return Err(old.invalid(why));
+        return Err(old_flag.invalid(why));
     }
     Ok(Some(roles))
 }
@@ -141,7 +141,7 @@ fn delay(flag: &Setting<Duration>, max: Duration) -> Result<Duration, BadFlag> {
     Ok(delay)
 }
 
-/// Marathon: the end of the range is excluded.
+/// The range of service ports. Marathon: `--local_port_max` itself is excluded.
 fn service_ports(flags: &Flags) -> Result<RangeInclusive<u16>, BadFlag> {
     let start: u16 = flags.local_port_min.get()?;
     let end: u16 = flags.local_port_max.get()?;

@@ -16,7 +16,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-/// The result is empty if the master is away, or can't resolve names.
+/// Asks the master to resolve an image name. The result is empty if the master is away, or can't resolve names.
 pub(crate) async fn resolve(master: &MasterClient, order: &PullOrder, prefer_stored: bool) -> Resolution {
     let request = PullRequest { resolve_only: true, prefer_stored, ..super::pulls::request_of(order) };
     let post = HttpRequest::post(ROUTE, wire::media::JSON, json!(request).to_string().into());

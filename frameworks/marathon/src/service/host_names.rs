@@ -32,29 +32,29 @@ impl HostNames {
 
     /// Resolves a host and adds the port. Fails only if the name was never resolved before.
     pub(super) async fn find(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        let with_port = |found: Vec<IpAddr>| -> Vec<SocketAddr> {
-            found.into_iter().map(|ip| (ip, port).into()).collect()
+        let with_port = |resolved: Vec<IpAddr>| -> Vec<SocketAddr> {
+            resolved.into_iter().map(|ip| (ip, port).into()).collect()
         };
         if let Ok(ip) = host.parse() {
             return Ok(with_port(vec![ip]));
         }
-        let known = self.known().get(host).cloned();
-        if let Some((addresses, found_at)) = &known
+        let cached = self.known().get(host).cloned();
+        if let Some((addresses, found_at)) = &cached
             && found_at.elapsed() < CACHE_TIME
         {
             return Ok(with_port(addresses.clone()));
         }
-        let found = match &known {
+        let resolved = match &cached {
             Some(_) => {
-                let found = tokio::time::timeout(LOOKUP_TIMEOUT, self.look_up(host)).await;
-                found.unwrap_or_else(|late| Err(late.into()))
+                let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, self.look_up(host)).await;
+                resolved.unwrap_or_else(|late| Err(late.into()))
             }
             None => self.look_up(host).await,
         };
-        match (found, known) {
-            (Ok(found), _) => {
-                self.known().insert(host.to_owned(), (found.clone(), Instant::now()));
-                Ok(with_port(found))
+        match (resolved, cached) {
+            (Ok(resolved), _) => {
+                self.known().insert(host.to_owned(), (resolved.clone(), Instant::now()));
+                Ok(with_port(resolved))
             }
             (Err(_), Some((addresses, _))) => Ok(with_port(addresses)),
             (Err(error), None) => Err(error),

@@ -89,6 +89,7 @@ async fn send(master: &MasterClient, order: &PullOrder) -> Option<PullResponse> 
         }
         _ => return None,
     };
+    // The master has refused the order as a whole, so every agent gets the same state.
     let message = response.message();
     let row = |id| AgentPull { id, state, message: message.clone(), ..AgentPull::default() };
     Some(PullResponse { agents: request.agents.into_iter().map(row).collect(), holders: Vec::new() })

@@ -48,7 +48,7 @@ fn has_waiting_role(view: &View) -> bool {
 }
 
 /// Reads the limits in the master's `/roles`.
-pub(crate) fn read(answer: &Value) -> Quotas {
+pub(crate) fn read(response: &Value) -> Quotas {
     let amount = |value: &Value| value.as_f64().and_then(Milli::from_f64);
     let role = |role: &Value| {
         let quota = &role["quota"];
@@ -59,5 +59,5 @@ pub(crate) fn read(answer: &Value) -> Quotas {
         let limits: BTreeMap<String, QuotaLimit> = limits.collect();
         Some((role["name"].as_str()?.to_owned(), limits)).filter(|(_, limits)| !limits.is_empty())
     };
-    answer["roles"].as_array().into_iter().flatten().filter_map(role).collect()
+    response["roles"].as_array().into_iter().flatten().filter_map(role).collect()
 }

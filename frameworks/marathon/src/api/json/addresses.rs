@@ -19,13 +19,13 @@ const DNS_DOMAIN: &str = "mesos";
 type Labels = BTreeMap<String, String>;
 
 /// Lists the host names and VIPs of an app. A host name comes with a `url` or a `command` that reaches the app, and a
-/// named VIP with its `ip`. `gateway` is the ingress address if host names aren't in DNS; `known` has the cluster's
+/// named VIP with its `ip`. `gateway` is the ingress address if host names aren't in DNS; `vips` has the cluster's
 /// VIPs.
 pub fn addresses(
     spec: &Spec,
     framework: &str,
     gateway: Option<SocketAddr>,
-    known: &VirtualAddresses,
+    vips: &VirtualAddresses,
 ) -> Value {
     let tasks = spec.named_tasks();
     let mut entries = Vec::new();
@@ -35,7 +35,7 @@ pub fn addresses(
             entries.push(host_name(scheme(&routes, host, path), host, path, gateway));
         }
     }
-    entries.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, known)));
+    entries.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, vips)));
     json!({ "addresses": entries })
 }
 
@@ -60,12 +60,13 @@ pub fn vip_ports(spec: &Spec, framework: &str) -> BTreeSet<VirtualPort> {
     ports.map(|(port, _)| port).collect()
 }
 
-fn vip_json(port: &VirtualPort, known: &VirtualAddresses) -> Value {
+/// The `address` of a VIP port. A named VIP also has its `ip`, if `vips` has one for it.
+fn vip_json(port: &VirtualPort, vips: &VirtualAddresses) -> Value {
     let VirtualName::Named(name) = &port.name else {
         return json!({"address": with_port(&port.name.to_string(), port.port)});
     };
     let address = with_port(&format!("{name}.{DOMAIN}"), port.port);
-    match known.addresses.iter().find(|vip| vip.name == *name) {
+    match vips.addresses.iter().find(|vip| vip.name == *name) {
         Some(vip) => json!({"address": address, "ip": with_port(&vip.address, port.port)}),
         None => json!({"address": address}),
     }

@@ -105,6 +105,7 @@ impl<'a> SpecJson<'a> {
         if count == Count::All {
             spec.to_mut().labels.insert(INSTANCES_LABEL.to_owned(), count.to_string());
         }
+        // Pinned images aren't part of the shown definition; the status has them as `resolvedImages` on request.
         if !spec.pins.is_empty() {
             spec.to_mut().pins.images.clear();
         }
@@ -145,6 +146,7 @@ struct VersionInfo {
 }
 
 impl View {
+    /// An app with its status; `None` if there is no such app, or if it is a pod.
     pub fn app_json(&self, now: Moment, id: &PathId, embed: Embed) -> Option<Value> {
         self.app(id)?;
         self.as_app_json(now, id, embed)
@@ -198,11 +200,13 @@ impl View {
         Some(json!(AppJson::new(id, app, &spec, version, count)))
     }
 
+    /// The definition of an app at `goal`, without its status; null if the app doesn't exist.
     pub fn goal_json(&self, id: &PathId, goal: &Goal) -> Value {
         let Some(app) = self.apps.get(id) else { return Value::Null };
         json!(AppJson::new(id, app, &goal.spec, goal.version, goal.count))
     }
 
+    /// The result of the first readiness check for each started instance. Empty unless the app is in a rollout.
     pub(super) fn readiness_results(&self, id: &PathId, app: &AppState) -> Vec<Value> {
         let has_rollout = app.record.rollout.is_some();
         let results = self.instances_of(id).filter_map(|(id, instance)| {
@@ -234,6 +238,7 @@ fn write_json(text: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(text, value).expect("responses have text keys and finite numbers");
 }
 
+/// Appends the JSON of the goal's spec, from the spec's cache where possible.
 fn write_spec(text: &mut Vec<u8>, goal: &Goal) {
     match goal.count {
         // Not cached: the label isn't part of the spec.

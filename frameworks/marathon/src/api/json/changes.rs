@@ -20,6 +20,7 @@ impl View {
     pub fn version_changes(&self, id: &PathId) -> Option<Vec<VersionChanges>> {
         let (app, _) = self.run_spec(id)?;
         let versions = &app.record.versions;
+        // Each version is paired with its predecessor; the oldest has none.
         let older = versions.iter().skip(1).map(Some).chain([None]);
         let compare = |(new, old): (&PastGoal, Option<&PastGoal>)| {
             let definition = |past: &PastGoal| Some((&**app.specs.get(&past.config)?, past.count));
@@ -37,6 +38,7 @@ impl View {
     }
 }
 
+/// The fields that differ between two definitions, and the images whose digests differ.
 fn changes(old: (&Spec, Count), new: (&Spec, Count)) -> Vec<FieldChange> {
     let fields = |(spec, count): (&Spec, Count)| {
         if spec.is_pod() {
@@ -44,14 +46,15 @@ fn changes(old: (&Spec, Count), new: (&Spec, Count)) -> Vec<FieldChange> {
         }
         let mut fields = serde_json::to_value(spec).unwrap_or_default();
         fields["instances"] = json!(count);
+        // Pinned images are compared separately below.
         fields[RESOLVED_FIELD].take();
         fields
     };
     let mut changes = field_changes(&fields(old), &fields(new));
-    let (before, after) = (old.0.digests(), new.0.digests());
+    let (old_digests, new_digests) = (old.0.digests(), new.0.digests());
     // Digests are compared only for image names that both definitions have.
-    for name in new.0.pins.images.keys().filter(|name| old.0.images().any(|other| other == *name)) {
-        let (old, new) = (json!(before.get(name)), json!(after.get(name)));
+    for name in new.0.pins.images.keys().filter(|name| old.0.images().any(|old_name| old_name == *name)) {
+        let (old, new) = (json!(old_digests.get(name)), json!(new_digests.get(name)));
         if old != new {
             changes.push(FieldChange { field: format!("digest of {name}"), old, new });
         }

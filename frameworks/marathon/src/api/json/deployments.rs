@@ -21,8 +21,8 @@ impl Action {
     }
 
     fn json(&self) -> Value {
-        let changed = if self.is_pod { "pod" } else { "app" };
-        json!({"action": self.name(), changed: self.app})
+        let key = if self.is_pod { "pod" } else { "app" };
+        json!({"action": self.name(), key: self.app})
     }
 }
 
@@ -56,6 +56,7 @@ pub(super) fn plan_json(plan: &DeploymentPlan) -> Value {
 impl View {
     pub fn deployments_json(&self) -> Vec<Value> {
         let deployments = self.deployments.iter().map(|(id, deployment)| {
+            // `current` counts from 0, the API's `currentStep` from 1.
             let (plan, current) = (&deployment.plan, deployment.current_step);
             let actions = plan.steps.get(current).into_iter().flatten().map(|action| {
                 let app = self.apps.get(&action.app);

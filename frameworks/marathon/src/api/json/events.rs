@@ -89,12 +89,12 @@ impl Notice {
             }
             NoticeKind::Disconnected => vec![("scheduler_disconnected_event", json!({}))],
         };
-        let complete = |(name, mut event): (&'static str, Value)| {
+        let with_type_and_time = |(name, mut event): (&'static str, Value)| {
             event["eventType"] = name.into();
             event["timestamp"] = time::format(self.at).into();
             (name, event)
         };
-        events.into_iter().map(complete).collect()
+        events.into_iter().map(with_type_and_time).collect()
     }
 }
 

@@ -22,6 +22,7 @@ impl View {
         self.has_group(id).then(|| self.group_tree(now, id, embed, version))
     }
 
+    /// The JSON of a group and, if embedded, its subgroups. All of them show the same `version`.
     fn group_tree(&self, now: Moment, id: &PathId, embed: GroupEmbed, version: Version) -> Value {
         let direct = self.apps_below(id).filter(|(app, ..)| app.parent().as_ref() == Some(id));
         let apps = embed.apps.map(|embed| direct.filter_map(move |(app, ..)| self.app_json(now, app, embed)));

@@ -60,8 +60,9 @@ impl View {
         let apps = self.run_specs_below(&PathId::root()).filter(|(app, ..)| id.is_none_or(|id| id == *app));
         let rows: Vec<AppRow> = apps.map(|(id, app, goal)| self.row(now, id, app, goal, silent)).collect();
         let count = |state: &str| rows.iter().filter(|app| has_state(app, state)).count();
-        let text = |app: &AppRow| format!("{}\n{}\n{}", app.id, app.image, app.state);
-        let found = rows.iter().filter(|app| has_state(app, &query.state) && query.matches(|| text(app)));
+        let search_text = |app: &AppRow| format!("{}\n{}\n{}", app.id, app.image, app.state);
+        let found =
+            rows.iter().filter(|app| has_state(app, &query.state) && query.matches(|| search_text(app)));
         let mut found: Vec<&AppRow> = found.filter(|app| query.has_stack(&app.stack)).collect();
         if query.state == "attention" {
             // Apps without running instances come first, since clients may request the first rows only.
@@ -118,9 +119,10 @@ impl View {
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
         let lost = self.count_lost_residents(id, spec);
-        let unknown = self.silent_hosts(id, silent).len();
+        // Instances on silent agents don't count as running.
+        let on_silent_agents = self.silent_hosts(id, silent).len();
         let state = match self.app_state(now, id, app, goal) {
-            "running" | "healthy" if unknown > 0 => UNKNOWN_STATE,
+            "running" | "healthy" if on_silent_agents > 0 => UNKNOWN_STATE,
             state => state,
         };
         AppRow {
@@ -137,7 +139,7 @@ impl View {
             restarts: app.restarts.count as usize,
             instances: instances as usize,
             staged: counts.tasks_staged as usize,
-            running: (counts.tasks_running as usize).saturating_sub(unknown),
+            running: (counts.tasks_running as usize).saturating_sub(on_silent_agents),
             unhealthy: counts.tasks_unhealthy as usize,
             waiting: waiting as usize + lost,
             since: since.wall.as_secs_f64(),

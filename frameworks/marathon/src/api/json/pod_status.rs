@@ -25,7 +25,7 @@ impl View {
         let ended = self.idle_reservations(id).map(|(id, reservation)| ended_instance(id, reservation));
         let instances: Vec<Value> =
             shown.map(|(id, instance)| self.pod_instance(id, instance)).chain(ended).collect();
-        let wanted = goal.count.number().unwrap_or(app.agents) as usize;
+        let desired = goal.count.number().unwrap_or(app.agents) as usize;
         let stable = instances.iter().filter(|instance| instance["status"] == STABLE).count();
         let now = time::format(now.wall);
         // The timestamps have a fixed width, so they sort as strings.
@@ -34,7 +34,7 @@ impl View {
         json!({
             "id": id,
             "spec": self.pod_json(id, goal),
-            "status": if stable >= wanted { STABLE } else { DEGRADED },
+            "status": if stable >= desired { STABLE } else { DEGRADED },
             "statusSince": since,
             "instances": instances,
             "terminationHistory": app.last_failure.iter().map(termination).collect::<Vec<_>>(),
@@ -144,6 +144,7 @@ fn instance_status(instance: &InstanceState, containers: &[Value]) -> (&'static 
     }
 }
 
+/// The status of the pod's container at `index` in one instance.
 fn container(
     id: &InstanceId,
     instance: &InstanceState,
@@ -155,11 +156,11 @@ fn container(
     let has_ended = state.is_terminal();
     let (since, check) = (since(instance), instance.spec.check_of(&definition.name));
     // The result that the last leader stored counts until this process has its own.
-    let result = |index: usize| {
+    let is_alive = |index: usize| {
         let check = instance.checks.get(index).filter(|check| check.has_result());
         check.map(CheckState::is_alive).or(instance.record.healthy)
     };
-    let healthy = check.and_then(|(index, _)| result(index));
+    let healthy = check.and_then(|(index, _)| is_alive(index));
     let checked_port = check.and_then(|(_, check)| check.port_index).map(|port| port as usize);
     let mut endpoints = Vec::new();
     if !has_ended {
@@ -196,13 +197,15 @@ fn endpoint_status(
     endpoint: &Endpoint,
     healthy: Option<bool>,
 ) -> Value {
-    let on_host = instance.record.ports.get(port).filter(|port| **port > 0);
+    // Port 0 is the placeholder for an endpoint without a host port.
+    let host_port = instance.record.ports.get(port).filter(|port| **port > 0);
     with_given(
         json!({"name": endpoint.name}),
-        [("allocatedHostPort", json!(on_host)), ("healthy", json!(healthy))],
+        [("allocatedHostPort", json!(host_port)), ("healthy", json!(healthy))],
     )
 }
 
+/// An entry of a pod's `terminationHistory`.
 fn termination(failure: &Failure) -> Value {
     let container = json!({
         "containerId": failure.task_id(),

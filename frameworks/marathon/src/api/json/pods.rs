@@ -45,7 +45,7 @@ pub(super) fn pod_fields(spec: &Spec, instances: Count) -> Value {
         "scheduling": scheduling(spec),
         "executorResources": pod.executor_resources,
     });
-    let known = [
+    let optional_fields = [
         ("user", json!(spec.user)),
         ("environment", json!(spec.env)),
         ("secrets", json!(spec.secrets)),
@@ -54,10 +54,10 @@ pub(super) fn pod_fields(spec: &Spec, instances: Count) -> Value {
         ("volumes", json!(pod.volumes)),
         ("legacySharedCgroups", json!(pod.legacy_shared_cgroups.then_some(true))),
     ];
-    with_given(fields, known.map(|(name, value)| (name, filled(value))))
+    with_given(fields, optional_fields.map(|(name, value)| (name, filled(value))))
 }
 
-/// Marathon leaves out most fields that are empty.
+/// Turns an empty list or object into null, which [`with_given`] omits. Marathon leaves out most fields that are empty.
 fn filled(value: Value) -> Value {
     let is_empty =
         value.as_array().is_some_and(Vec::is_empty) || value.as_object().is_some_and(Map::is_empty);

@@ -80,6 +80,7 @@ fn queued_app(view: &View, app: &QueuedApp<'_>) -> Value {
     item
 }
 
+/// Marathon's `processedOffersSummary`. Each check processes the offers that the checks before it haven't declined.
 fn summary(unused: &UnusedOffers) -> Value {
     let mut remaining = unused.agents;
     let steps = REASONS.iter().map(|reason| {

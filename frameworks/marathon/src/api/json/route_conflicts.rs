@@ -34,15 +34,15 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
     let mut winners: BTreeMap<_, _> =
         app_weights.into_iter().map(|(place, weight)| (place, (weight, age, Reverse(id)))).collect();
     let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
-    for (other, app) in view.apps.iter() {
+    for (rival, app) in view.apps.iter() {
         let Some(goal) = &app.record.desired else { continue };
         let shares_routes = group.is_some() && goal.spec.labels.get(DEPLOYMENT_GROUP) == group;
-        if shares_routes || view.instances_of(other).next().is_none() {
+        if shares_routes || view.instances_of(rival).next().is_none() {
             continue;
         }
         let age = Reverse(app.record.versions.last().map(|past| past.version));
         for (place, weight) in weights(&goal.spec) {
-            winners.entry(place).and_modify(|winner| *winner = (*winner).max((weight, age, Reverse(other))));
+            winners.entry(place).and_modify(|winner| *winner = (*winner).max((weight, age, Reverse(rival))));
         }
     }
     for entry in addresses.as_array_mut().into_iter().flatten() {
@@ -56,9 +56,9 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
         });
         let apps: Vec<&PathId> = matching.map(|(_, (_, _, Reverse(app)))| *app).collect();
         if !apps.contains(&id)
-            && let Some(other) = apps.first()
+            && let Some(rival) = apps.first()
         {
-            entry["routed_to"] = json!(other.as_str());
+            entry["routed_to"] = json!(rival.as_str());
         }
     }
 }
@@ -69,6 +69,7 @@ fn weights(spec: &Spec) -> BTreeMap<Place, i64> {
     for exposure in spec.named_tasks().iter().flat_map(|task| labels::read(&task.labels, GROUP).http) {
         for host in &exposure.hosts {
             for path in &exposure.paths {
+                // Plain HTTP is always claimed, and HTTPS too unless the route is for HTTP only.
                 for is_encrypted in [false, exposure.entry_points != EntryPoints::Http] {
                     let place = Place { host: host.clone(), path: path.clone(), is_encrypted };
                     weights.entry(place).or_insert(exposure.weight);

@@ -24,6 +24,7 @@ impl View {
     }
 }
 
+/// The counts of these instances by state, and the average and median age of those that have started.
 fn stats(now: Moment, instances: &[&InstanceState]) -> Value {
     let counts = TaskCounts::of(instances.iter().copied());
     let mut summary = json!({"counts": {

@@ -65,14 +65,15 @@ pub fn ignored_values(app: &Value, cluster: &Cluster) -> Vec<String> {
     json::ignored_values(app, |app| definition(app, &PathId::root(), cluster))
 }
 
+/// Reads and validates an app. Errors are recorded through `app`, and invalid values are replaced by defaults.
 pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> Definition {
     app.expect_object();
     let id = id(app, group);
     let wiring = network::read(app, &id, &cluster.seen_by(&id));
     let default = Spec::default();
     let seconds = |name, default| {
-        let given = app.get(name).whole::<u32>();
-        given.map_or(default, |seconds| Milli::from_millis(i64::from(seconds) * 1000))
+        let number = app.get(name).whole::<u32>();
+        number.map_or(default, |seconds| Milli::from_millis(i64::from(seconds) * 1000))
     };
     let mut spec = Spec {
         cmd: app.get("cmd").text().filter(|cmd| !cmd.is_empty()),
@@ -125,7 +126,8 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
     definition
 }
 
-/// A number, or `all`. Responses have the current number and a label with the original value; the label wins when a
+/// Reads the number of instances, or `all`, and removes the label for that from `labels`.
+/// Responses have the current number and a label with the original value; the label wins when a
 /// client sends both back.
 pub(super) fn instances(app: &Field<'_>, field: &Field<'_>, labels: &mut BTreeMap<String, String>) -> Count {
     if let Some(label) = labels.remove(INSTANCES_LABEL) {
@@ -143,6 +145,7 @@ pub(super) fn instances(app: &Field<'_>, field: &Field<'_>, labels: &mut BTreeMa
     Count::Number(field.whole().unwrap_or(1))
 }
 
+/// Reads the id, relative to `group`. Without one it records an error and returns the root.
 pub(super) fn id(app: &Field<'_>, group: &PathId) -> PathId {
     let field = app.get("id");
     let Some(text) = field.text() else {
@@ -166,6 +169,7 @@ pub(super) fn amount(field: &Field<'_>, default: Milli) -> Milli {
     field.amount().unwrap_or(default)
 }
 
+/// Reads a backoff factor, which must be at least 1.
 pub(super) fn factor(field: &Field<'_>, default: Milli) -> Milli {
     let factor = amount(field, default);
     if factor.millis() < 1000 {
@@ -204,6 +208,7 @@ pub(super) fn kill_selection(field: &Field<'_>) -> KillSelection {
     field.word(&words).unwrap_or_default()
 }
 
+/// Reads an upgrade strategy. Apps whose old and new instances can't overlap default to no over-capacity.
 pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrategy {
     let old_stops_first = spec.is_single_instance() || spec.has_chosen_addresses();
     let default = if old_stops_first && !field.is_given() {

@@ -59,12 +59,12 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
     }
     if protocol != HealthProtocol::Command && check.port.is_none() {
         let index = *check.port_index.get_or_insert(0);
-        let ports = spec.host_ports().count();
-        let why = format!("there is no port {index}: the app has {ports}, counted from 0");
-        if index as usize >= ports && by_agent {
+        let port_count = spec.host_ports().count();
+        let why = format!("there is no port {index}: the app has {port_count}, counted from 0");
+        if index as usize >= port_count && by_agent {
             // Marathon: only checks that Marathon itself runs need a port.
             item.ignore(&format!("{why}, so this check is skipped"));
-        } else if index as usize >= ports {
+        } else if index as usize >= port_count {
             item.refuse_because(
                 "Health check port indices must address an element of the ports array or container port \
                  mappings.",
@@ -92,6 +92,7 @@ pub(super) fn timing(item: &Field<'_>) -> HealthCheck {
     }
 }
 
+/// Refuses a command, a path or IPv6 that doesn't go with the check's protocol.
 fn check_protocol(item: &Field<'_>, check: &HealthCheck, spec: &Spec) {
     let is_command = check.protocol == HealthProtocol::Command;
     // Marathon answers these combinations with status 500.

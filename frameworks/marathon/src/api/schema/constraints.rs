@@ -11,7 +11,7 @@ pub(super) fn read(field: &Field<'_>) -> Vec<Constraint> {
 }
 
 fn read_one(field: &Field<'_>) -> Option<Constraint> {
-    // A `null` value counts as missing.
+    // The items are field, operator and value. A `null` value (index 2) counts as missing.
     let present_items = field.list()?.into_iter().enumerate().filter(|(i, item)| *i != 2 || !item.is_null());
     let items: Vec<String> = present_items.filter_map(|(_, item)| item.loose_text()).collect();
     if items.len() > 1 && items[0].is_empty() {
@@ -52,12 +52,13 @@ fn is_text_or_number(value: &str) -> bool {
     value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'/' | b'.' | b'-'))
 }
 
-fn refuse(field: &Field<'_>, bad: &BadConstraint) {
-    match bad {
+/// Reports an invalid constraint with Marathon's message for it.
+fn refuse(field: &Field<'_>, error: &BadConstraint) {
+    match error {
         BadConstraint::Length => field.refuse("Each constraint must have either 2 or 3 fields"),
         BadConstraint::Operator(_) => field.refuse_because(
             "operator must be one of the following UNIQUE, CLUSTER, GROUP_BY, LIKE, MAX_PER, UNLIKE or IS",
-            &bad.to_string(),
+            &error.to_string(),
         ),
         BadConstraint::Surplus => field.refuse("UNIQUE does not accept a value"),
         BadConstraint::Missing("LIKE" | "UNLIKE") => {
@@ -71,7 +72,7 @@ fn refuse(field: &Field<'_>, bad: &BadConstraint) {
         }
         BadConstraint::Missing(_) => field.refuse(IS_TAKES_TEXT),
         BadConstraint::Expression(..) => {
-            field.refuse_because("is not a valid regular expression", &bad.to_string());
+            field.refuse_because("is not a valid regular expression", &error.to_string());
         }
     }
 }

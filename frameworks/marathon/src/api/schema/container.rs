@@ -62,8 +62,8 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
         credential.refuse_because("must be empty", "store registry credentials with `tepui image login`");
     }
     let docker_fields = [docker.get("network"), docker.get("portMappings")];
-    for old in docker_fields.iter().filter(|old| kind == ContainerType::Mesos && old.is_given()) {
-        old.refuse_because(
+    for field in docker_fields.iter().filter(|field| kind == ContainerType::Mesos && field.is_given()) {
+        field.refuse_because(
             "must be empty",
             "containers of type MESOS use networks and container.portMappings",
         );
@@ -92,14 +92,15 @@ fn read_parameters(field: &Field<'_>, kind: ContainerType) -> Vec<Parameter> {
     items.iter().map(parameter).collect()
 }
 
+/// Reads a secret, persistent, external or image volume, or else a bind mount. `None` after an error that leaves it unusable.
 fn read_volume(field: &Field<'_>) -> Option<Volume> {
     if field.get("csi").is_given() {
         field.refuse("CSI volumes are not supported yet");
         return None;
     }
     let external = ExternalVolume::read(field);
-    let needed = |name, why| field.get(name).required(why);
-    let container_path = needed("containerPath", "the path in the container is needed").filled_text();
+    let required = |name, why| field.get(name).required(why);
+    let container_path = required("containerPath", "the path in the container is needed").filled_text();
     if field.get("secret").is_given() {
         field.refuse_given(
             &["hostPath", "persistent", "image"],
@@ -126,9 +127,12 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
     }
     let is_bind_mount =
         persistent.is_none() && !field.get("external").is_given() && !field.get("image").is_given();
-    let host_path =
-        if is_bind_mount { needed("hostPath", "the path on the host is needed").filled_text() } else { None };
-    let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
+    let host_path = if is_bind_mount {
+        required("hostPath", "the path on the host is needed").filled_text()
+    } else {
+        None
+    };
+    let mode = required("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
     let volume = Volume {
         container_path: container_path?,
         host_path,

@@ -9,12 +9,13 @@ const ARCHIVES: [&str; 9] =
     [".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip", ".tar", ".gz"];
 const MAX_URI_LENGTH: usize = 1024;
 
+/// Reads the files from `fetch`, or from `uris` if `fetch` is empty.
 pub(super) fn read(app: &Field<'_>) -> Vec<Fetch> {
     let (fetch, uris) = (app.get("fetch"), app.get("uris").items());
     let from_uris = uris.iter().filter_map(|item| {
         let uri = read_uri(item)?;
         let name = uri.split(['?', '#']).next().unwrap_or_default();
-        let extract = ARCHIVES.iter().any(|end| name.ends_with(end));
+        let extract = ARCHIVES.iter().any(|extension| name.ends_with(extension));
         Some(Fetch { uri, extract, executable: false, cache: false, dest_path: None })
     });
     let (from_fetch, from_uris): (Vec<Fetch>, Vec<Fetch>) = (read_list(&fetch), from_uris.collect());
@@ -53,7 +54,7 @@ fn read_uri(field: &Field<'_>) -> Option<String> {
     Some(uri)
 }
 
-/// RFC 2396: other characters must be percent-encoded.
+/// Whether `text` has none of the characters that RFC 2396 excludes, and two hex digits after each `%`.
 fn is_uri(text: &str) -> bool {
     let is_bad = |c: char| c.is_control() || c.is_whitespace() || "\"<>\\^`{|}".contains(c);
     let is_escape =

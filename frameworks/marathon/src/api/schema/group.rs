@@ -39,6 +39,7 @@ pub fn read_group(
     Ok(json::validate(group, |field| read_outer(field, &base_path, cluster))?)
 }
 
+/// Reads the outermost group of a request, which alone may have `version` or `scaleBy`.
 fn read_outer(field: &Field<'_>, base_path: &PathId, cluster: &Cluster) -> GroupDefinition {
     field.expect_object();
     let id = field.get("id");
@@ -54,7 +55,7 @@ fn read_outer(field: &Field<'_>, base_path: &PathId, cluster: &Cluster) -> Group
     definition
 }
 
-/// Refuses any other field than the group's id beside this one.
+/// Refuses the field `name`, if it is given, for being combined with others. The caller decides whether it is.
 fn refuse_beside_others(group: &Field<'_>, name: &str) {
     let field = group.get(name);
     if field.is_given() {
@@ -62,6 +63,7 @@ fn refuse_beside_others(group: &Field<'_>, name: &str) {
     }
 }
 
+/// Reads a nested group, which needs an id below `parent`.
 fn read_inner(field: &Field<'_>, parent: &PathId, cluster: &Cluster) -> GroupDefinition {
     let id = field.get("id").required("a group needs an id");
     let path = id.text().map(|text| rules::path(&id, parent, &text));
@@ -73,6 +75,7 @@ fn read_inner(field: &Field<'_>, parent: &PathId, cluster: &Cluster) -> GroupDef
     read(field, path.unwrap_or_else(PathId::root), cluster)
 }
 
+/// Reads a group's fields other than its id, with its apps and subgroups.
 fn read(field: &Field<'_>, id: PathId, cluster: &Cluster) -> GroupDefinition {
     let enforce_role = field.get("enforceRole").boolean();
     if enforce_role == Some(true) && id.parent().is_none_or(|parent| !parent.is_root()) {

@@ -12,6 +12,7 @@ use super::app::Cluster;
 use super::network::{check_ipv4, check_name};
 use crate::logic::spec::{IP_ADDRESS, Network, NetworkMode};
 
+/// The field `container.networkInterfaces`, unless it is missing or empty.
 pub(super) fn list<'a>(app: &Field<'a>) -> Option<Field<'a>> {
     let field = app.get("container").get("networkInterfaces");
     (!field.items().is_empty()).then_some(field)
@@ -21,6 +22,7 @@ pub(super) fn read(list: &Field<'_>, cluster: &Cluster) -> Vec<Network> {
     list.objects().iter().map(|item| read_interface(item, cluster)).collect()
 }
 
+/// The text of a field, trimmed and in lower case; `None` if it is missing or blank.
 fn value(item: &Field<'_>, name: &str) -> Option<String> {
     let text = item.get(name).text()?.trim().to_lowercase();
     (!text.is_empty()).then_some(text)
@@ -46,8 +48,8 @@ fn read_interface(item: &Field<'_>, cluster: &Cluster) -> Network {
     let name = name.or_else(|| cluster.default_network.clone());
     if let (Some(name), Some(networks)) = (&name, &cluster.networks) {
         for key in ["netmask", "gateway"] {
-            let given = value(item, key);
-            if let Some(why) = given.and_then(|given| networks.difference(name, key, &given)) {
+            let requested = value(item, key);
+            if let Some(why) = requested.and_then(|requested| networks.difference(name, key, &requested)) {
                 item.refuse_at(&format!("/{key}"), &why);
             }
         }

@@ -27,13 +27,14 @@ impl KnownNetworks {
     }
 
     /// Why an interface can't have this `netmask` or `gateway`; `None` if the network has the same.
-    pub(super) fn difference(&self, name: &str, key: &str, given: &str) -> Option<String> {
+    pub(super) fn difference(&self, name: &str, key: &str, requested: &str) -> Option<String> {
         let network = self.find(name)?;
         let actual = match key {
             "gateway" => network.gateway.clone(),
             _ => network.subnet.parse::<Subnet>().ok()?.netmask().to_string(),
         };
-        (actual != given).then(|| format!("the network {name} ({}) has the {key} {actual}", network.subnet))
+        (actual != requested)
+            .then(|| format!("the network {name} ({}) has the {key} {actual}", network.subnet))
     }
 
     /// Refuses networks that no agent can give an app, and addresses that others have.
@@ -43,10 +44,10 @@ impl KnownNetworks {
         spec: &Spec,
         count: Count,
     ) -> Result<(), String> {
-        let wanted: Vec<WantedInterface> = spec.networks.iter().filter_map(Network::wanted).collect();
-        let is_bridge = matches!(wanted.as_slice(), [only] if only.network == BRIDGE_NAME);
+        let interfaces: Vec<WantedInterface> = spec.networks.iter().filter_map(Network::wanted).collect();
+        let is_bridge = matches!(interfaces.as_slice(), [only] if only.network == BRIDGE_NAME);
         if !is_bridge {
-            check(&wanted, &self.networks)?;
+            check(&interfaces, &self.networks)?;
         }
         for (name, first) in spec.chosen_addresses() {
             if let Some(network) = self.find(name) {
@@ -62,7 +63,7 @@ impl KnownNetworks {
         &self,
         app: &PathId,
         network: &OverlayNetwork,
-        wanted: &RangeInclusive<Ipv4Addr>,
+        requested: &RangeInclusive<Ipv4Addr>,
     ) -> Result<(), String> {
         let current = self.view.run_spec(app).and_then(|(_, goal)| {
             let (_, first) = goal.spec.chosen_addresses().find(|(name, _)| *name == network.name)?;
@@ -70,22 +71,26 @@ impl KnownNetworks {
         });
         let is_new = |address: &Ipv4Addr| !current.as_ref().is_some_and(|current| current.contains(address));
         let key = |address: &Ipv4Addr| (network.name.clone(), *address);
-        let taken = |address: &Ipv4Addr, by: &str, host: &str| {
-            format!("{address} in the network {} belongs to {by} on {host}; choose another one", network.name)
+        let conflict = |address: &Ipv4Addr, owner: &str, host: &str| {
+            format!(
+                "{address} in the network {} belongs to {owner} on {host}; choose another one",
+                network.name
+            )
         };
-        let held = self.view.held_addresses.range(key(wanted.start())..=key(wanted.end()));
+        let held = self.view.held_addresses.range(key(requested.start())..=key(requested.end()));
         for ((_, address), holder) in held.filter(|((_, address), _)| is_new(address)) {
             let Some(instance) = self.view.instances.get(&**holder) else { continue };
             if holder.app != *app && !instance.record.is_stopping() {
-                let by = format!("an instance of {}", holder.app);
-                return Err(taken(address, &by, &instance.record.agent.host));
+                let owner = format!("an instance of {}", holder.app);
+                return Err(conflict(address, &owner, &instance.record.agent.host));
             }
         }
+        // Addresses that agents report as chosen, but that no instance of this scheduler holds.
         for agent in &network.agents {
             let chosen = agent.chosen.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok());
-            let mut new = chosen.filter(|address| wanted.contains(address) && is_new(address));
+            let mut new = chosen.filter(|address| requested.contains(address) && is_new(address));
             if let Some(address) = new.find(|address| !self.view.held_addresses.contains(&key(address))) {
-                return Err(taken(&address, "a task", &agent.hostname));
+                return Err(conflict(&address, "a task", &agent.hostname));
             }
         }
         Ok(())
@@ -97,14 +102,14 @@ impl KnownNetworks {
         for (name, first) in spec.chosen_addresses() {
             let Some(network) = self.find(name) else { continue };
             let Ok(subnet) = network.subnet.parse::<Subnet>() else { continue };
-            let (wanted, end) = (addresses(first, count), subnet.last());
+            let (range, last_usable) = (addresses(first, count), subnet.last());
             let needed =
                 || format!("{count} instances need {count} consecutive addresses starting at {first}");
-            if *wanted.end() > end {
-                return Err(format!("{}, but the last one in the network {name} is {end}", needed()));
+            if *range.end() > last_usable {
+                return Err(format!("{}, but the last one in the network {name} is {last_usable}", needed()));
             }
             let gateway = network.gateway.parse::<Ipv4Addr>().ok();
-            if let Some(gateway) = gateway.filter(|gateway| wanted.contains(gateway)) {
+            if let Some(gateway) = gateway.filter(|gateway| range.contains(gateway)) {
                 return Err(format!("{}, but {gateway} is the gateway of the network {name}", needed()));
             }
         }
@@ -114,6 +119,6 @@ impl KnownNetworks {
 
 /// The address range of an app's instances, starting at the chosen address. An app on all agents needs at least one.
 fn addresses(first: Ipv4Addr, count: Count) -> RangeInclusive<Ipv4Addr> {
-    let more = count.number().unwrap_or(1).saturating_sub(1);
-    first..=Ipv4Addr::from(u32::from(first).saturating_add(more))
+    let additional = count.number().unwrap_or(1).saturating_sub(1);
+    first..=Ipv4Addr::from(u32::from(first).saturating_add(additional))
 }

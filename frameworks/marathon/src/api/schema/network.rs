@@ -37,6 +37,7 @@ pub(super) fn read(app: &Field<'_>, id: &PathId, cluster: &Cluster) -> NetworkSe
     };
     let is_team_network = cluster.team_network(id).is_some()
         && matches!(networks.as_slice(), [only] if only.mode == NetworkMode::Container);
+    // In its team's network an app can declare ports as in the host's network; they become mappings.
     if is_team_network && !ports::has_mappings(app) && (is_implied || ports::has_definitions(app)) {
         let mappings = Some(ports::mapped_definitions(app));
         return NetworkSettings { networks, definitions: None, mappings, require_ports: false };
@@ -57,6 +58,7 @@ pub(super) fn implied(id: &PathId, cluster: &Cluster) -> Option<Network> {
     Some(Network { mode: NetworkMode::Container, name: Some(name), ..Network::host() })
 }
 
+/// Whether the app chooses a network in any of the formats.
 fn names_network(app: &Field<'_>) -> bool {
     !app.get("networks").items().is_empty()
         || app.get("ipAddress").is_given()
@@ -130,7 +132,7 @@ fn read_network(item: &Field<'_>, cluster: &Cluster) -> Network {
     Network { mode, name: name(&item.get("name"), cluster).or(default), labels: item.get("labels").map() }
 }
 
-/// The network's name, or the operator's default network.
+/// Reads and checks a network's name; `None` if it is missing or empty.
 fn name(field: &Field<'_>, cluster: &Cluster) -> Option<String> {
     let name = field.text().filter(|name| !name.is_empty())?;
     check_name(field, &name, cluster);
@@ -163,7 +165,12 @@ fn check_label(labels: &Field<'_>) {
 }
 
 /// Reads a network in the form used before Marathon 1.5.
-fn old_network(app: &Field<'_>, field: &Field<'_>, address: &Field<'_>, cluster: &Cluster) -> Network {
+fn old_network(
+    app: &Field<'_>,
+    docker_network: &Field<'_>,
+    address: &Field<'_>,
+    cluster: &Cluster,
+) -> Network {
     #[derive(Clone, Copy)]
     enum Old {
         Host,
@@ -175,7 +182,7 @@ fn old_network(app: &Field<'_>, field: &Field<'_>, address: &Field<'_>, cluster:
         check_address(app, address);
     }
     let words = [("HOST", Old::Host), ("BRIDGE", Old::Bridge), ("USER", Old::User), ("NONE", Old::None)];
-    let (mode, name) = (field.word(&words), name(&address.get("networkName"), cluster));
+    let (mode, name) = (docker_network.word(&words), name(&address.get("networkName"), cluster));
     let network = |mode, name| Network { mode, name, labels: address.get("labels").map() };
     match mode {
         // Marathon's name for the bridge of Mesos containers.
@@ -188,12 +195,13 @@ fn old_network(app: &Field<'_>, field: &Field<'_>, address: &Field<'_>, cluster:
         Some(Old::Bridge) => network(NetworkMode::Bridge, None),
         Some(Old::Host) => Network::host(),
         Some(Old::None) => {
-            field.refuse_because("unsupported docker network type NONE", "use HOST, BRIDGE or USER");
+            docker_network.refuse_because("unsupported docker network type NONE", "use HOST, BRIDGE or USER");
             Network::host()
         }
     }
 }
 
+/// Refuses the fields that can't be combined with `ipAddress`.
 fn check_address(app: &Field<'_>, address: &Field<'_>) {
     let container = app.get("container");
     let is_docker = container.is_given() && container::kind(&container) == ContainerType::Docker;
@@ -205,6 +213,7 @@ fn check_address(app: &Field<'_>, address: &Field<'_>) {
     }
 }
 
+/// Checks Marathon's rules for the names, labels and combinations of networks.
 fn check(app: &Field<'_>, networks: &[Network]) {
     let field = app.get("networks");
     let with_mode = |mode: NetworkMode| networks.iter().filter(move |network| network.mode == mode);
@@ -214,13 +223,13 @@ fn check(app: &Field<'_>, networks: &[Network]) {
     if with_mode(NetworkMode::Bridge).any(|bridge| bridge.name.is_some()) {
         field.refuse("Bridge networks may not have names");
     }
-    let containers = with_mode(NetworkMode::Container).count();
+    let container_networks = with_mode(NetworkMode::Container).count();
     let names: BTreeSet<Option<&str>> =
         with_mode(NetworkMode::Container).map(|network| network.name.as_deref()).collect();
-    if names.len() < containers {
+    if names.len() < container_networks {
         field.refuse("Duplicate networks are not allowed");
     }
-    if networks.len() > 1 && containers < networks.len() {
+    if networks.len() > 1 && container_networks < networks.len() {
         field.refuse(
             "May specify a single host network, single bridge network, or else 1-to-n container networks",
         );

@@ -7,6 +7,7 @@ use crate::logic::Spec;
 
 /// The field has an image for each name, or is `"pull"`. Entries of other names are ignored.
 pub(super) fn read(definition: &Field<'_>, spec: &mut Spec) {
+    // Every image name starts as unresolved; an entry below removes its name from `open`.
     spec.pins.open = spec.images().map(str::to_owned).collect();
     let field = definition.get(RESOLVED_FIELD);
     if field.is_text() {

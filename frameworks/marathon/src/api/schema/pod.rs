@@ -44,8 +44,9 @@ pub fn read_adjustment(body: &Value) -> Result<Adjustment, Refusal> {
 
 fn adjustment(field: &Field<'_>) -> Adjustment {
     let is_known = |name: &str| ["id", "instances", "version"].contains(&name);
-    for (_, other) in field.entries().iter().filter(|(name, value)| !is_known(name) && !value.is_null()) {
-        other.refuse("this is a pod, whose definition is changed at /v2/pods");
+    for (_, unsupported) in field.entries().iter().filter(|(name, value)| !is_known(name) && !value.is_null())
+    {
+        unsupported.refuse("this is a pod, whose definition is changed at /v2/pods");
     }
     let count = field.get("instances");
     let instances = count.is_given().then(|| instances(field, &count, &mut BTreeMap::new()));
@@ -90,6 +91,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     super::pins::read(pod, &mut spec);
     spec.upgrade_strategy = upgrade_strategy(&scheduling.get("upgrade"), &spec);
     spec.unreachable_strategy = unreachable_strategy(&scheduling.get("unreachableStrategy"), &spec);
+    // Read only to refuse other kinds.
     scaling.get("kind").word(&[("fixed", ())]);
     let count = scaling.get("instances");
     let instances = instances(pod, &count, &mut spec.labels);
@@ -115,7 +117,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     definition
 }
 
-/// Mesos: task ids are names of directories, too.
+/// Refuses a pod whose task ids would be too long. Mesos: task ids are names of directories, too.
 fn check_length(field: &Field<'_>, id: &PathId, spec: &Spec) {
     let instance = InstanceId { app: id.clone(), uuid: Uuid::MIN };
     let length = |container: Option<&PodContainer>| {
@@ -126,6 +128,7 @@ fn check_length(field: &Field<'_>, id: &PathId, spec: &Spec) {
     }
 }
 
+/// A child field, with an error if it is given but is not an object.
 fn object<'a>(parent: &Field<'a>, name: &str) -> Field<'a> {
     let field = parent.get(name);
     field.expect_object();
@@ -141,11 +144,11 @@ fn parts(field: &Field<'_>, context: &PodContext<'_>) -> (Pod, Vec<HealthCheck>)
         legacy_shared_cgroups: field.get("legacySharedCgroups").boolean().unwrap_or(false),
         ..Pod::default()
     };
-    let (mut checks, mut ports) = (Vec::new(), 0);
+    let (mut checks, mut endpoint_count) = (Vec::new(), 0);
     for item in items.objects() {
         let container = pod_container::read(&item, context);
-        checks.extend(pod_container::read_check(&item, &container, ports));
-        ports += u32::try_from(container.endpoints.len()).unwrap_or(u32::MAX);
+        checks.extend(pod_container::read_check(&item, &container, endpoint_count));
+        endpoint_count += u32::try_from(container.endpoints.len()).unwrap_or(u32::MAX);
         pod.containers.push(container);
     }
     if items.is_given() && items.items().is_empty() {
@@ -193,8 +196,8 @@ fn check_volumes(field: &Field<'_>, pod: &Pod) {
     let (volumes, containers) = (field.get("volumes"), field.get("containers").objects());
     let mounts = pod.containers.iter().flat_map(|container| &container.volume_mounts);
     let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).collect();
-    let known: BTreeSet<&str> = pod.volumes.iter().map(|volume| volume.name.as_str()).collect();
-    if known.len() < pod.volumes.len() {
+    let declared: BTreeSet<&str> = pod.volumes.iter().map(|volume| volume.name.as_str()).collect();
+    if declared.len() < pod.volumes.len() {
         volumes.refuse("volume names must be unique");
     }
     let items = volumes.objects();
@@ -208,7 +211,7 @@ fn check_volumes(field: &Field<'_>, pod: &Pod) {
     for (item, container) in containers.iter().zip(&pod.containers) {
         let mounts = item.get("volumeMounts").objects();
         let mounts = mounts.iter().zip(&container.volume_mounts);
-        for (item, _) in mounts.filter(|(_, mount)| !known.contains(&*mount.name)) {
+        for (item, _) in mounts.filter(|(_, mount)| !declared.contains(&*mount.name)) {
             item.refuse_at("/name", "Referenced Volume in VolumeMount should exist");
         }
     }
@@ -225,11 +228,11 @@ fn check_unique(field: &Field<'_>, pod: &Pod) {
     if has_duplicates(pod.endpoints().map(|endpoint| endpoint.name.clone()).collect()) {
         field.refuse("endpoint names must be unique across all containers");
     }
-    let ports = |port: Option<u16>| port.filter(|port| *port > 0).map(|port| port.to_string());
-    if has_duplicates(pod.endpoints().filter_map(|endpoint| ports(endpoint.container_port)).collect()) {
+    let fixed_port = |port: Option<u16>| port.filter(|port| *port > 0).map(|port| port.to_string());
+    if has_duplicates(pod.endpoints().filter_map(|endpoint| fixed_port(endpoint.container_port)).collect()) {
         field.refuse("container ports must be unique across all containers");
     }
-    if has_duplicates(pod.endpoints().filter_map(|endpoint| ports(endpoint.host_port)).collect()) {
+    if has_duplicates(pod.endpoints().filter_map(|endpoint| fixed_port(endpoint.host_port)).collect()) {
         field.refuse("host ports must be unique across all containers");
     }
 }

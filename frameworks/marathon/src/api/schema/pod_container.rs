@@ -171,14 +171,18 @@ fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
     endpoint
 }
 
+/// Checks that an endpoint names only networks of the pod, and exactly one if it has a host port and there are several.
 fn check_networks(field: &Field<'_>, endpoint: &Endpoint, networks: &[Network]) {
-    let known: Vec<&str> = networks.iter().filter_map(|network| network.name.as_deref()).collect();
+    let pod_networks: Vec<&str> = networks.iter().filter_map(|network| network.name.as_deref()).collect();
     for (i, _) in
-        endpoint.network_names.iter().enumerate().filter(|(_, name)| !known.contains(&name.as_str()))
+        endpoint.network_names.iter().enumerate().filter(|(_, name)| !pod_networks.contains(&name.as_str()))
     {
-        field.refuse_at(&format!("/networkNames({i})"), &format!("is not one of ({})", known.join(",")));
+        field.refuse_at(
+            &format!("/networkNames({i})"),
+            &format!("is not one of ({})", pod_networks.join(",")),
+        );
     }
-    if known.len() > 1 && endpoint.host_port.is_some() && endpoint.network_names.len() != 1 {
+    if pod_networks.len() > 1 && endpoint.host_port.is_some() && endpoint.network_names.len() != 1 {
         field.refuse(rules::ONE_NETWORK_NAME);
     }
 }
@@ -210,8 +214,8 @@ pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port:
     };
     check.path = http.get("path").filled_text();
     let endpoint = if http.is_given() { http.get("endpoint") } else { tcp.get("endpoint") };
-    let wanted = endpoint.required("the name of an endpoint is needed").text()?;
-    let Some(index) = container.endpoints.iter().position(|endpoint| endpoint.name == wanted) else {
+    let endpoint_name = endpoint.required("the name of an endpoint is needed").text()?;
+    let Some(index) = container.endpoints.iter().position(|endpoint| endpoint.name == endpoint_name) else {
         endpoint.refuse("contained in the container endpoints");
         return None;
     };

@@ -23,8 +23,8 @@ fn port_name(field: &Field<'_>) -> Option<String> {
 }
 
 fn check_names<'a>(field: &Field<'_>, mut names: impl Iterator<Item = &'a String>) {
-    let mut known = BTreeSet::new();
-    if names.any(|name| !known.insert(name)) {
+    let mut seen = BTreeSet::new();
+    if names.any(|name| !seen.insert(name)) {
         field.refuse("Port names must be unique.");
     }
 }
@@ -57,8 +57,8 @@ pub(super) fn definitions(app: &Field<'_>) -> Vec<PortDefinition> {
         }
     };
     check_names(&field, definitions.iter().filter_map(|definition| definition.name.as_ref()));
-    let mut known = BTreeSet::new();
-    if definitions.iter().any(|definition| definition.port > 0 && !known.insert(definition.port)) {
+    let mut seen = BTreeSet::new();
+    if definitions.iter().any(|definition| definition.port > 0 && !seen.insert(definition.port)) {
         if field.is_given() {
             field.refuse("Ports must be unique.");
         } else {
@@ -77,6 +77,7 @@ pub(super) fn has_mappings(app: &Field<'_>) -> bool {
     let container = app.get("container");
     let discovered = app.get("ipAddress").get("discovery").get("ports");
     let places = [container.get("portMappings"), container.get("docker").get("portMappings"), discovered];
+    // An empty list of mappings counts only if there are no port definitions.
     places.iter().any(|place| !place.items().is_empty())
         || (places.iter().any(Field::is_given) && !has_definitions(app))
 }
@@ -101,6 +102,7 @@ fn old_ports(app: &Field<'_>) -> Option<Vec<u16>> {
     Some(app.get("ports").list()?.iter().filter_map(Field::whole).collect())
 }
 
+/// The ports of an app outside the host's network, from whichever format has them; without any, one port named `default`.
 pub(super) fn mappings(app: &Field<'_>, networks: &[Network]) -> Vec<PortMapping> {
     let container = app.get("container");
     let (new, old) = (container.get("portMappings"), container.get("docker").get("portMappings"));
@@ -118,6 +120,7 @@ pub(super) fn mappings(app: &Field<'_>, networks: &[Network]) -> Vec<PortMapping
         None => vec![PortMapping { name: Some("default".to_owned()), ..PortMapping::default() }],
     };
     add_service_ports(app, &mut mappings);
+    // In a bridge network every mapping has a host port; 0 requests any free one.
     if networks.iter().any(|network| network.mode == NetworkMode::Bridge) {
         mappings.iter_mut().for_each(|mapping| mapping.host_port = mapping.host_port.or(Some(0)));
     }
@@ -146,6 +149,7 @@ fn add_service_ports(app: &Field<'_>, mappings: &mut Vec<PortMapping>) {
     }
 }
 
+/// Refuses a fixed host port that is mapped twice with the same protocol.
 fn check_host_ports(field: &Field<'_>, mappings: &[PortMapping]) {
     let mut taken = BTreeSet::new();
     for mapping in mappings.iter().filter(|mapping| mapping.host_port.is_some_and(|port| port > 0)) {
@@ -155,16 +159,17 @@ fn check_host_ports(field: &Field<'_>, mappings: &[PortMapping]) {
     }
 }
 
+/// Checks that each mapping names only networks of the app, and exactly one if it has a host port and there are several.
 fn check_networks(field: &Field<'_>, mappings: &[PortMapping], networks: &[Network]) {
-    let known: Vec<&str> = networks.iter().filter_map(|network| network.name.as_deref()).collect();
-    let containers = networks.iter().filter(|network| network.mode == NetworkMode::Container).count();
+    let app_networks: Vec<&str> = networks.iter().filter_map(|network| network.name.as_deref()).collect();
+    let container_networks = networks.iter().filter(|network| network.mode == NetworkMode::Container).count();
     for (i, mapping) in mappings.iter().enumerate() {
         let names = &mapping.network_names;
-        if containers > 1 && mapping.host_port.is_some() && names.len() != 1 {
+        if container_networks > 1 && mapping.host_port.is_some() && names.len() != 1 {
             field.refuse_at(&format!("({i})"), rules::ONE_NETWORK_NAME);
         }
-        for (j, _) in names.iter().enumerate().filter(|(_, name)| !known.contains(&name.as_str())) {
-            let rule = format!("is not one of ({})", known.join(","));
+        for (j, _) in names.iter().enumerate().filter(|(_, name)| !app_networks.contains(&name.as_str())) {
+            let rule = format!("is not one of ({})", app_networks.join(","));
             field.refuse_at(&format!("({i})/networkNames({j})"), &rule);
         }
     }

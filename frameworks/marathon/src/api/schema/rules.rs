@@ -135,6 +135,7 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
     }
     let group = id.top();
     let mut allowed = vec![cluster.role.as_str()];
+    // A group's role is its path without the leading slash.
     allowed.extend(group.as_ref().map(|group| &group.as_str()[1..]));
     if spec.is_resident() {
         allowed.push(RESIDENT_ROLE);

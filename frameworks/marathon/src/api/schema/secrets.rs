@@ -24,9 +24,9 @@ pub(super) fn read(definition: &Field<'_>, id: &PathId) -> BTreeMap<String, Secr
         }
         secrets.insert(name, SecretSource { source: source.unwrap_or_default() });
     }
-    for user in users(definition) {
-        if let Some(name) = user.get("secret").text().filter(|name| !secrets.contains_key(name)) {
-            user.refuse_because(
+    for reference in users(definition) {
+        if let Some(name) = reference.get("secret").text().filter(|name| !secrets.contains_key(name)) {
+            reference.refuse_because(
                 "references an undefined secret",
                 &format!("'secrets' has no '{}'", shortened(&name)),
             );
@@ -39,6 +39,7 @@ pub(super) fn read(definition: &Field<'_>, id: &PathId) -> BTreeMap<String, Secr
 fn users<'a>(definition: &Field<'a>) -> Vec<Field<'a>> {
     let values = |field: Field<'a>| field.entries().into_iter().map(|(_, value)| value);
     let containers = definition.get("containers");
+    // Only a pod has `containers`, so this is an app.
     if !containers.is_list() {
         let container = definition.get("container");
         let variables = values(definition.get("env"));

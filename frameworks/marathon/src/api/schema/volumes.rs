@@ -125,6 +125,7 @@ pub(super) fn check_resident(
 /// Checks the field `residency`. Marathon: its values have no effect.
 pub(super) fn check_residency(field: &Field<'_>, spec: &Spec) {
     field.expect_object();
+    // The values are read only to report wrong types.
     field.get("relaunchEscalationTimeoutSeconds").whole::<u64>();
     field.get("taskLostBehavior").word(&[("WAIT_FOREVER", ()), ("RELAUNCH_AFTER_TIMEOUT", ())]);
     if field.is_given() && !spec.is_resident() {

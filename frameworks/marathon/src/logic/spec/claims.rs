@@ -34,6 +34,7 @@ impl Spec {
     pub(crate) fn labels_with_service_ports(&self) -> Labels {
         let mut labels = self.labels.clone();
         if labels.keys().any(|key| key.starts_with("HAPROXY_")) {
+            // A port without TCP is listed as 0, so that the others keep their positions.
             let number = |(number, port): (u16, v1::Port)| {
                 let has_tcp = port.protocol().split(',').any(|protocol| protocol == "tcp");
                 (if has_tcp { number } else { 0 }).to_string()
@@ -53,6 +54,7 @@ impl Spec {
         definitions.chain(self.port_mappings().iter().map(|mapping| port(&mapping.protocol, &mapping.labels)))
     }
 
+    /// The labels and ports of the app's task, or of each container of a pod.
     pub(crate) fn named_tasks(&self) -> Vec<NamedTask> {
         let Some(pod) = &self.pod else {
             return vec![NamedTask {

@@ -82,6 +82,7 @@ impl Constraint {
         Ok(Constraint { field: field.to_owned(), operator, rule, value: value.map(str::to_owned) })
     }
 
+    /// Parses `[field, operator]` or `[field, operator, value]`.
     pub fn from_items(items: &[String]) -> Result<Constraint, BadConstraint> {
         match items {
             [field, operator] => Constraint::new(field, operator, None),

@@ -44,6 +44,7 @@ impl Spec {
         if !fixed.is_empty() {
             return fixed.into_iter().collect();
         }
+        // Each port yields `None` if it isn't served, or else its number in the container, with 0 for "same as on the host".
         let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, definition)| {
             let is_served = (self.require_ports && definition.port > 0)
                 || exposes(&self.labels, &definition.labels, index);
@@ -82,30 +83,30 @@ impl Spec {
 
 /// Whether the labels of a task or of its port with this index expose the port.
 pub(crate) fn exposes(
-    task: &BTreeMap<String, String>,
-    port: &BTreeMap<String, String>,
+    task_labels: &BTreeMap<String, String>,
+    port_labels: &BTreeMap<String, String>,
     index: usize,
 ) -> bool {
-    port.keys().any(|key| virtual_addresses::is_label(key) || key == PUBLISH_LABEL)
-        || task.keys().any(|key| names_port(key, index))
-        || service_port(task) == Some(index)
-        || is_in_gateway_group(task, index)
+    port_labels.keys().any(|key| virtual_addresses::is_label(key) || key == PUBLISH_LABEL)
+        || task_labels.keys().any(|key| names_port(key, index))
+        || service_port(task_labels) == Some(index)
+        || is_in_gateway_group(task_labels, index)
 }
 
 /// marathon-lb: a group label alone exposes a port at its service port, unless the app configures specific ports.
-fn is_in_gateway_group(task: &BTreeMap<String, String>, index: usize) -> bool {
-    let has_port_label = |name: &str| task.contains_key(&format!("HAPROXY_{index}_{name}"));
+fn is_in_gateway_group(task_labels: &BTreeMap<String, String>, index: usize) -> bool {
+    let has_port_label = |name: &str| task_labels.contains_key(&format!("HAPROXY_{index}_{name}"));
     let configures_a_port =
         |key: &String| key.starts_with("HAPROXY_") && (key.ends_with("_VHOST") || key.ends_with("_PORT"));
     has_port_label("GROUP")
-        || (task.contains_key("HAPROXY_GROUP")
-            && (has_port_label("MODE") || !task.keys().any(configures_a_port)))
+        || (task_labels.contains_key("HAPROXY_GROUP")
+            && (has_port_label("MODE") || !task_labels.keys().any(configures_a_port)))
 }
 
 /// DC/OS: the port behind `/service/NAME/` at the gateway, by its index.
-fn service_port(task: &BTreeMap<String, String>) -> Option<usize> {
-    task.get("DCOS_SERVICE_NAME")?;
-    task.get("DCOS_SERVICE_PORT_INDEX").map_or(Some(0), |index| index.trim().parse().ok())
+fn service_port(task_labels: &BTreeMap<String, String>) -> Option<usize> {
+    task_labels.get("DCOS_SERVICE_NAME")?;
+    task_labels.get("DCOS_SERVICE_PORT_INDEX").map_or(Some(0), |index| index.trim().parse().ok())
 }
 
 /// Whether the key of a task's label names a port: `HAPROXY_0_VHOST` and `HAPROXY_0_PORT` as for marathon-lb, or
@@ -114,8 +115,8 @@ fn names_port(key: &str, index: usize) -> bool {
     let is_index = |text: &str| text.parse::<usize>() == Ok(index);
     let gateway = key
         .strip_prefix("HAPROXY_")
-        .and_then(|rest| ["_VHOST", "_PORT"].iter().find_map(|end| rest.strip_suffix(end)));
-    let vip = key.split_at_checked(8).filter(|(start, _)| start.eq_ignore_ascii_case("vip_port"));
+        .and_then(|rest| ["_VHOST", "_PORT"].iter().find_map(|suffix| rest.strip_suffix(suffix)));
+    let vip = key.split_at_checked(8).filter(|(prefix, _)| prefix.eq_ignore_ascii_case("vip_port"));
     let is_traefik_rule = key.starts_with("traefik.") && key.ends_with(".rule");
     gateway.or(vip.map(|(_, rest)| rest)).is_some_and(is_index) || is_traefik_rule
 }

@@ -51,10 +51,12 @@ pub struct WantedImage {
 }
 
 impl Spec {
+    /// Whether tags are resolved to digests. A label can turn that off.
     pub(crate) fn pins_images(&self) -> bool {
         self.options().pin_images != Some(false)
     }
 
+    /// Records what an image name was resolved to, without the digest if pinning is off.
     pub(crate) fn set_image(&mut self, name: String, mut image: ImageInfo) {
         if !self.pins_images() {
             image.digest.clear();
@@ -78,8 +80,8 @@ impl Spec {
 
     /// The known digests by image name.
     pub(crate) fn digests(&self) -> BTreeMap<String, String> {
-        let known = self.pins.images.iter().filter(|(_, image)| !image.digest.is_empty());
-        known.map(|(name, image)| (name.clone(), image.digest.clone())).collect()
+        let resolved = self.pins.images.iter().filter(|(_, image)| !image.digest.is_empty());
+        resolved.map(|(name, image)| (name.clone(), image.digest.clone())).collect()
     }
 
     /// An entry for each image, so that a definition with these gets none from another version.
@@ -103,7 +105,7 @@ impl Spec {
         let may_fetch_credentials =
             self.container.as_ref().is_some_and(|container| container.r#type == ContainerType::Docker)
                 && self.fetch.iter().any(|file| may_hold_credentials(&file.uri, file.dest_path.as_deref()));
-        let wanted = |name: &str, force: bool, container: Option<&PodContainer>| {
+        let wanted_image = |name: &str, force: bool, container: Option<&PodContainer>| {
             let is_for_pull = |secret_use: &SecretUse| secret_use.target == SecretTarget::PullConfig;
             let secret =
                 self.secret_uses(container).into_iter().find(is_for_pull).map(|secret_use| secret_use.source);
@@ -113,14 +115,14 @@ impl Spec {
             Some(pod) => {
                 let image_of = |container: &PodContainer| {
                     let image = container.image.as_ref()?;
-                    Some(wanted(&image.id, image.force_pull == Some(true), Some(container)))
+                    Some(wanted_image(&image.id, image.force_pull == Some(true), Some(container)))
                 };
                 pod.containers.iter().filter_map(image_of).collect()
             }
             // Image volumes are pulled like the container's image.
             None => {
                 let force = self.docker().is_some_and(|docker| docker.force_pull_image);
-                self.images().map(|name| wanted(name, force, None)).collect()
+                self.images().map(|name| wanted_image(name, force, None)).collect()
             }
         };
         images.sort();

@@ -102,9 +102,9 @@ impl Options {
                 DEPLOYMENT_TIMEOUT_LABEL => time(value, MAX_DEPLOYMENT_TIMEOUT)
                     .map(|timeout| options.deployment_timeout = Some(timeout)),
                 DEPLOYMENT_FAILURES_LABEL => {
-                    number(value).map(|most| options.deployment_failures = Some(most))
+                    number(value).map(|limit| options.deployment_failures = Some(limit))
                 }
-                ON_FAILURE => on_failure(value).map(|then| options.on_failure = then),
+                ON_FAILURE => on_failure(value).map(|action| options.on_failure = action),
                 PIN_LABEL => boolean(value).map(|is_on| options.pin_images = Some(is_on)),
                 PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
                 RESTART_LABEL => restart(value).map(|policy| options.restart = policy),
@@ -135,11 +135,12 @@ fn boolean(text: &str) -> Result<bool, String> {
     parsed.map_err(|_| format!("must be 'true' or 'false', not '{text}'"))
 }
 
+/// Parses a restart policy in Docker's notation, `CONDITION[:ATTEMPTS]`.
 fn restart(text: &str) -> Result<RestartPolicy, String> {
     let mut parts = text.splitn(2, ':');
     let condition = parts.next().unwrap_or_default().trim().to_ascii_lowercase();
     // Docker: 0 means no limit.
-    let max_attempts = parts.next().map(number).transpose()?.filter(|most| *most > 0);
+    let max_attempts = parts.next().map(number).transpose()?.filter(|limit| *limit > 0);
     match condition.as_str() {
         "always" => Ok(RestartPolicy { is_success_final: false, max_attempts }),
         "on-failure" => Ok(RestartPolicy { is_success_final: true, max_attempts }),

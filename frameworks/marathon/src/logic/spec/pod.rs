@@ -250,7 +250,7 @@ impl Spec {
         app_task.into_iter().chain(self.pod.iter().flat_map(|pod| pod.containers.iter().map(Some)))
     }
 
-    /// The health check of a pod's container.
+    /// The health check of a pod's container, with its index in `health_checks`.
     pub fn check_of(&self, container: &str) -> Option<(usize, &HealthCheck)> {
         let mut checks = self.health_checks.iter().enumerate();
         checks.find(|(_, check)| check.container.as_deref() == Some(container))

@@ -44,6 +44,7 @@ impl Spec {
             return Vec::new();
         }
         let container_env = container.into_iter().flat_map(|container| &container.environment);
+        // Collected into a map, so that a container's variables override the pod's.
         let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(container_env).collect();
         let variables = variables.into_iter().filter_map(|(name, value)| match value {
             EnvValue::Secret(reference) => Some((&reference.secret, SecretTarget::Variable(name.clone()))),

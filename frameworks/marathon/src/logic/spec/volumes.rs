@@ -38,6 +38,7 @@ pub struct PersistentVolume {
 }
 
 impl PersistentVolume {
+    /// Whether the volumes are equal except for their size.
     fn has_same_disk(&self, other: &PersistentVolume) -> bool {
         self.r#type == other.r#type
             && self.max_size == other.max_size
@@ -58,6 +59,7 @@ impl Spec {
         app_volumes.chain(pod_volumes.filter_map(|volume| Some((&volume.name, volume.persistent.as_ref()?))))
     }
 
+    /// Whether it has persistent volumes, which tie each instance to an agent.
     pub fn is_resident(&self) -> bool {
         self.persistent_volumes().next().is_some()
     }

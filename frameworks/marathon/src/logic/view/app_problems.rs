@@ -88,6 +88,7 @@ impl View {
         }
     }
 
+    /// The state of an app in one word. The first that applies wins, so problems hide the other states.
     pub fn app_state(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> &'static str {
         let counts = self.task_counts(now, id);
         let spec = &goal.spec;
@@ -126,7 +127,7 @@ impl View {
     /// At most one problem for each app or pod, and an outage if there are several and none serves.
     pub(super) fn app_problems(&self, now: Moment) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let mut wanted = 0;
+        let mut unsuspended_apps = 0;
         let mut has_failures = false;
         for (id, app, goal) in self.run_specs_below(&PathId::root()) {
             if self.is_held(id) {
@@ -149,7 +150,7 @@ impl View {
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
             let is_overdue = app.record.rollout.is_some() && now.since(app.rollout_began) > DEPLOYMENT_TIME;
             let failure = problem_kind(self.app_state(now, id, app, goal));
-            wanted += usize::from(goal.count.number() != Some(0));
+            unsuspended_apps += usize::from(goal.count.number() != Some(0));
             has_failures |= is_down && failure.is_some();
             let (kind, prefix) = match failure {
                 _ if is_down => (ProblemKind::AppDown, "down: "),
@@ -173,7 +174,7 @@ impl View {
         }
         let down = problems.iter().filter(|problem| problem.kind == ProblemKind::AppDown).count();
         // Apps that are just starting are no outage.
-        if down > 1 && down == wanted && has_failures {
+        if down > 1 && down == unsuspended_apps && has_failures {
             let cause = format!("all {down} apps are down");
             let remedy = "look for a common cause in their warnings";
             problems.push(Problem::critical(ProblemKind::AllAppsDown, Subject::cluster(), cause, remedy));
@@ -181,6 +182,7 @@ impl View {
         problems
     }
 
+    /// One line on why an app has a problem. `with_offers` checks each agent, which takes time in a large cluster.
     fn cause(&self, now: Moment, id: &PathId, app: &AppState, with_offers: bool) -> String {
         if app.missing.is_some()
             && let Some(goal) = &app.record.active
@@ -200,10 +202,10 @@ impl View {
         if app.restarts.is_recent(now)
             && let Some(failure) = &app.last_failure
         {
-            let what = failure.message.lines().next().unwrap_or(failure.state.name());
+            let message = failure.message.lines().next().unwrap_or(failure.state.name());
             let series =
                 if app.is_crash_looping(now) && gist != Gist::CrashLoop { "crash loop, " } else { "" };
-            details.push(format!("{series}last failure on {}: {what}", failure.agent.host));
+            details.push(format!("{series}last failure on {}: {message}", failure.agent.host));
         }
         if details.is_empty() { headline } else { format!("{headline} ({})", details.join("; ")) }
     }

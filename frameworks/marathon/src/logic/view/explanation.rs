@@ -42,6 +42,7 @@ impl View {
         self.explain_with_gist(now, id, with_offers).0
     }
 
+    /// Like [`View::explanation`], and also tells which kind of headline was chosen.
     pub(super) fn explain_with_gist(
         &self,
         now: Moment,
@@ -72,10 +73,12 @@ impl View {
         } else if app.is_crash_looping(now)
             && app.missing.is_none_or(|(_, since)| now.since(since) <= OFFER_DELAY)
         {
-            let wanted = goal.count.number().unwrap_or(app.agents);
+            let desired = goal.count.number().unwrap_or(app.agents);
             let running = counts.tasks_running;
             gist = Gist::CrashLoop;
-            Explanation::new(format!("is in a crash loop; {running} of {wanted} instances run at the moment"))
+            Explanation::new(format!(
+                "is in a crash loop; {running} of {desired} instances run at the moment"
+            ))
         } else if waiting > 0 {
             let without_address = self.without_address(id, app, active, waiting);
             without_address.unwrap_or_else(|| self.unplaced(now, id, app, &active.spec, with_offers))
@@ -101,10 +104,10 @@ impl View {
                 }
                 0 => Explanation::new("suspended, scaled to 0 instances")
                     .with_remedy(format!("`tepui app scale {id} 1` starts one.")),
-                wanted => {
+                desired => {
                     gist = Gist::NothingWaits;
                     Explanation::new(format!(
-                        "nothing waits, {} of {wanted} instances run",
+                        "nothing waits, {} of {desired} instances run",
                         counts.tasks_running
                     ))
                 }
@@ -177,22 +180,23 @@ impl View {
     }
 
     fn unhealthy(&self, id: &PathId, count: u32) -> Explanation {
-        let what = instances(count, "runs, but fails its health check", "run, but fail their health checks");
+        let headline =
+            instances(count, "runs, but fails its health check", "run, but fail their health checks");
         let cause = |instance: &InstanceState| {
             let failed = instance.checks.iter().find(|check| check.has_result() && !check.is_alive());
             failed.and_then(|check| check.last_failure_cause.clone()).unwrap_or_default()
         };
         let failing = self.instances_of(id).filter(|(_, instance)| instance.is_alive() == Some(false));
         let rows = failing.take(MAX_INSTANCES).map(|(_, instance)| row(instance, cause(instance)));
-        with_table(Explanation::new(what), ["Instance", "Last failure"], rows).with_remedy(logs(id))
+        with_table(Explanation::new(headline), ["Instance", "Last failure"], rows).with_remedy(logs(id))
     }
 
     fn starting(&self, id: &PathId, count: u32) -> Explanation {
-        let what = instances(count, "is being started", "are being started");
+        let headline = instances(count, "is being started", "are being started");
         let starting = self.instances_of(id).filter(|(_, instance)| !instance.has_started());
         let state = |instance: &InstanceState| instance.shown_state().name().to_owned();
         let rows = starting.take(MAX_INSTANCES).map(|(_, instance)| row(instance, state(instance)));
-        with_table(Explanation::new(what), ["Instance", "State"], rows)
+        with_table(Explanation::new(headline), ["Instance", "State"], rows)
             .with_remedy("Before it starts, an agent pulls the image.")
     }
 
@@ -200,7 +204,7 @@ impl View {
     fn without_address(&self, id: &PathId, app: &AppState, goal: &Goal, waiting: u32) -> Option<Explanation> {
         let count = goal.count.number().unwrap_or(app.agents);
         free_places(&self.held_addresses, &goal.spec, count).filter(|places| *places == 0)?;
-        let wanted = goal.spec.chosen_addresses().flat_map(|(network, first)| {
+        let addresses = goal.spec.chosen_addresses().flat_map(|(network, first)| {
             addresses_from(first, count).map(move |address| (network.to_owned(), address))
         });
         let row = |key: (String, Ipv4Addr)| {
@@ -219,10 +223,10 @@ impl View {
             let reason = format!("an instance of {} on {} has it{state}", holder.app, agent.host);
             Some(agent_row(agent, format!("{} in {}", key.1, key.0), reason))
         };
-        let rows = wanted.filter_map(row).take(MAX_INSTANCES);
-        let what =
+        let rows = addresses.filter_map(row).take(MAX_INSTANCES);
+        let headline =
             instances(waiting, "waits until its address is free", "wait until their addresses are free");
-        let explained = with_table(Explanation::new(what), ["Address", "In the way"], rows);
+        let explained = with_table(Explanation::new(headline), ["Address", "In the way"], rows);
         Some(explained.with_remedy(
             "An instance keeps its address until it has stopped. One on a lost agent has it until the agent comes back or \
              is marked gone.",
@@ -281,14 +285,14 @@ impl View {
             ));
         }
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
-            let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
-            unfit.iter().for_each(|(_, why)| *alike.entry(why.text()).or_default() += 1);
+            let mut by_reason: BTreeMap<&str, usize> = BTreeMap::new();
+            unfit.iter().for_each(|(_, why)| *by_reason.entry(why.text()).or_default() += 1);
             let row = |(reason, count): (&str, usize)| ExplanationRow {
                 place: format!("{count} agents"),
                 reason: reason.to_owned(),
                 ..ExplanationRow::default()
             };
-            alike.into_iter().map(row).collect()
+            by_reason.into_iter().map(row).collect()
         } else {
             let row = |(last, why): &(&LastOffer, Unfit)| {
                 agent_row(&last.offer.agent, last.offer.agent.host.clone(), self.reason(spec, last, *why))
@@ -320,7 +324,7 @@ impl View {
                     ports => format!("one of the ports {} isn't free, or isn't offered", ports.join(", ")),
                 }
             }
-            Mismatch::Constraint(place) => match spec.constraints.get(place) {
+            Mismatch::Constraint(index) => match spec.constraints.get(index) {
                 Some(constraint) => unmet(constraint, last),
                 None => why.text().to_owned(),
             },
@@ -341,10 +345,11 @@ impl View {
     }
 }
 
+/// Explains that `waiting` instances wait for the launch delay, of which `seconds` are left.
 fn delayed(id: &PathId, app: &AppState, waiting: u32, seconds: u64) -> Explanation {
-    let what = instances(waiting, "starts again", "start again");
+    let restarting = instances(waiting, "starts again", "start again");
     let when = if seconds == 0 { "in a moment".to_owned() } else { format!("in {seconds} s") };
-    let explained = Explanation::new(format!("{what} {when}, because instances failed"));
+    let explained = Explanation::new(format!("{restarting} {when}, because instances failed"));
     let Some(failure) = &app.last_failure else { return explained };
     let message = if failure.message.is_empty() { String::new() } else { format!(": {}", failure.message) };
     explained
@@ -391,6 +396,7 @@ fn row(instance: &InstanceState, reason: String) -> ExplanationRow {
     agent_row(agent, if ports.is_empty() { host } else { format!("{host}:{ports}") }, reason)
 }
 
+/// Says that an agent doesn't meet a constraint, with the agent's value if the field is an attribute.
 fn unmet(constraint: &Constraint, last: &LastOffer) -> String {
     let field = constraint.field.as_str();
     let agent_value = match last.offer.agent.value(field) {

@@ -7,6 +7,7 @@ use api::PathId;
 use crate::logic::state::View;
 
 impl View {
+    /// Whether a group exists: it is the root, has a record, or contains a group, an app or a pod.
     pub fn has_group(&self, id: &PathId) -> bool {
         id.is_root()
             || self.groups.contains(id)
@@ -17,6 +18,7 @@ impl View {
     /// All groups directly in a group.
     pub fn child_groups(&self, id: &PathId) -> BTreeSet<PathId> {
         let depth = id.segments().count() + 1;
+        // Cuts a path off after the segment directly below `id`.
         let child = |path: &PathId| {
             let name: Vec<&str> = path.segments().take(depth).collect();
             PathId::new(&format!("/{}", name.join("/")))

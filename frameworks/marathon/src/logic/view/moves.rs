@@ -35,14 +35,16 @@ impl View {
         AgentMoves { instances }
     }
 
+    /// The drain state of one instance (moving, waiting or stuck), with the reason.
     fn move_of(&self, now: Moment, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {
         let app = &id.app;
-        let known = self.apps.get(app).and_then(|known| Some((known, known.record.active.as_ref()?)));
-        let (known, goal) = match known {
+        let app_state =
+            self.apps.get(app).and_then(|app_state| Some((app_state, app_state.record.active.as_ref()?)));
+        let (app_state, goal) = match app_state {
             Some(active) if !instance.record.is_stopping() => active,
             _ => return (MOVING, "it is being stopped".to_owned()),
         };
-        let (spec, stop) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
+        let (spec, stop_hint) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
         let Some(count) = goal.count.number() else {
             return (MOVING, "its app runs on all agents, so it stops without a replacement".to_owned());
         };
@@ -51,20 +53,20 @@ impl View {
             let why = "its persistent volumes are on this agent; `tepui volume move` moves it with them. If it is stopped, it waits until the agent is active again";
             (STUCK, why.to_owned())
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
-            (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
+            (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop_hint}"))
         } else if self
             .volumes
             .places(&self.settings, &self.apps, &self.instances, app, goal)
             .has_at_most(count as usize)
         {
             let how = "`tepui volume move` moves it with them";
-            (STUCK, format!("its named volumes are on this agent; {how}, or {stop}"))
+            (STUCK, format!("its named volumes are on this agent; {how}, or {stop_hint}"))
         } else if stops_first(spec, count) && floor >= count {
             let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";
-            (STUCK, format!("{why}; lower that, or {stop}"))
+            (STUCK, format!("{why}; lower that, or {stop_hint}"))
         } else if !instance.is_leaving {
             (WAITING, "the master has not yet asked for it to be moved".to_owned())
-        } else if known.missing.is_some() {
+        } else if app_state.missing.is_some() {
             let why = self.explanation(now, app, false).headline;
             (WAITING, format!("{why}; `tepui app explain {app}` says more"))
         } else if self.instances_of(app).count() > count as usize {
@@ -86,7 +88,7 @@ impl View {
         };
         let mut on_hosts = spec.constraints.iter().filter(|constraint| is_hostname(&constraint.field));
         on_hosts.find(|constraint| match &constraint.rule {
-            Rule::Is(wanted) => wanted == host && !others().any(|agent| agent.host == *host),
+            Rule::Is(pinned) => pinned == host && !others().any(|agent| agent.host == *host),
             rule @ Rule::Like(_) => {
                 others().next().is_some() && !others().any(|agent| rule.allows(Some(&agent.host)))
             }

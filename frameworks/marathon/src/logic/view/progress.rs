@@ -39,6 +39,7 @@ impl View {
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
         let failure = app.last_failure.as_ref().filter(|failure| failure.config == goal.config);
         let last_run = failure.map(|failure| failure.run_time);
+        // How long an instance must have run before it counts as working.
         let mut uptime = match last_run.filter(|run| *run < SHORT_RUN && app.restarts.is_recent(now)) {
             Some(run) => run + RECOVERY_MARGIN,
             None if goal.spec.health_checks.is_empty() => MIN_UPTIME,
@@ -64,6 +65,7 @@ impl View {
             let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
             watched_until = watched_until.max(started + uptime).max(trial_end.unwrap_or(now.instant));
         }
+        // The last instance that finished; a failed one if any has failed.
         let last = app
             .ended_instances()
             .find(|ended| exits.finished() > 0 && ended.is_failure == (exits.failed() > 0));

@@ -15,8 +15,9 @@ use crate::logic::state::View;
 const RENEW_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 impl ImagePull {
+    /// The pulls for which old instances still have to stay.
     fn awaited(&self) -> impl Iterator<Item = &OnAgent> {
-        self.agents.values().filter(|on| self.is_awaited(on))
+        self.agents.values().filter(|on_agent| self.is_awaited(on_agent))
     }
 
     fn summary(&self) -> PullSummary {
@@ -27,16 +28,16 @@ impl ImagePull {
 impl View {
     /// The requests that are due.
     pub fn pull_orders(&self, now: Moment) -> Vec<PullOrder> {
-        let is_due = |on: &&OnAgent| match on.status.state {
+        let is_due = |on_agent: &&OnAgent| match on_agent.status.state {
             PullState::Pulling | PullState::Unreachable => true,
-            PullState::Present => now >= on.reported + RENEW_INTERVAL,
+            PullState::Present => now >= on_agent.reported + RENEW_INTERVAL,
             PullState::Failed | PullState::Unsupported => false,
         };
         let mut orders = Vec::new();
         for (app, pulls) in self.pulls.apps.iter() {
             for pull in &pulls.images {
                 let agents: Vec<_> =
-                    pull.agents.values().filter(is_due).map(|on| on.agent.id.clone()).collect();
+                    pull.agents.values().filter(is_due).map(|on_agent| on_agent.agent.id.clone()).collect();
                 if !agents.is_empty() || pull.holders.is_none() {
                     let image = pull.image.clone();
                     orders.push(PullOrder { app: app.clone(), config: pulls.config, image, agents });
@@ -68,12 +69,12 @@ impl View {
     /// Explains that old instances wait for an image; `None` if none does.
     pub(super) fn awaiting_image(&self, id: &PathId) -> Option<Explanation> {
         let pull = self.awaited_pull(id)?;
-        let row = |on: &OnAgent| {
-            let state = match on.status.state {
-                PullState::Pulling => format!("pulling, {} %", on.status.percent()),
-                _ => on.status.message.clone(),
+        let row = |on_agent: &OnAgent| {
+            let state = match on_agent.status.state {
+                PullState::Pulling => format!("pulling, {} %", on_agent.status.percent()),
+                _ => on_agent.status.message.clone(),
             };
-            agent_row(&on.agent, on.agent.host.clone(), state)
+            agent_row(&on_agent.agent, on_agent.agent.host.clone(), state)
         };
         let headline = if pull.has_failed {
             format!("no agent can pull {}", unpinned(&pull.image.name))

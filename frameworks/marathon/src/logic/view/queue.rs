@@ -64,6 +64,7 @@ struct Needs<'a> {
 }
 
 impl<'a> Needs<'a> {
+    /// `None` if the app's placement depends on its other instances: it has constraints, is resident, or runs on all agents.
     fn of(goal: &'a Goal, avoided: Vec<AgentId>) -> Option<Needs<'a>> {
         let spec = &*goal.spec;
         (spec.constraints.is_empty() && !spec.is_resident() && goal.count.number().is_some()).then(|| Needs {
@@ -133,7 +134,7 @@ impl View {
         with_offers: bool,
     ) -> impl Iterator<Item = QueuedApp<'a>> {
         // Apps with the same needs are compared with all agents only once.
-        let mut known: BTreeMap<Needs<'a>, UnusedOffers> = BTreeMap::new();
+        let mut by_needs: BTreeMap<Needs<'a>, UnusedOffers> = BTreeMap::new();
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let apps = self.apps.iter().filter(move |(id, _)| id.as_str().to_lowercase().contains(id_part));
         apps.filter_map(move |(id, app)| {
@@ -143,7 +144,7 @@ impl View {
                 (self.without_reservation(), Vec::new())
             } else if !with_offers && let Some(needs) = Needs::of(goal, avoided.agents(id)) {
                 let unused = || UnusedOffers::of(&self.check_offers(now, id));
-                (known.entry(needs).or_insert_with(unused).clone(), Vec::new())
+                (by_needs.entry(needs).or_insert_with(unused).clone(), Vec::new())
             } else {
                 let offers = self.check_offers(now, id);
                 (UnusedOffers::of(&offers), offers)

@@ -19,14 +19,15 @@ impl View {
         self.survivors.holds.contains(id) || self.survivors.tasks.contains(id)
     }
 
+    /// The first that applies: the app is held, has unmanaged survivors, or has adopted instances.
     pub(super) fn restore_problem(&self, id: &PathId) -> Option<Problem> {
         let subject = Subject::new("app", id);
         let problem = if let Some(hold) = self.survivors.holds.get(id) {
             self.run_spec(id).filter(|(_, goal)| goal.count.number() != Some(0))?;
             Problem::critical(ProblemKind::AppHeld, subject, hold.cause(), Hold::remedy(id))
         } else if let Some(task) = self.survivors.tasks.get(id).and_then(|tasks| tasks.keys().next()) {
-            let what = instances(self.survivors.count(id), "runs", "run");
-            let cause = format!("{what} unmanaged, because the restored backup lacks its definition");
+            let counted = instances(self.survivors.count(id), "runs", "run");
+            let cause = format!("{counted} unmanaged, because the restored backup lacks its definition");
             let remedy = format!(
                 "deploy it again with `tepui apply` or `tepui app create`, or stop it with `tepui task kill {task}`"
             );
@@ -35,9 +36,9 @@ impl View {
             let adopted = self
                 .instances_of(id)
                 .filter(|(_, instance)| instance.record.adopted && !instance.record.is_stopping());
-            let what =
+            let counted =
                 instances(u32::try_from(adopted.count()).ok().filter(|count| *count > 0)?, "is", "are");
-            let cause = format!("{what} newer than the restored backup, and may have another definition");
+            let cause = format!("{counted} newer than the restored backup, and may have another definition");
             let remedy =
                 format!("deploy the latest definition or, if it is unchanged, run `tepui app restart {id}`");
             Problem::warning(ProblemKind::InstancesAdopted, subject, cause, remedy)

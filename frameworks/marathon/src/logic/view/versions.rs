@@ -25,6 +25,7 @@ impl View {
         Some(app.record.versions.iter().map(|past| past.version).collect())
     }
 
+    /// The definition and instance count of an app or a pod at exactly this version.
     pub fn past_app(&self, id: &PathId, version: Version) -> Option<(SharedSpec, Count)> {
         let (app, _) = self.run_spec(id)?;
         let past = app.record.versions.iter().find(|past| past.version == version)?;
@@ -40,13 +41,16 @@ impl View {
         let current = goal.spec.without_marks();
         let is_stopped = |spec: &Spec| spec.labels.contains_key(STOPPED_LABEL);
         if let Some(rollout) = app.record.rollout.as_ref().filter(|rollout| !rollout.cancelled) {
-            let before = rollout.earlier_goals().next()?;
-            let is_restart = before.config != goal.config
-                && before.count == goal.count
-                && before.spec.without_marks() == current;
-            let is_skipped = goal.spec.is_compose_service() && (is_restart || is_stopped(&before.spec));
+            let previous = rollout.earlier_goals().next()?;
+            let is_restart = previous.config != goal.config
+                && previous.count == goal.count
+                && previous.spec.without_marks() == current;
+            let is_skipped = goal.spec.is_compose_service() && (is_restart || is_stopped(&previous.spec));
             if !is_skipped {
-                return versions.iter().any(|past| past.version == before.version).then_some(before.version);
+                return versions
+                    .iter()
+                    .any(|past| past.version == previous.version)
+                    .then_some(previous.version);
             }
         }
         let differs = |past: &PastGoal| {

@@ -200,8 +200,8 @@ impl View {
             return Some(Explanation::new(format!("Its volumes wait for {}.", hold.operation)));
         }
         let volume = self.awaited_backup(app, spec)?;
-        let what = format!("An instance waits for its volume {volume}, which is gone and has backups.");
-        Some(Explanation::new(what).with_remedy(format!(
+        let headline = format!("An instance waits for its volume {volume}, which is gone and has backups.");
+        Some(Explanation::new(headline).with_remedy(format!(
             "`tepui volume restore {app} --missing --to=AGENT` brings the data back, and `tepui volume forget {volume}` \
              gives it up."
         )))
@@ -231,33 +231,33 @@ impl View {
         let rows = absences.iter().take(MAX_INSTANCES).map(|(id, agent, why)| {
             agent_row(agent, agent.host.clone(), format!("{}: {}", self.shown_id(id), why.reason()))
         });
-        let what = instances(
+        let headline = instances(
             u32::try_from(absences.len()).unwrap_or(u32::MAX),
             "waits for the agent that has its volumes",
             "wait for the agents that have their volumes",
         );
-        let explained = with_table(Explanation::new(what), ["Agent", "In the way"], rows);
+        let explained = with_table(Explanation::new(headline), ["Agent", "In the way"], rows);
         Some(remedy.into_iter().fold(explained, Explanation::with_remedy))
     }
 
     /// Why no instance is launched on a reservation.
     fn absence(&self, now: Moment, id: &ReservationId, reservation: &Reservation) -> Absence {
-        let (Some(known), Some(app)) = (self.reservations.get(id), self.apps.get(&id.app)) else {
+        let (Some(state), Some(app)) = (self.reservations.get(id), self.apps.get(&id.app)) else {
             return Absence::OfferDue;
         };
         // Offers are requested only while a launch is due.
         let since =
-            known.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since).instant);
+            state.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since).instant);
         let timeout = self.settings.reservation_timeout;
         let is_overdue = now > since + timeout;
         match self.last_offers.get(&reservation.agent.id) {
             None if self.last_offers.values().any(|last| last.offer.agent.host == reservation.agent.host) => {
                 Absence::OtherAgent { is_overdue }
             }
-            Some(last) if now.since(last.at) < timeout && known.lacks_room => Absence::NoRoom,
+            Some(last) if now.since(last.at) < timeout && state.lacks_room => Absence::NoRoom,
             _ if !is_overdue => Absence::OfferDue,
             // The agent's last offer may have been for another role.
-            _ if known.missed.is_some_and(|at| at > since + timeout && now.since(at) < timeout) => {
+            _ if state.missed.is_some_and(|at| at > since + timeout && now.since(at) < timeout) => {
                 Absence::NoVolumes
             }
             Some(last) if now.since(last.at) < timeout => {

@@ -25,9 +25,11 @@ impl View {
         self.find_obstacle(now, id, false)
     }
 
+    /// Why not all instances fit on the known agents, even if these were empty. `includes_updates` also reports an app that
+    /// fits but could never be updated.
     fn find_obstacle(&self, now: Moment, id: &PathId, includes_updates: bool) -> Option<String> {
         let (_, goal) = self.run_spec(id)?;
-        let (spec, empty) = (&*goal.spec, Spread::empty(goal));
+        let (spec, empty_spread) = (&*goal.spec, Spread::empty(goal));
         let count = goal.count.number().unwrap_or(1);
         let reserved =
             self.reservations_of(id).filter(|(_, reservation)| reservation.is_usable(spec)).count();
@@ -36,15 +38,16 @@ impl View {
         if self.last_offers.is_empty() || count as usize <= reserved || has_limits {
             return None;
         }
-        let why = |known: &LastOffer| {
-            let constraint =
-                || empty.mismatch(spec, &known.offer.agent).map(Mismatch::Constraint).map(Unfit::Mismatch);
-            known.unfit(now, &self.settings, spec).or_else(constraint)
+        let unfit_reason = |last: &LastOffer| {
+            let constraint = || {
+                empty_spread.mismatch(spec, &last.offer.agent).map(Mismatch::Constraint).map(Unfit::Mismatch)
+            };
+            last.unfit(now, &self.settings, spec).or_else(constraint)
         };
         let (mut fitting, mut faults) = (Vec::new(), BTreeMap::new());
-        for known in self.last_offers.values() {
-            match why(known) {
-                None => fitting.push(&known.offer.agent),
+        for last in self.last_offers.values() {
+            match unfit_reason(last) {
+                None => fitting.push(&last.offer.agent),
                 Some(mismatch) => *faults.entry(mismatch.general_text()).or_insert(0_usize) += 1,
             }
         }

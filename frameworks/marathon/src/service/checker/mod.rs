@@ -54,7 +54,7 @@ pub(super) async fn run(
 ) -> TermEnd {
     let permits = Arc::new(Semaphore::new(max_checks.min(Semaphore::MAX_PERMITS)));
     let checker = Checker { view: view.clone(), inputs, permits, names: Arc::new(HostNames::new()) };
-    let (mut checked, mut checks) = (BTreeSet::new(), JoinSet::new());
+    let (mut active_keys, mut checks) = (BTreeSet::new(), JoinSet::new());
     let mut scan = tokio::time::interval(SCAN_INTERVAL);
     scan.set_missed_tick_behavior(MissedTickBehavior::Delay);
     view.mark_changed();
@@ -66,7 +66,7 @@ pub(super) async fn run(
         };
         while let Some(ended) = checks.try_join_next() {
             // The instance may run again, for example after its agent returned.
-            has_changed |= ended.is_ok_and(|key: Key| checked.remove(&key));
+            has_changed |= ended.is_ok_and(|key: Key| active_keys.remove(&key));
         }
         if !has_changed {
             continue;
@@ -75,7 +75,7 @@ pub(super) async fn run(
         for (id, instance) in snapshot.instances.iter() {
             for check in needed_checks(instance) {
                 let key = (id.clone(), check);
-                if checked.insert(key.clone()) {
+                if active_keys.insert(key.clone()) {
                     checks.spawn(checker.clone().repeat(key));
                 }
             }
@@ -84,10 +84,11 @@ pub(super) async fn run(
 }
 
 impl Checker {
-    /// Checks an instance as long as it runs. Failures are reported only at the app's interval.
+    /// Repeats one check while the instance needs it, and then returns `key`. Until it first passes it runs more often, but
+    /// failures are reported only at the app's interval.
     async fn repeat(self, key: Key) -> Key {
-        let first = Instant::now();
-        let (mut has_passed, mut next_failure) = (false, first);
+        let began = Instant::now();
+        let (mut has_passed, mut next_failure) = (false, began);
         loop {
             // The semaphore is never closed.
             let permit = self.permits.acquire().await;
@@ -110,8 +111,8 @@ impl Checker {
                 }
             }
             // Many instances that never respond must not delay the checks of the others.
-            let shorter = (first.elapsed() / 10).max(MIN_INTERVAL);
-            let interval = if has_passed { check.interval } else { check.interval.min(shorter) };
+            let early_interval = (began.elapsed() / 10).max(MIN_INTERVAL);
+            let interval = if has_passed { check.interval } else { check.interval.min(early_interval) };
             tokio::time::sleep_until(start + interval).await;
         }
     }
@@ -152,6 +153,7 @@ impl Check {
         }
     }
 
+    /// Judges an HTTP status. `None` is from a TCP check, which has passed by connecting.
     fn check_status(&self, status: Option<u16>) -> Result<(), String> {
         let is_good = match (&self.ready_statuses, status) {
             (_, None) => true,
@@ -163,13 +165,15 @@ impl Check {
     }
 }
 
+/// The checks that Marathon itself must run for an instance now; none unless it is running and not being stopped.
 fn needed_checks(instance: &InstanceState) -> impl Iterator<Item = CheckId> + '_ {
-    let runs = instance.phase == Phase::Running && !instance.record.is_stopping();
-    let count = if runs { instance.spec.health_checks.len() } else { 0 };
+    let is_running = instance.phase == Phase::Running && !instance.record.is_stopping();
+    let count = if is_running { instance.spec.health_checks.len() } else { 0 };
     let scheduler_checks = (0..count).filter(move |number| !instance.is_checked_by_agent(*number));
-    let waits = runs && instance.record.awaits_readiness && !instance.spec.readiness_checks.is_empty();
+    let awaits_readiness =
+        is_running && instance.record.awaits_readiness && !instance.spec.readiness_checks.is_empty();
     let health = scheduler_checks.map(CheckId::Health);
-    health.chain(waits.then_some(CheckId::Readiness))
+    health.chain(awaits_readiness.then_some(CheckId::Readiness))
 }
 
 fn health_check(instance: &InstanceState, check: &HealthCheck) -> Check {
