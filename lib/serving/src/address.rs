@@ -47,14 +47,14 @@ pub fn advertised_ip(bound: IpAddr) -> IpAddr {
     // Ask the kernel for the route to an address reserved for documentation, which normally is the default route.
     match bound {
         IpAddr::V4(_) => {
-            let found = source_for(Ipv4Addr::new(192, 0, 2, 1).into()).or_else(|| {
+            let source = source_for(Ipv4Addr::new(192, 0, 2, 1).into()).or_else(|| {
                 // Without a default route, an address in a directly connected network may still work.
                 networks()
                     .into_iter()
                     .filter_map(|network| source_for(network.into()))
                     .find(|ip| !ip.is_loopback())
             });
-            found.unwrap_or(Ipv4Addr::LOCALHOST.into())
+            source.unwrap_or(Ipv4Addr::LOCALHOST.into())
         }
         IpAddr::V6(_) => source_for(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into())
             .unwrap_or(Ipv6Addr::LOCALHOST.into()),
@@ -63,11 +63,11 @@ pub fn advertised_ip(bound: IpAddr) -> IpAddr {
 
 /// The source address of this host's connections to `other`.
 pub fn source_for(other: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = match other {
+    let unspecified: IpAddr = match other {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
+    let socket = UdpSocket::bind((unspecified, 0)).ok()?;
     // Connecting a UDP socket sends nothing.
     socket.connect((other, 9)).ok()?;
     socket.local_addr().ok().map(|address| address.ip()).filter(|ip| !ip.is_unspecified())
@@ -75,6 +75,7 @@ pub fn source_for(other: IpAddr) -> Option<IpAddr> {
 
 /// Whether an address is this host's own.
 pub fn is_own(ip: IpAddr) -> bool {
+    // A connection to one of the host's own addresses has that address as its source.
     ip.is_loopback() || source_for(ip) == Some(ip)
 }
 
@@ -85,19 +86,19 @@ pub fn own_addresses() -> BTreeSet<Ipv4Addr> {
 
 /// Parses the kernel's table `fib_trie`.
 fn local_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
-    let mut found = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     // A line with an address is followed by one for each of its routes.
     let mut address: Option<Ipv4Addr> = None;
     for line in routes.lines().map(str::trim) {
         match line.strip_prefix("|-- ") {
             Some(text) => address = text.parse().ok(),
             None if line == "/32 host LOCAL" => {
-                found.extend(address.filter(|address| !address.is_loopback()));
+                addresses.extend(address.filter(|address| !address.is_loopback()));
             }
             None => {}
         }
     }
-    found
+    addresses
 }
 
 /// An address in each network of this host. Networks of bridges come last: they belong to containers on this host, and

@@ -109,7 +109,7 @@ pub struct BodyReader {
 }
 
 impl BodyReader {
-    /// A reader of bodies of up to `most` bytes.
+    /// A reader of bodies of up to `most` bytes. Larger ones get 413.
     pub fn new(most: usize) -> BodyReader {
         BodyReader { most, permits: Semaphore::new(MAX_LARGE_BODIES) }
     }
@@ -153,8 +153,8 @@ impl BodyReader {
 
     /// Decompresses on a blocking thread, since a small body may expand to a large one.
     async fn unpack(&self, compressed: Bytes) -> Result<Bytes, ErrorResponse> {
-        let most = self.most;
-        match background::spawn_blocking(move || gzip::decompress(&compressed, most)).await {
+        let max_bytes = self.most;
+        match background::spawn_blocking(move || gzip::decompress(&compressed, max_bytes)).await {
             Ok(Ok(bytes)) => bytes.map(Bytes::from).ok_or_else(|| self.too_large()),
             _ => Err(bad_request("The body is not compressed by gzip, or damaged")),
         }
@@ -165,15 +165,15 @@ impl BodyReader {
         ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, &message)
     }
 
-    /// Reads until there are more than `most` bytes, or the body ends; returns whether it has ended.
+    /// Appends to `bytes` until it has more than `threshold` bytes, or the body ends; returns whether it has ended.
     async fn take(
         &self,
         body: &mut (impl http_body::Body<Data = Bytes, Error = BodyError> + Unpin),
         bytes: &mut BytesMut,
-        most: usize,
+        threshold: usize,
     ) -> Result<bool, ErrorResponse> {
-        let taking = async {
-            while bytes.len() <= most {
+        let reading = async {
+            while bytes.len() <= threshold {
                 let Some(frame) = body.frame().await else { return Ok(true) };
                 if let Ok(data) = frame?.into_data() {
                     bytes.extend_from_slice(&data);
@@ -181,7 +181,7 @@ impl BodyReader {
             }
             Ok::<bool, BodyError>(false)
         };
-        match tokio::time::timeout(RECEIVE_TIMEOUT, taking).await {
+        match tokio::time::timeout(RECEIVE_TIMEOUT, reading).await {
             Ok(Ok(ended)) => Ok(ended),
             Ok(Err(error)) if error.is::<LengthLimitError>() => Err(self.too_large()),
             Ok(Err(_)) => Err(bad_request("The body ended early or is malformed")),

@@ -72,6 +72,7 @@ pub(crate) struct Bucket(Option<Instant>);
 impl Bucket {
     /// Takes one token. The error is the time until there is one.
     pub(crate) fn take(&mut self, now: Instant, (count, period): Rate) -> Result<(), Duration> {
+        // Each token delays the refill by `period / count`. The bucket is empty when that is over a period ahead.
         let full_at = self.0.map_or(now, |full_at| full_at.max(now)) + period / count;
         let wait = (full_at - now).saturating_sub(period);
         if !wait.is_zero() {
@@ -130,6 +131,7 @@ impl ClientLimits {
     /// # Errors
     /// 429 with `Retry-After`.
     pub fn admit_restricted(&self, rights: impl Fn() -> Rights) -> Result<(), ErrorResponse> {
+        // The user's daily share of the audit log applies even without a rate limit.
         crate::audit::admit_change(&rights)?;
         let Some(rate) = self.rates.restricted else { return Ok(()) };
         let rights = rights();
@@ -141,6 +143,7 @@ impl ClientLimits {
     }
 }
 
+/// Whether a client is neither a server nor has any role for the whole cluster.
 pub(crate) fn is_restricted(rights: &Rights) -> bool {
     !rights.subject().is_server() && !rights.roles().iter().any(|(_, path)| path.is_root())
 }
@@ -181,9 +184,11 @@ impl Buckets {
         Err(LimitExceeded { message, retry_after_seconds: seconds })
     }
 
+    /// Takes a token from the client's bucket. The error is the time until there is one.
     fn take(&self, now: Instant, client: Client, rate: Rate) -> Result<(), Duration> {
         // No code panics while the table is locked.
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        // A full bucket is the same as none, so those are dropped from time to time.
         if clients.pruned.is_none_or(|pruned| now >= pruned + PRUNE_INTERVAL) {
             clients.buckets.retain(|_, bucket| bucket.0 > Some(now));
             clients.pruned = Some(now);

@@ -24,10 +24,10 @@ const MAX_CALL: usize = 4096;
 /// 400 if its content is missing or invalid.
 pub fn parse<T: DeserializeOwned>(
     kind: &'static str,
-    form: ContentType,
+    content_type: ContentType,
     body: &[u8],
 ) -> Result<Option<T>, ErrorResponse> {
-    if form != ContentType::Json || body.len() > MAX_CALL {
+    if content_type != ContentType::Json || body.len() > MAX_CALL {
         return Ok(None);
     }
     let call: Value = serde_json::from_slice(body).unwrap_or_default();

@@ -172,12 +172,13 @@ impl HttpServer {
         let tls = settings.tls.clone().map(ServerTls::load).transpose()?;
         let guard = Arc::new(RequestGuard::load(&settings.guard)?);
         let policy = Arc::new(policy);
-        let current = policy.clone();
-        guard.authenticator().follow_record(move || Some(current().grants));
+        let current_policy = policy.clone();
+        guard.authenticator().follow_record(move || Some(current_policy().grants));
         guard.warn_of_listeners(settings.ip, settings.tls.as_ref());
-        let refused = |source| ServerError::Listen { address: (settings.ip, settings.port).into(), source };
-        let listener = server::listen(settings.ip, settings.port).map_err(refused)?;
-        let address = listener.local_addr().map_err(refused)?;
+        let listen_error =
+            |source| ServerError::Listen { address: (settings.ip, settings.port).into(), source };
+        let listener = server::listen(settings.ip, settings.port).map_err(listen_error)?;
+        let address = listener.local_addr().map_err(listen_error)?;
         let mut watched_files = JoinSet::new();
         watched_files.spawn(guard.watch_files());
         watched_files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
@@ -265,11 +266,13 @@ pub async fn answer_by(
     request.extensions_mut().insert(connection.clone());
     request.extensions_mut().insert(guard.clone());
     let request = request.map(|body| TimedBody { body, limit: None });
+    // A router's error type is `Infallible`.
     let Ok(response) = router.clone().call(request).await;
     buffer(response).await
 }
 
 impl App {
+    /// Admits a request and routes it, for as long as its credentials are not revoked.
     async fn handle(
         &self,
         mut request: Request<RequestBody>,
@@ -294,7 +297,7 @@ impl App {
     fn admit(&self, request: &Request<RequestBody>, peer: IpAddr) -> Result<Caller, ErrorResponse> {
         let path = request.uri().path();
         let is_public = self.public_paths.iter().any(|public| match public.strip_suffix('*') {
-            Some(beginning) => path.starts_with(beginning),
+            Some(prefix) => path.starts_with(prefix),
             None => path == *public,
         });
         let realm = (!is_public).then_some(self.realm);
@@ -372,6 +375,7 @@ impl http_body::Body for TimedBody {
             this.limit = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(|error| error.into())));
         }
+        // The timeout starts when the body first has no data ready. Each frame resets it.
         let limit = this.limit.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_PART_TIMEOUT)));
         limit.as_mut().poll(cx).map(|()| Some(Err("the body took too long to arrive".into())))
     }

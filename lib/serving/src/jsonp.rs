@@ -23,8 +23,8 @@ pub struct CallbackError;
 /// The text is not a valid name: any other text would be executed by the page that loads the script.
 pub fn callback(query: &Query) -> Result<Option<String>, CallbackError> {
     let Some(name) = query.get("jsonp") else { return Ok(None) };
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$' | '.');
-    if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(fits) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$' | '.');
+    if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(is_allowed) {
         return Err(CallbackError);
     }
     Ok(Some(name.to_owned()))

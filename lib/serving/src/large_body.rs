@@ -82,6 +82,7 @@ impl ResponseBudget {
         Some(BudgetPermit { _permit: Some(permit.into()) })
     }
 
+    /// The number of permits for a response. It never exceeds the budget, so that even a larger response can be sent.
     fn kilobytes_of(&self, bytes: usize) -> u32 {
         u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, self.limits.kilobytes.max(1))
     }
@@ -92,10 +93,15 @@ impl ResponseBudget {
         let _ = self.waiting.subscribe().wait_for(|count| *count > 0).await;
     }
 
-    /// Sends a response. `cut` must close its connection in any state.
-    pub fn send(&self, permit: BudgetPermit, bytes: Bytes, cut: impl FnOnce() + Send + 'static) -> LargeBody {
+    /// Sends a response. If the client stalls, `disconnect` is called, and must close its connection in any state.
+    pub fn send(
+        &self,
+        permit: BudgetPermit,
+        bytes: Bytes,
+        disconnect: impl FnOnce() + Send + 'static,
+    ) -> LargeBody {
         let taken = Arc::new(AtomicU64::new(0));
-        background::spawn(watch_progress(Arc::downgrade(&taken), self.clone(), cut));
+        background::spawn(watch_progress(Arc::downgrade(&taken), self.clone(), disconnect));
         LargeBody { rest: bytes, taken, _permit: permit }
     }
 }
@@ -106,21 +112,24 @@ impl Default for ResponseBudget {
     }
 }
 
-/// Watches a client's progress until its response has been sent or dropped.
-async fn watch_progress(taken: Weak<AtomicU64>, budget: ResponseBudget, cut: impl FnOnce()) {
+/// Calls `disconnect` if the count of sent chunks stops growing. Returns once the response has been sent or dropped.
+async fn watch_progress(sent_chunks: Weak<AtomicU64>, budget: ResponseBudget, disconnect: impl FnOnce()) {
     let ResponseBudget { waiting, limits, .. } = budget;
     let check_interval = limits.stalled_when_tight / 4;
     let mut last_count = 0;
     let mut idle_time = Duration::ZERO;
     loop {
         tokio::time::sleep(check_interval).await;
-        let Some(chunk_count) = taken.upgrade().map(|taken| taken.load(Ordering::Relaxed)) else { return };
+        let Some(chunk_count) = sent_chunks.upgrade().map(|sent_chunks| sent_chunks.load(Ordering::Relaxed))
+        else {
+            return;
+        };
         idle_time = if chunk_count == last_count { idle_time + check_interval } else { Duration::ZERO };
         last_count = chunk_count;
         let is_tight = *waiting.borrow() > 0;
         let stall_timeout = if is_tight { limits.stalled_when_tight } else { limits.stalled };
         if idle_time >= stall_timeout {
-            return cut();
+            return disconnect();
         }
     }
 }

@@ -74,6 +74,7 @@ pub fn set(level: u32, duration: Duration) -> Result<(), LevelError> {
     Ok(())
 }
 
+/// Applies a level, and returns the number of this change, by which its expiry can tell whether another one followed.
 fn change_to(level: u32) -> Result<u64, LevelError> {
     let mut log = log();
     let Some(apply) = &log.apply else {
@@ -98,15 +99,15 @@ pub fn toggle(query: &Query) -> Result<String, LevelError> {
         (None, Some(_)) => return bad("Expecting 'level=value' in query.\n".to_owned()),
         (Some(level), Some(duration)) => (level, duration),
     };
-    let Ok(wanted) = level.parse::<i64>() else {
+    let Ok(number) = level.parse::<i64>() else {
         return bad(format!("Invalid level '{}': expected a whole number.\n", level.escape_default()));
     };
-    let Ok(wanted) = u32::try_from(wanted) else {
-        return bad(format!("Invalid level '{wanted}': can't be below the original level {START}.\n"));
+    let Ok(number) = u32::try_from(number) else {
+        return bad(format!("Invalid level '{number}': can't be below the original level {START}.\n"));
     };
     match parse_duration(duration) {
         Err(why) => bad(format!("{why}.\n")),
-        Ok(duration) => set(wanted, duration).map(|()| String::new()),
+        Ok(duration) => set(number, duration).map(|()| String::new()),
     }
 }
 

@@ -14,12 +14,12 @@ static BY_SOURCE: Mutex<BTreeMap<String, Vec<Problem>>> = Mutex::new(BTreeMap::n
 pub fn set(source: &str, problems: impl IntoIterator<Item = Problem>) {
     let problems: Vec<Problem> = problems.into_iter().collect();
     let mut by_source = BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner);
-    let before = by_source.remove(source).unwrap_or_default();
-    if before != problems {
-        for problem in difference(&problems, &before) {
+    let previous = by_source.remove(source).unwrap_or_default();
+    if previous != problems {
+        for problem in difference(&problems, &previous) {
             tracing::warn!(kind = %problem.kind, "{problem}");
         }
-        for problem in difference(&before, &problems) {
+        for problem in difference(&previous, &problems) {
             tracing::info!(kind = %problem.kind, "resolved: {}", problem.subject);
         }
     }
@@ -40,6 +40,9 @@ pub fn current() -> ProblemList {
 
 /// The problems whose kind and subject are not among `others`. Causes may contain numbers that keep changing.
 fn difference<'a>(problems: &'a [Problem], others: &[Problem]) -> Vec<&'a Problem> {
-    let known: BTreeSet<_> = others.iter().map(|other| (other.kind.as_str(), &other.subject)).collect();
-    problems.iter().filter(|problem| !known.contains(&(problem.kind.as_str(), &problem.subject))).collect()
+    let other_keys: BTreeSet<_> = others.iter().map(|other| (other.kind.as_str(), &other.subject)).collect();
+    problems
+        .iter()
+        .filter(|problem| !other_keys.contains(&(problem.kind.as_str(), &problem.subject)))
+        .collect()
 }

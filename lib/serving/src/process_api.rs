@@ -68,7 +68,7 @@ pub async fn page<P: MesosProcess>(
     query: Query,
     connection: ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
-    let function = jsonp::callback(&query).map_err(bad_request)?;
+    let callback = jsonp::callback(&query).map_err(bad_request)?;
     let json = match page {
         ProcessPage::Version => legacy_json::object(|o| o.version()),
         ProcessPage::Flags => legacy_json::object(|o| o.flags(process.flags())),
@@ -98,7 +98,7 @@ pub async fn page<P: MesosProcess>(
         }
         ProcessPage::Debug => files::debug(&process.attached_paths(None).await?).to_string().into_bytes(),
     };
-    Ok(jsonp::response(function.as_deref(), json))
+    Ok(jsonp::response(callback.as_deref(), json))
 }
 
 /// The path in a query for files; empty if it is missing.

@@ -109,6 +109,7 @@ impl<K: PartialEq> ResponseCache<K> {
             }
         };
         let version = version.into_receiver();
+        // The same channel means the same version of the data, so the entry is still valid.
         if let Some(entry) = slot.entry.as_mut().filter(|entry| entry.version.same_channel(&version)) {
             entry.checked = checked;
             return Ok(self.hit(entry));
@@ -126,13 +127,15 @@ impl<K: PartialEq> ResponseCache<K> {
         };
         let headers = response.headers().clone();
         let body = body.clone();
-        let encoding = response.extensions_mut().remove::<EncodePermit>();
+        // The encode permit is held until the budget has room, which limits how many large responses wait in memory.
+        let encode_permit = response.extensions_mut().remove::<EncodePermit>();
         let permit = match self.budget.try_reserve(body.len()) {
             Some(permit) => permit,
+            // A small response is sent uncached instead of waiting for room.
             None if body.len() <= SMALL_RESPONSE => return Ok(response),
             None => self.budget.reserve(body.len()).await,
         };
-        drop(encoding);
+        drop(encode_permit);
         let mut remover = JoinSet::new();
         remover.spawn(remove_when_due(Arc::downgrade(&shared), version.clone(), self.budget.clone()));
         let entry = Entry { headers, body, permit, version, checked, _remover: remover };
@@ -147,8 +150,8 @@ impl<K: PartialEq> ResponseCache<K> {
     /// Finds or creates the slot of a key and marks it as most recently used, evicting the oldest slot if necessary.
     fn slot(&self, key: (K, bool)) -> Arc<SharedSlot> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = slots.iter().rposition(|(other, _)| *other == key).and_then(|at| slots.remove(at));
-        let slot = known.map(|(_, slot)| slot).unwrap_or_default();
+        let existing = slots.iter().rposition(|(other, _)| *other == key).and_then(|at| slots.remove(at));
+        let slot = existing.map(|(_, slot)| slot).unwrap_or_default();
         if slots.len() >= MAX_KEYS {
             slots.pop_front();
         }
@@ -169,6 +172,7 @@ impl Entry {
 /// Removes an entry when its data has changed or its memory is needed. Requests that wait already still get it.
 async fn remove_when_due(slot: Weak<SharedSlot>, mut version: watch::Receiver<()>, budget: ResponseBudget) {
     tokio::select! {
+        // `changed` also returns when the channel closes, which is how a version expires.
         _ = version.changed() => {}
         () = budget.until_tight() => {}
     }

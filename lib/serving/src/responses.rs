@@ -88,8 +88,8 @@ impl From<Denied> for ErrorResponse {
 
 /// Mesos: 404 with an empty body.
 impl From<NoRoute> for ErrorResponse {
-    fn from(none: NoRoute) -> ErrorResponse {
-        match none {
+    fn from(error: NoRoute) -> ErrorResponse {
+        match error {
             NoRoute::Malformed => bad_request("The path has invalid percent-encoding"),
             NoRoute::Unknown => empty(StatusCode::NOT_FOUND).into(),
         }
@@ -119,7 +119,7 @@ pub fn required<T>(field: Option<T>, name: &str) -> Result<T, ErrorResponse> {
     field.ok_or_else(|| bad_request(format!("Expecting '{name}' to be present")))
 }
 
-/// 501 for a call of the type UNKNOWN. Mesos: this text.
+/// 501 for a call of the type UNKNOWN, with the same text as in Mesos.
 pub fn not_implemented() -> ErrorResponse {
     ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, "501 Not Implemented.")
 }
@@ -170,7 +170,7 @@ pub fn need_post(method: &Method) -> Result<(), ErrorResponse> {
     need_method(method, &[Method::POST])
 }
 
-/// Checks that the method is one of these. Mesos: this text.
+/// Checks that the method is one of these. Otherwise the error is 405, with the same text as in Mesos.
 pub fn need_method(method: &Method, allowed: &[Method]) -> Result<(), ErrorResponse> {
     if allowed.contains(method) {
         return Ok(());
@@ -224,12 +224,13 @@ pub async fn finish(
     connection: &ConnectionHandle,
 ) -> Response<Body> {
     let mut response = if accepts_gzip { compressed(response).await } else { response };
+    // The encode permit is held until the budget has room. A cached response already has its share of the budget.
     let encode_permit = response.extensions_mut().remove::<EncodePermit>();
-    let cached = response.extensions_mut().remove::<BudgetPermit>();
+    let cached_permit = response.extensions_mut().remove::<BudgetPermit>();
     let (head, body) = response.into_parts();
     let body = match body {
         Body::Bytes(bytes) if bytes.len() > large_body::SMALL_RESPONSE => {
-            let reserved = match cached {
+            let reserved = match cached_permit {
                 Some(reserved) => reserved,
                 None => budget.reserve(bytes.len()).await,
             };
@@ -245,6 +246,7 @@ pub async fn finish(
     Response::from_parts(head, body)
 }
 
+/// Compresses a complete body with gzip. Streams, and bodies that are small or already encoded, stay unchanged.
 pub(crate) async fn compressed(response: Response<Body>) -> Response<Body> {
     let (mut head, body) = response.into_parts();
     let bytes = match body {

@@ -44,7 +44,7 @@ impl Revocation {
         let authenticator = authenticator.clone();
         // A token's limits shrink with its maker's rights. The request keeps its original limits, so it is aborted then.
         Revocation::new(move || {
-            authenticator.principal(&header).is_some_and(|now| now.is_as_wide_as(&admitted))
+            authenticator.principal(&header).is_some_and(|current| current.is_as_wide_as(&admitted))
         })
     }
 

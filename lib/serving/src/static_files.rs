@@ -63,7 +63,7 @@ impl StaticFile {
         response
     }
 
-    /// RFC 9110: matches any of the listed tags, whether weak or strong, or `*`.
+    /// Whether `If-None-Match` lists this file's ETag, in its weak or strong form, or `*` (RFC 9110).
     fn is_known_to(&self, request: &HeaderMap) -> bool {
         let etag = self.etag.as_bytes();
         let listed = request.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());

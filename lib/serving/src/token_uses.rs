@@ -39,7 +39,7 @@ pub fn record(guard: &RequestGuard, headers: &HeaderMap, client: IpAddr) {
     }
 }
 
-/// The same, unless another server has forwarded the request: that one knows the client's address.
+/// Like [`record`], but skips a request that another server has forwarded, since only that server knows the client's address.
 pub fn record_direct(guard: &RequestGuard, headers: &HeaderMap, connection: &ConnectionHandle) {
     if !matches!(connection.tls_peer(), TlsPeer::Certified(certificate) if certificate.is_server()) {
         record(guard, headers, connection.peer().ip());
@@ -49,11 +49,11 @@ pub fn record_direct(guard: &RequestGuard, headers: &HeaderMap, connection: &Con
 /// Adds a use, unless a later one is known.
 pub fn insert(id: String, new: LastUse) {
     let mut table = table();
-    let is_kept = match table.get(&id) {
-        Some(known) => known.time <= new.time,
+    let should_store = match table.get(&id) {
+        Some(stored) => stored.time <= new.time,
         None => table.len() < MAX_IDS && id.len() <= MAX_ID_LENGTH,
     };
-    if is_kept {
+    if should_store {
         table.insert(id, new);
     }
 }

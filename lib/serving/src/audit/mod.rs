@@ -185,7 +185,8 @@ impl AuditLog {
         Ok(AuditLog { server, storage: Some(Arc::new(storage)), refusals, sessions: Arc::default() })
     }
 
-    /// Answers a request from `peer` with `handle`, and writes its entry.
+    /// Answers a request from `peer` with `handle`, and applies `--refused_rate_limit`. The entry is a task-local [`Draft`],
+    /// which handlers refine, and which is written when it is dropped.
     pub async fn record<B, F: Future<Output = Response<Body>>>(
         &self,
         request: Request<B>,
@@ -200,6 +201,7 @@ impl AuditLog {
         let is_read =
             [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) || path.starts_with("/ui/");
         let forwarded_for = request.headers().get("x-forwarded-for").and_then(|list| list.to_str().ok());
+        // The last address in the list is the one that the nearest proxy has added.
         let forwarded_for =
             forwarded_for.and_then(|list| list.rsplit(',').next()?.trim().parse::<IpAddr>().ok());
         let entry = AuditEntry {
@@ -260,6 +262,7 @@ impl AuditLog {
         lock(&self.sessions).touch(caller.principal.as_deref(), id)
     }
 
+    /// Timestamps an entry, truncates its texts and queues it. `is_repeated` marks a refusal beyond `--refused_rate_limit`.
     fn write(&self, mut entry: AuditEntry, is_repeated: bool) {
         let Some(storage) = &self.storage else { return };
         entry.time = format_millis(now_millis());
@@ -318,18 +321,19 @@ impl AuditLog {
         self.read(move |storage| storage.find(&filter, &reader)).await
     }
 
+    /// Runs a search on a blocking thread, with a limit on how many run in parallel.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Storage) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, SearchError> {
         let storage = self.storage.clone().ok_or(SearchError::Off)?;
         let permit = SEARCHES.acquire().await;
-        let finished = background::spawn_blocking(move || {
+        let search = background::spawn_blocking(move || {
             // Held here, since the work goes on if the client disconnects.
             let _permit = permit;
             read(&storage)
         });
-        let result = finished.await.unwrap_or_else(|_| Err(std::io::Error::other("the search has failed")));
+        let result = search.await.unwrap_or_else(|_| Err(std::io::Error::other("the search has failed")));
         result.map_err(SearchError::Unreadable)
     }
 }
@@ -352,12 +356,12 @@ impl Draft {
         self
     }
 
-    /// Marks the change as not allowed.
+    /// Writes the entry as not allowed, by dropping the draft.
     pub fn refuse(mut self) {
         self.entry.allowed = false;
     }
 
-    /// Sets the status of the answer.
+    /// Records the status of the response. 401, 403 and 429 mark the entry as not allowed; 307 and 405 discard it.
     pub fn finish(&mut self, status: StatusCode) {
         let refusals = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS];
         self.entry.allowed &= !refusals.contains(&status);
@@ -392,6 +396,7 @@ pub fn admit_change(rights: impl FnOnce() -> Rights) -> Result<(), ErrorResponse
         }
         draft.log.storage.as_ref()?.wait_for_change(draft.entry.who.as_ref()?)
     });
+    // There is no wait if the log is off, the request is anonymous or only reads, or the user's share has room.
     let Ok(Some(wait)) = wait else { return Ok(()) };
     if !is_restricted(&rights()) {
         return Ok(());
@@ -416,7 +421,7 @@ pub fn set_is_change(is_change: bool) {
 
 /// Names the current request by the type of its call. Operator calls that only read get no entry.
 pub fn set_call(kind: &str) {
-    let is_read = ["GET_", "LIST_", "READ_", "WAIT_"].iter().any(|start| kind.starts_with(start));
+    let is_read = ["GET_", "LIST_", "READ_", "WAIT_"].iter().any(|prefix| kind.starts_with(prefix));
     change_draft(|draft| {
         draft.is_change = !is_read;
         kind.clone_into(&mut draft.entry.action);
@@ -452,7 +457,7 @@ pub fn set_target<T: ToString>(names: impl IntoIterator<Item = T>) {
 /// Joins the first names into a list that ends with "and N more" if there are too many; `None` if the result is empty.
 fn target_of<T: ToString>(names: impl IntoIterator<Item = T>) -> Option<String> {
     let mut names = names.into_iter();
-    let first: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();
+    let listed: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();
     let more = Some(names.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-    Some(first.join(", ") + &more.unwrap_or_default()).filter(|target| !target.is_empty())
+    Some(listed.join(", ") + &more.unwrap_or_default()).filter(|target| !target.is_empty())
 }

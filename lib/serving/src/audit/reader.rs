@@ -61,24 +61,25 @@ impl Reader {
     }
 
     /// The part of an entry that the client may see, if any.
-    pub(super) fn visible(&self, mut found: AuditMatch) -> Option<AuditMatch> {
-        let Some(visible_paths) = &self.paths else { return Some(found) };
-        let entry = &mut found.entry;
+    pub(super) fn visible(&self, mut selected: AuditMatch) -> Option<AuditMatch> {
+        let Some(visible_paths) = &self.paths else { return Some(selected) };
+        let entry = &mut selected.entry;
         // A later team with the same name inherits nothing, not even the entry of the deletion.
         if entry.target.as_deref().is_some_and(|target| target.starts_with("delete team ")) {
             return None;
         }
-        let count = found.paths.len();
-        found.paths.retain(|path| {
+        let path_count = selected.paths.len();
+        selected.paths.retain(|path| {
             let path = Path::of(path);
             visible_paths.iter().any(|visible| visible.covers(&path))
                 && !self.is_of_deleted_team(&path, &entry.time)
         });
-        let team = Path::of(found.paths.first()?).top_level();
-        if found.paths.len() < count {
+        // An entry without any visible path is hidden entirely.
+        let team = Path::of(selected.paths.first()?).top_level();
+        if selected.paths.len() < path_count {
             // Action, target and summary may name paths that the reader must not see, so they are redacted.
             entry.action.truncate(entry.action.find(' ').unwrap_or(entry.action.len()));
-            entry.target = Some(found.paths.join(", "));
+            entry.target = Some(selected.paths.join(", "));
             entry.summary = None;
         }
         // Anybody can send a request that fails. The team learns of the attempt, but not of other teams' members.
@@ -89,7 +90,7 @@ impl Reader {
             entry.forwarded_for = None;
         }
         entry.omitted = None;
-        Some(found)
+        Some(selected)
     }
 
     fn is_of_deleted_team(&self, path: &Path, time: &str) -> bool {
@@ -98,6 +99,7 @@ impl Reader {
             && self.grants.is_of_deleted_team(path, Timestamp::from_secs_f64(millis() / 1000.0))
     }
 
+    /// Whether `name` is a server, or has a grant for the whole cluster or within the team's path.
     fn has_role_in(&self, name: &str, team: &Path) -> bool {
         let subject = Subject::named(name);
         let mut rows = self.grants.rows.iter().filter(|row| row.path.is_root() || team.covers(&row.path));

@@ -19,7 +19,7 @@ impl Sessions {
 
     /// Returns whether the user has opened this session, and marks it as used.
     pub(super) fn touch(&mut self, user: Option<&str>, id: &str) -> bool {
-        let index = self.0.iter().rposition(|known| known.1 == id && known.0.as_deref() == user);
+        let index = self.0.iter().rposition(|session| session.1 == id && session.0.as_deref() == user);
         let session = index.and_then(|index| self.0.remove(index));
         self.0.extend(session);
         index.is_some()

@@ -66,6 +66,7 @@ impl Shares {
 
     /// The time until a user's next change fits into the share; none if it fits now.
     pub(super) fn wait_for_change(&self, name: &str, now: Instant) -> Option<Duration> {
+        // The share is used up while its refill time is more than a day ahead.
         self.users.get(name)?.refilled?.checked_duration_since(now + DAY)
     }
 }

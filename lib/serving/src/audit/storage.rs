@@ -99,6 +99,7 @@ impl Storage {
         } else if let Some(entry) = queue.shares.count(entry, self.max_file_size * 2, now) {
             return self.enqueue(&mut queue, entry);
         }
+        // The entry was aggregated. Start the timer that writes the aggregates, unless it is already running.
         if tokio::runtime::Handle::try_current().is_ok()
             && !std::mem::replace(&mut queue.is_aggregating, true)
         {
@@ -122,6 +123,7 @@ impl Storage {
         self.flush()
     }
 
+    /// Queues an entry with the count of those omitted before it, and schedules a write. Without a file it keeps the newest.
     fn enqueue(self: &Arc<Self>, queue: &mut Queue, mut entry: AuditEntry) {
         entry.omitted = Some(std::mem::take(&mut queue.omitted)).filter(|count| *count > 0);
         queue.entries.push_back(entry);
@@ -136,7 +138,7 @@ impl Storage {
         }
     }
 
-    /// Writes the queued entries. The files stay as they are while the result is held.
+    /// Writes the queued entries. The returned guard has the last write error, and blocks other writes while it is held.
     fn flush(&self) -> MutexGuard<'_, Option<String>> {
         let mut problem = lock(&self.problem);
         let Some(path) = &self.path else { return problem };
@@ -156,13 +158,14 @@ impl Storage {
             )
         });
         let remedy = "free space, or make the file writable";
-        let listed = write_error
+        let report = write_error
             .as_ref()
             .map(|why| Problem::critical(ProblemKind::WriteFailed, Subject::this_host(), why, remedy));
-        crate::problems::set(&path.to_string_lossy(), listed);
+        crate::problems::set(&path.to_string_lossy(), report);
         *problem = write_error;
         let mut queue = lock(&self.queue);
         queue.is_failing = problem.is_some();
+        // Requeue the unwritten entries before any newer ones, and count those beyond the limit as omitted.
         if queue.is_failing {
             entries.append(&mut queue.entries);
             let dropped = entries.split_off(entries.len().min(MAX_QUEUED));
@@ -206,6 +209,7 @@ impl Storage {
                 return Err(why);
             }
             entries.drain(..count);
+            // The remaining entries don't fit, so the file is rotated.
             if !entries.is_empty() {
                 fs::rename(path, predecessor(path))?;
             }
@@ -215,41 +219,41 @@ impl Storage {
 
     /// Finds the newest entries that match a query. Blocks.
     pub(super) fn list(&self, query: &ListQuery) -> io::Result<AuditEntries> {
-        let mut found = AuditEntries::default();
+        let mut page = AuditEntries::default();
         let mut skipped = 0;
-        found.problem = self.scan(&mut |line| {
+        page.problem = self.scan(&mut |line| {
             let is_wanted = |entry: &AuditEntry| query.state != "refused" || !entry.allowed;
             let has_words = query.matches(|| String::from_utf8_lossy(line).into_owned());
             let parsed: Option<AuditEntry> = if has_words { serde_json::from_slice(line).ok() } else { None };
             match parsed.filter(is_wanted) {
                 Some(_) if skipped < query.offset => skipped += 1,
-                Some(_) if found.entries.len() == query.limit => found.has_more = true,
-                entry => found.entries.extend(entry),
+                Some(_) if page.entries.len() == query.limit => page.has_more = true,
+                entry => page.entries.extend(entry),
             }
-            !found.has_more
+            !page.has_more
         })?;
-        Ok(found)
+        Ok(page)
     }
 
     /// Finds the newest entries that match a filter, and that the reader may see. Blocks.
     pub(super) fn find(&self, filter: &AuditFilter, reader: &Reader) -> io::Result<AuditResults> {
-        let mut found = AuditResults { is_filtered: true, ..AuditResults::default() };
+        let mut results = AuditResults { is_filtered: true, ..AuditResults::default() };
         let problem = self.scan(&mut |line| {
             let entry = serde_json::from_slice(line).ok();
             match entry.and_then(|entry| filter.select(entry, &|selected| reader.visible(selected))) {
-                Some(_) if found.entries.len() == filter.limit => found.has_more = true,
-                entry => found.entries.extend(entry),
+                Some(_) if results.entries.len() == filter.limit => results.has_more = true,
+                entry => results.entries.extend(entry),
             }
-            !found.has_more
+            !results.has_more
         })?;
         // The full text names a file on the host.
-        found.problem =
+        results.problem =
             problem.map(|text| if reader.sees_all() { text } else { "can't write its log".to_owned() });
-        Ok(found)
+        Ok(results)
     }
 
-    /// Passes the lines to `add`, the newest one first, while it returns true. Returns why the last write has failed.
-    fn scan(&self, mut add: &mut dyn FnMut(&[u8]) -> bool) -> io::Result<Option<String>> {
+    /// Passes the lines to `visit`, the newest one first, while it returns true. Returns the last write error, if any.
+    fn scan(&self, mut visit: &mut dyn FnMut(&[u8]) -> bool) -> io::Result<Option<String>> {
         let (problem, files) = {
             let problem = self.flush_all();
             let paths = self.path.iter().flat_map(|path| [path.clone(), predecessor(path)]);
@@ -257,14 +261,15 @@ impl Storage {
         };
         if self.path.is_none() {
             let entries = lock(&self.queue).entries.clone();
-            let _ = entries.iter().rev().all(|entry| add(&serde_json::to_vec(entry).unwrap_or_default()));
+            // `all` stops as soon as `visit` returns false.
+            let _ = entries.iter().rev().all(|entry| visit(&serde_json::to_vec(entry).unwrap_or_default()));
         }
         for file in files {
             match file {
                 Err(why) if [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory].contains(&why.kind()) => {
                 }
                 file => {
-                    if !read_backwards(&file?, &mut add)? {
+                    if !read_backwards(&file?, &mut visit)? {
                         break;
                     }
                 }
@@ -281,8 +286,8 @@ impl Drop for Storage {
     }
 }
 
-/// Passes the lines of a file to `add`, the last one first, while it returns true. Returns whether it always did.
-fn read_backwards(file: &File, add: &mut impl FnMut(&[u8]) -> bool) -> io::Result<bool> {
+/// Passes the lines of a file to `visit`, the last one first. Returns false if `visit` has stopped it by returning false.
+fn read_backwards(file: &File, visit: &mut impl FnMut(&[u8]) -> bool) -> io::Result<bool> {
     let mut end = file.metadata()?.len();
     let mut partial_line = Vec::new();
     while end > 0 {
@@ -296,7 +301,7 @@ fn read_backwards(file: &File, add: &mut impl FnMut(&[u8]) -> bool) -> io::Resul
             partial_line =
                 lines.next().filter(|line| (line.len() as u64) < CHUNK).unwrap_or_default().to_vec();
         }
-        if !lines.rev().all(&mut *add) {
+        if !lines.rev().all(&mut *visit) {
             return Ok(false);
         }
         end = start;

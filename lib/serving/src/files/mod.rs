@@ -165,12 +165,12 @@ impl Download {
     }
 }
 
-/// `/files/download?path=`: opens the file and reads it as fast as the client receives it. `cut` must close the
+/// `/files/download?path=`: opens the file and reads it as fast as the client receives it. `disconnect` must close the
 /// client's connection, so that an aborted download doesn't look complete. Rotated output is sent as one file.
 pub async fn download(
     attached: AttachedPaths,
     query: Query,
-    cut: impl FnOnce() + Send + 'static,
+    disconnect: impl FnOnce() + Send + 'static,
 ) -> Result<Download, FilesError> {
     let opening = background::spawn_blocking(move || {
         let path = resolve(&attached, &query)?;
@@ -180,18 +180,19 @@ pub async fn download(
     let opened = opening.await.unwrap_or_else(|_| Err(FilesError::Bad("The file can't be read".to_owned())));
     let (file, name) = opened?;
     let (sender, parts) = mpsc::channel(1);
-    background::spawn(send(file, sender, STALL_TIMEOUT, cut));
-    let plain = |c: char| if c == '"' || c == '\\' || !(' '..='~').contains(&c) { '_' } else { c };
-    let disposition = format!("attachment; filename=\"{}\"", name.chars().map(plain).collect::<String>());
+    background::spawn(send(file, sender, STALL_TIMEOUT, disconnect));
+    let sanitize = |c: char| if c == '"' || c == '\\' || !(' '..='~').contains(&c) { '_' } else { c };
+    let disposition = format!("attachment; filename=\"{}\"", name.chars().map(sanitize).collect::<String>());
     Ok(Download { content_type: content_type(&name), disposition, parts })
 }
 
-/// Reads a chunk whenever the client can receive one. No thread waits for the client, since their number is limited.
+/// Reads a chunk whenever the client can receive one, and calls `disconnect` if it stalls. No thread waits for the client,
+/// since the number of threads is limited.
 async fn send(
     mut file: KeptOutput,
     parts: mpsc::Sender<io::Result<Vec<u8>>>,
     stall_timeout: Duration,
-    cut: impl FnOnce(),
+    disconnect: impl FnOnce(),
 ) {
     loop {
         let permit = match tokio::time::timeout(stall_timeout, parts.reserve()).await {
@@ -199,7 +200,7 @@ async fn send(
             // The client has disconnected.
             Ok(Err(_)) => return,
             Err(_) => {
-                cut();
+                disconnect();
                 return parts.closed().await;
             }
         };
@@ -224,7 +225,7 @@ fn read_part(file: &mut KeptOutput) -> io::Result<Vec<u8>> {
 
 /// Content type by file extension.
 pub(crate) fn content_type(name: &str) -> &'static str {
-    match name.rsplit_once('.').map(|(_, end)| end) {
+    match name.rsplit_once('.').map(|(_, extension)| extension) {
         Some("txt" | "log") => "text/plain",
         Some("html" | "htm") => "text/html",
         Some("css") => "text/css",

@@ -26,6 +26,7 @@ impl AccountNames {
     }
 }
 
+/// Reads the names by id from a file with lines of the form `name:password:id:…`.
 fn names_in(file: &str) -> BTreeMap<u32, String> {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let entry = |line: &str| {

@@ -191,7 +191,7 @@ impl ResolvedPath {
             other => other.map_err(|e| self.error(e))?,
         };
         let root = self.open_root()?;
-        let target = |name: &CStr| {
+        let stat_target = |name: &CStr| {
             let target = open_below(&root, &self.rest.join(OsStr::from_bytes(name.to_bytes()))).ok()?;
             rustix::fs::fstat(target).ok()
         };
@@ -211,7 +211,7 @@ impl ResolvedPath {
             // An entry that has been removed meanwhile is left out.
             if let Ok(mut stat) = rustix::fs::statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) {
                 if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
-                    stat = target(name).unwrap_or(stat);
+                    stat = stat_target(name).unwrap_or(stat);
                 }
                 let path = format!("{}/{}", self.path.trim_end_matches('/'), name.to_string_lossy());
                 entries.push(Entry { path, stat });
@@ -259,13 +259,14 @@ pub fn mode_text(mode: u32) -> String {
         _ => '-',
     };
     let mut text = String::from(kind);
-    for (shift, special, set) in [(6, 0o4000, 's'), (3, 0o2000, 's'), (0, 0o1000, 't')] {
+    // For owner, group and others in turn. Setuid, setgid and the sticky bit replace the `x`.
+    for (shift, special_bit, letter) in [(6, 0o4000, 's'), (3, 0o2000, 's'), (0, 0o1000, 't')] {
         let bits = mode >> shift;
         text.push(if bits & 4 == 0 { '-' } else { 'r' });
         text.push(if bits & 2 == 0 { '-' } else { 'w' });
-        text.push(match (mode & special != 0, bits & 1 != 0) {
-            (true, true) => set,
-            (true, false) => set.to_ascii_uppercase(),
+        text.push(match (mode & special_bit != 0, bits & 1 != 0) {
+            (true, true) => letter,
+            (true, false) => letter.to_ascii_uppercase(),
             (false, true) => 'x',
             (false, false) => '-',
         });

@@ -78,6 +78,7 @@ impl StoredFile for StoredOutput<'_> {
         // The block is filled from its end, and has the file's bytes from `offset` on.
         let mut free = BLOCK_SIZE;
         let mut offset = range.end;
+        // Newest first: the current file, which has no segment path, and then the rotated ones.
         for (stored, segment) in [(current_range, None)].into_iter().chain(rotated) {
             let end = stored.end.min(offset);
             let start = stored.start.max(range.start).max(end.saturating_sub(free as u64));
@@ -132,6 +133,7 @@ impl ResolvedPath {
             (end > from).then_some((Some(file), segment.range.start..end))
         });
         for (file, range) in rotated.chain([(current, range)]) {
+            // Until something has been read, skip the output that rotation has removed.
             if chunk.data.is_empty() {
                 chunk.offset = chunk.offset.max(range.start);
             }
@@ -139,11 +141,12 @@ impl ResolvedPath {
             if range.contains(&next_offset)
                 && let Some(mut file) = file
             {
-                let wanted = (length - chunk.data.len() as u64).min(range.end - next_offset);
+                let to_read = (length - chunk.data.len() as u64).min(range.end - next_offset);
                 file.seek(SeekFrom::Start(next_offset - range.start))
-                    .and_then(|_| file.take(wanted).read_to_end(&mut chunk.data))
+                    .and_then(|_| file.take(to_read).read_to_end(&mut chunk.data))
                     .map_err(|source| FilesError::Io { path: self.path.clone(), source })?;
             }
+            // Stop when the chunk is full, or at a gap between two files.
             if chunk.data.len() as u64 == length || next_offset < range.start {
                 break;
             }
@@ -163,22 +166,23 @@ impl ResolvedPath {
         Ok(StoredOutput { path: self, snapshot: self.snapshot()? })
     }
 
+    /// Opens the current file and lists its segments consistently, retrying if a rotation happens in between.
     fn snapshot(&self) -> Result<Snapshot, FilesError> {
-        let mut start = end_of(&self.segments());
+        let mut rotated_end = end_of(&self.segments());
         for _ in 0..MAX_ATTEMPTS {
             let opened = self.file();
             let segments = self.segments();
             // After a rotation between the two listings, it is unknown which file was opened.
-            if end_of(&segments) != start {
-                start = end_of(&segments);
+            if end_of(&segments) != rotated_end {
+                rotated_end = end_of(&segments);
                 continue;
             }
             let (current, size) = match opened {
                 Ok((file, size)) => (Some(file), size),
-                Err(FilesError::Missing(_)) if start > 0 => (None, 0),
+                Err(FilesError::Missing(_)) if rotated_end > 0 => (None, 0),
                 Err(error) => return Err(error),
             };
-            return Ok(Snapshot { segments, current, range: start..start.saturating_add(size) });
+            return Ok(Snapshot { segments, current, range: rotated_end..rotated_end.saturating_add(size) });
         }
         let source = io::Error::other("it is rotated faster than it can be opened");
         Err(FilesError::Io { path: self.path.clone(), source })

@@ -18,11 +18,11 @@ impl ResolvedPath {
         let mut matches = search.run(&self.stored()?, &is_late).map_err(failed)?;
         // The index is opened last, so that it covers all lines. Not every logger writes one.
         let index = self.sibling(OUTPUT_TIMES);
-        if let Some(file) = FILES.iter().position(|name| *name == self.name())
+        if let Some(file_index) = FILES.iter().position(|name| *name == self.name())
             && let Ok(times) = index.stored()
         {
             let is_late = || requested.elapsed() > TIME_LIMIT + TIMES_LIMIT;
-            search.add_times(&mut matches, file, &times, &is_late).map_err(failed)?;
+            search.add_times(&mut matches, file_index, &times, &is_late).map_err(failed)?;
         }
         Ok(matches)
     }

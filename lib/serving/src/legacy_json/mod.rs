@@ -41,6 +41,7 @@ fn write_value<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
 }
 
 impl Object<'_> {
+    /// Writes `"name":`, after a comma unless it is the first field, and returns the buffer for the value.
     fn key(&mut self, name: &str) -> &mut Vec<u8> {
         if !self.first {
             self.out.push(b',');

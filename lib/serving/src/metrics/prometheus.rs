@@ -96,11 +96,12 @@ fn type_of(name: &str, kind: MetricKind) -> &'static str {
     }
 }
 
+/// Whether a key matches a pattern, in which one `*` stands for any text.
 fn fits(pattern: &str, key: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == key,
-        Some((begin, end)) => {
-            key.len() >= begin.len() + end.len() && key.starts_with(begin) && key.ends_with(end)
+        Some((prefix, suffix)) => {
+            key.len() >= prefix.len() + suffix.len() && key.starts_with(prefix) && key.ends_with(suffix)
         }
     }
 }

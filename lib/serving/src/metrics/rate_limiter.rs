@@ -58,11 +58,11 @@ impl RateLimiter {
 
 /// Parses a rate in the format of Mesos' flags: `N/duration`, such as `1/10mins`.
 pub fn rate(text: &str) -> Result<(u32, Duration), InvalidInput> {
-    let bad = || "expected N/duration such as 1/10mins".to_owned();
-    let (count, per) = text.split_once('/').ok_or_else(bad)?;
-    let count = count.trim().parse::<u32>().ok().filter(|count| *count > 0).ok_or_else(bad)?;
-    let per = parse_duration(per).map_err(|_| bad())?;
-    if per.is_zero() { Err(bad().into()) } else { Ok((count, per)) }
+    let invalid = || "expected N/duration such as 1/10mins".to_owned();
+    let (count, period) = text.split_once('/').ok_or_else(invalid)?;
+    let count = count.trim().parse::<u32>().ok().filter(|count| *count > 0).ok_or_else(invalid)?;
+    let period = parse_duration(period).map_err(|_| invalid())?;
+    if period.is_zero() { Err(invalid().into()) } else { Ok((count, period)) }
 }
 
 #[cfg(test)]

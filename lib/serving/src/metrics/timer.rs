@@ -47,8 +47,8 @@ impl Timer {
 
 /// A percentile, interpolated between the two nearest measurements as in Mesos.
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-fn percentile(sorted: &[f64], part: f64) -> f64 {
-    let position = part * (sorted.len() - 1) as f64;
+fn percentile(sorted: &[f64], fraction: f64) -> f64 {
+    let position = fraction * (sorted.len() - 1) as f64;
     let below = position.floor() as usize;
     let (low, high) = (sorted[below], sorted[(below + 1).min(sorted.len() - 1)]);
     low + (position - position.floor()) * (high - low)

@@ -150,7 +150,7 @@ impl ConnectionHandle {
         self.0.is_one_way.load(Ordering::Relaxed)
     }
 
-    /// Whether the socket should be checked for a reset now.
+    /// Whether the socket should be checked for a reset now. Clears the flag.
     pub(super) fn take_reset_check(&self) -> bool {
         let is_due = &self.0.is_reset_check_due;
         is_due.load(Ordering::Relaxed) && is_due.swap(false, Ordering::Relaxed)
@@ -183,6 +183,7 @@ impl ConnectionHandle {
         is_idle.then(|| (self.0.is_kept.load(Ordering::Relaxed), self.0.last_use.load(Ordering::Relaxed)))
     }
 
+    /// Counts a request as running until the guard is dropped. Each request begins as not one-way.
     fn begin_request(&self) -> RequestGuard {
         self.0.has_requested.store(true, Ordering::Relaxed);
         self.0.is_one_way.store(false, Ordering::Relaxed);
@@ -247,7 +248,7 @@ impl<B: Body + Unpin> Body for ResponseBody<B> {
 
 /// Delays a response until the rest of the request has been read. Meanwhile the connection may count as idle: otherwise
 /// unauthenticated clients could occupy all connections with slow bodies.
-async fn after<T>(unread: Option<UnreadBody>, connection: ConnectionHandle, answer: T) -> T {
+async fn after<T>(unread: Option<UnreadBody>, connection: ConnectionHandle, response: T) -> T {
     if let Some(unread) = unread {
         // Boxed, since few requests have an unread rest.
         let mut reading = Box::pin(unread.read());
@@ -256,7 +257,7 @@ async fn after<T>(unread: Option<UnreadBody>, connection: ConnectionHandle, answ
             reading.await;
         }
     }
-    answer
+    response
 }
 
 /// Serves the requests of a connection until it ends.
@@ -289,6 +290,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
     let mut serving = Box::pin(end.watch(serving));
     let connection = &*open.handle.0;
     let mut closed = pin!(connection.close.notified());
+    // First serve until the timeout for the first request. Only a connection that has had a request goes on after that.
     let done = tokio::select! {
         done = &mut serving => Some(done),
         () = &mut closed => return,
@@ -311,8 +313,8 @@ pub(super) async fn serve_connection<S, H, F, B>(
     }
 }
 
-/// With half-close allowed, hyper doesn't read during a response. Without these checks, a silent stream would outlive its
-/// client for ever.
+/// Periodically makes the socket of a public client check for a reset; never returns. With half-close allowed, hyper
+/// doesn't read during a response, so a silent stream would otherwise outlive its client for ever.
 async fn schedule_reset_checks(connection: &ConnectionInner, clients: Clients) -> Infallible {
     if clients != Clients::Public {
         return std::future::pending().await;

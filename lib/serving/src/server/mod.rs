@@ -151,6 +151,7 @@ pub async fn serve_on<H, F, B>(
             () = &mut end => break,
         };
         last_accept = Instant::now();
+        // Both are `None` without workers. `place` counts the connection for its worker until the task drops it.
         let (runtime, place) = workers.least_busy().unzip();
         let Ok(accepted) = Accepted::new(stream, runtime.is_some()) else { continue };
         let table = table.clone();
@@ -179,6 +180,7 @@ pub async fn serve_on<H, F, B>(
             }),
         }
     }
+    // Shut down: stop accepting, give new public clients a moment to send a request, then let running requests finish.
     drop(listener);
     if limits.clients == Clients::Public {
         let closed = async { while connections.join_next().await.is_some() {} };

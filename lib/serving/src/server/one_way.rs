@@ -41,11 +41,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = into.filled().len();
-        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, into));
-        if into.filled().len() == before && self.connection.is_one_way() {
+        let filled_before = buffer.filled().len();
+        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        // No new bytes mean EOF or an error. A one-way connection reports that only after its requests are handled.
+        if buffer.filled().len() == filled_before && self.connection.is_one_way() {
             ready!(self.connection.poll_requests_handled(cx));
         }
         Poll::Ready(result)

@@ -71,6 +71,7 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
             _ => Err(invalid()),
         };
     }
+    // Version 1 is a line of text. It is read byte by byte, so that none of the client's data is consumed.
     let mut line = start.to_vec();
     while !line.ends_with(b"\r\n") {
         if !line.starts_with(b"PROXY ") || line.len() >= MAX_LINE {
@@ -91,7 +92,7 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     }
 }
 
-/// Reads the source from two addresses of `N` bytes and two ports.
+/// Reads the source of a version 2 address block: source and destination address of `N` bytes each, then their ports.
 fn binary_source<const N: usize>(block: &[u8]) -> Option<SocketAddr>
 where
     IpAddr: From<[u8; N]>,

@@ -100,6 +100,7 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
+        // Hand an unfinished body to the server, which reads the rest before it responds.
         if let (Some(body), Some(unread)) =
             (self.body.take().filter(|body| !body.is_end_stream()), &self.unread)
         {

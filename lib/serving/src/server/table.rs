@@ -52,9 +52,9 @@ impl Drop for OpenConnection {
 }
 
 impl ConnectionTable {
-    pub(super) fn new(most: usize) -> Arc<ConnectionTable> {
+    pub(super) fn new(max_connections: usize) -> Arc<ConnectionTable> {
         Arc::new(ConnectionTable {
-            free: Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS))),
+            free: Arc::new(Semaphore::new(max_connections.min(Semaphore::MAX_PERMITS))),
             open: Mutex::default(),
             opened: AtomicU64::default(),
             shared: Arc::default(),
@@ -104,6 +104,7 @@ impl ConnectionTable {
         if count == 0 {
             return;
         }
+        // Moves the `count` least recently used connections to the front.
         idle.select_nth_unstable_by_key(count - 1, |(order, _)| *order);
         idle.iter().take(count).for_each(|(_, row)| row.force_close());
         tracing::warn!(open = rows.len(), "closed {count} idle connections to make room for others");
