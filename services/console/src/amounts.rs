@@ -9,6 +9,7 @@ pub fn number(value: f64) -> String {
     if decimals.is_empty() { whole } else { format!("{whole}.{decimals}") }
 }
 
+/// Formats a count, with commas from 10,000 on.
 pub fn count(value: usize) -> String {
     let text = value.to_string();
     if value < 10_000 { text } else { with_commas(&text) }
@@ -17,8 +18,8 @@ pub fn count(value: usize) -> String {
 fn with_commas(digits: &str) -> String {
     let (sign, digits) = digits.strip_prefix('-').map_or(("", digits), |rest| ("-", rest));
     let mut text = String::from(sign);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -57,6 +58,7 @@ pub fn bytes(value: f64) -> String {
     if value < 1024.0 { format!("{value:.0} B") } else { sized(value / 1024.0) }
 }
 
+/// Formats a size given in KiB, in the largest fitting unit up to GiB.
 fn sized(kilobytes: f64) -> String {
     if kilobytes < 1024.0 {
         return format!("{} KiB", number(one_decimal(kilobytes)));

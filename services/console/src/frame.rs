@@ -136,8 +136,8 @@ impl Frame {
     }
 
     /// Notes that a part of the page is missing.
-    pub fn add_missing(&mut self, what: &str, why: &RequestError) {
-        self.notes.push(format!("{what}. {}", why.text()));
+    pub fn add_missing(&mut self, message: &str, why: &RequestError) {
+        self.notes.push(format!("{message}. {}", why.text()));
     }
 }
 
@@ -195,15 +195,15 @@ pub fn sign_in(request: &PageRequest, nav_item: NavItem) -> Response {
     go_to(&link("/ui/sign-in", &[("for", server), ("next", &request.here())]))
 }
 
-/// Returns an error page when required data is missing.
-pub fn error_page(request: &PageRequest, nav_item: NavItem, what: &str, why: &RequestError) -> Response {
+/// Returns an error page when required data is missing. `noun` names that data, such as "list of apps".
+pub fn error_page(request: &PageRequest, nav_item: NavItem, noun: &str, why: &RequestError) -> Response {
     let heading = match why {
         RequestError::Unauthorized => return sign_in(request, nav_item),
         RequestError::NoLeader => "Electing a leader".to_owned(),
-        RequestError::Refused(StatusCode::NOT_FOUND, _) => format!("There is no such {what}"),
-        RequestError::Refused(..) => format!("The {what} can't be shown"),
+        RequestError::Refused(StatusCode::NOT_FOUND, _) => format!("There is no such {noun}"),
+        RequestError::Refused(..) => format!("The {noun} can't be shown"),
         RequestError::Unreachable(_) | RequestError::InvalidResponse(_) => {
-            format!("The {what} can't be shown now")
+            format!("The {noun} can't be shown now")
         }
     };
     let frame = Frame::new(request, nav_item, heading);
@@ -234,9 +234,9 @@ pub fn change_error(request: &PageRequest, nav_item: NavItem, why: &RequestError
 }
 
 /// Returns a page with a scheduler's warning about a successful change.
-pub fn warning(request: &PageRequest, nav_item: NavItem, text: String, next: String) -> Response {
+pub fn warning(request: &PageRequest, nav_item: NavItem, text: String, next_url: String) -> Response {
     let frame = Frame { is_live: false, ..Frame::new(request, nav_item, "Done, with a warning") };
-    page(StatusCode::OK, &MessagePage { frame, text, next: (next, "Continue"), is_kept: false })
+    page(StatusCode::OK, &MessagePage { frame, text, next: (next_url, "Continue"), is_kept: false })
 }
 
 /// Returns an error as plain text, for scripts.

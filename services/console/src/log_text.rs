@@ -53,6 +53,7 @@ struct Style {
 }
 
 impl Style {
+    /// Applies an SGR operation. An attribute's bit is at the position of its SGR code.
     fn apply(&mut self, operation: &SgrOp) {
         match operation {
             SgrOp::Reset => *self = Style::default(),
@@ -91,6 +92,7 @@ impl Style {
 
 /// The nearest of the colours 0 to 7, whose bits are red, green and blue.
 fn basic_colour(colour: Color) -> u8 {
+    // The 256-colour palette has 16 basic colours, a 6×6×6 cube, and a ramp of greys.
     let [red, green, blue] = match colour {
         Color::Indexed(number @ 0..16) => return number % 8,
         Color::Indexed(number @ 16..232) => [36, 6, 1].map(|unit| (number - 16) / unit % 6 * 51),
@@ -107,6 +109,7 @@ fn basic_colour(colour: Color) -> u8 {
     bit(red) | bit(green) << 1 | bit(blue) << 2
 }
 
+/// The CSS class for the log level near the start of a line: `e` for errors, `w` for warnings, else empty.
 fn level(text: &str) -> &'static str {
     let beginning: String = text.chars().take(LEVEL_LENGTH).collect();
     if ["ERROR", "FATAL", "PANIC"].iter().any(|word| beginning.contains(word)) {
@@ -147,9 +150,10 @@ impl Reader {
             }
         }
         let is_unfinished = parser.state != ParserState::Ground && !text.ends_with('\n');
-        let start =
+        // An unfinished sequence begins at the last ESC or C1 control character.
+        let escape_start =
             if is_unfinished { text.rfind(|c| matches!(c, '\x1b' | '\u{80}'..='\u{9f}')) } else { None };
-        self.unfinished = text[start.unwrap_or(text.len())..].chars().take(MAX_UNFINISHED).collect();
+        self.unfinished = text[escape_start.unwrap_or(text.len())..].chars().take(MAX_UNFINISHED).collect();
         Line { level: level(&line.text()), ..line }
     }
 

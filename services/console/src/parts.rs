@@ -98,6 +98,7 @@ impl Time {
         Time { exact: String::new(), is_age: false, words: "unknown".to_owned() }
     }
 
+    /// The time since `at` without "ago", such as `31 min`.
     pub fn age(at: f64, now: f64) -> Time {
         Time { exact: time::iso(at), is_age: true, words: time::words(now - at) }
     }
@@ -158,6 +159,7 @@ const MAX_TICKS: usize = 20;
 
 impl Ticks {
     pub fn new(healthy: usize, starting: usize, unhealthy: usize, missing: usize) -> Ticks {
+        // Each group has its count, its word, and the CSS classes for a tick and for a bar.
         let groups = [
             (healthy, "running", "", "h-ok"),
             (starting, "starting", "run", "h-run"),
@@ -171,11 +173,11 @@ impl Ticks {
         let is_bar = total > MAX_TICKS;
         let mut ticks = Vec::new();
         let mut bars = Vec::new();
-        let mut before = 0;
+        let mut preceding = 0;
         for (number, _, tick, bar) in groups {
             if is_bar {
-                bars.push((bar, width(count_share(before, total)), width(count_share(number, total))));
-                before += number;
+                bars.push((bar, width(count_share(preceding, total)), width(count_share(number, total))));
+                preceding += number;
             } else {
                 ticks.extend(std::iter::repeat_n(tick, number));
             }

@@ -29,13 +29,16 @@ impl Roles {
         Roles(answer.filter(|answer| answer.name.is_some() || !has_other_login).map(|answer| answer.roles))
     }
 
+    /// Whether the user has at least `role` at a matching path. True if the roles are unknown.
     fn has(&self, role: Role, matches_path: impl Fn(&Path) -> bool) -> bool {
-        self.0.as_ref().is_none_or(|grants| grants.iter().any(|(has, at)| *has >= role && matches_path(at)))
+        self.0
+            .as_ref()
+            .is_none_or(|grants| grants.iter().any(|(granted, path)| *granted >= role && matches_path(path)))
     }
 
     /// Whether the user may change the app, job or task at a path.
     pub fn may_edit(&self, path: &str) -> bool {
-        self.has(Role::Edit, |at| at.covers(&Path::of(path)))
+        self.has(Role::Edit, |granted| granted.covers(&Path::of(path)))
     }
 
     /// Whether pages show the passwords in the definition at a path. Unlike buttons, they are hidden in doubt.
@@ -50,7 +53,7 @@ impl Roles {
 
     /// Whether the user is an admin of the whole cluster.
     pub fn is_admin(&self) -> bool {
-        self.has(Role::Admin, |at| at.covers(&Path::root()))
+        self.has(Role::Admin, |granted| granted.covers(&Path::root()))
     }
 
     /// Whether the user may read entries of the audit log, as an admin of the cluster or of a team.

@@ -106,18 +106,18 @@ impl Screen {
     pub fn write(&mut self, bytes: &[u8]) -> String {
         self.rest.extend_from_slice(bytes);
         // An incomplete UTF-8 character at the end is held back for the next call.
-        let end = self.rest.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
-        let is_incomplete = str::from_utf8(end).is_err_and(|error| error.error_len().is_none());
-        let held_back = if is_incomplete { end.len() } else { 0 };
+        let invalid_tail = self.rest.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
+        let is_incomplete = str::from_utf8(invalid_tail).is_err_and(|error| error.error_len().is_none());
+        let held_back = if is_incomplete { invalid_tail.len() } else { 0 };
         let text = String::from_utf8_lossy(&self.rest[..self.rest.len() - held_back]).into_owned();
         self.rest.drain(..self.rest.len() - held_back);
         let mut text = text.as_str();
         let mut answers = String::new();
         // A response must report the state at the query's position in the output.
-        while let Some((at, (query, answer))) =
+        while let Some((position, (query, answer))) =
             QUERIES.iter().filter_map(|query| Some((text.find(query.0)?, query))).min_by_key(|found| found.0)
         {
-            let (before, after) = text.split_at(at + query.len());
+            let (before, after) = text.split_at(position + query.len());
             self.draw(before);
             text = after;
             match answer {
@@ -169,9 +169,10 @@ impl Screen {
     /// Returns the changes since the last frame.
     pub fn frame(&mut self) -> Frame {
         let changed = std::mem::take(&mut self.changed);
-        let rows = self.terminal.screen().visible_rows().enumerate().filter(|(at, _)| changed.contains(at));
+        let rows =
+            self.terminal.screen().visible_rows().enumerate().filter(|(index, _)| changed.contains(index));
         Frame {
-            rows: rows.map(|(at, row)| (at, runs(row.cells()))).collect(),
+            rows: rows.map(|(index, row)| (index, runs(row.cells()))).collect(),
             past: std::mem::take(&mut self.past.0).iter().map(|row| runs(row.cells())).collect(),
             cursor: self.terminal.cursor().visible.then(|| self.cursor()),
             has_application_keys: self.terminal.cursor_key_app_mode(),
@@ -205,15 +206,17 @@ fn runs(cells: &[Cell]) -> Vec<Run> {
     runs
 }
 
+/// A cell as a run of one character. An empty colour stands for the default.
 fn run(cell: &Cell) -> Run {
     let pen = cell.pen();
-    let [mut ink, mut paper] =
+    let [mut foreground, mut background] =
         [pen.foreground(), pen.background()].map(|pen_colour| pen_colour.map(colour).unwrap_or_default());
     if pen.is_inverse() {
         // Cells without a colour of their own have the default colours of the page.
         let or_default =
             |colour: String, default: &str| if colour.is_empty() { default.to_owned() } else { colour };
-        (ink, paper) = (or_default(paper, "var(--term)"), or_default(ink, "var(--term-ink)"));
+        (foreground, background) =
+            (or_default(background, "var(--term)"), or_default(foreground, "var(--term-ink)"));
     }
     let letters = [
         (pen.is_bold(), 'b'),
@@ -223,11 +226,11 @@ fn run(cell: &Cell) -> Run {
         (pen.is_underline(), 'u'),
         (cell.width() == 2, 'w'),
     ];
-    let style = letters.iter().filter(|(has, _)| *has).map(|(_, letter)| letter);
-    Run(cell.char().to_string(), ink, paper, style.collect())
+    let style = letters.iter().filter(|(is_set, _)| *is_set).map(|(_, letter)| letter);
+    Run(cell.char().to_string(), foreground, background, style.collect())
 }
 
-/// Converts a colour to CSS.
+/// Converts a colour to CSS. The 256-colour palette has 16 basic colours, a 6×6×6 cube, and a ramp of greys.
 fn colour(colour: Color) -> String {
     let rgb = |r: u8, g: u8, b: u8| format!("#{r:02x}{g:02x}{b:02x}");
     match colour {

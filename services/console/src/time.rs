@@ -30,6 +30,7 @@ pub fn parse(text: &str) -> Option<f64> {
 /// Formats a duration: `31 min`
 pub fn words(seconds: f64) -> String {
     let seconds = seconds.abs();
+    // Minutes last up to 90, and hours up to 36.
     let (amount, unit) = match seconds {
         s if s < 60.0 => (s, "s"),
         s if s < 5400.0 => (s / 60.0, "min"),

@@ -65,8 +65,9 @@ pub struct Input {
 
 impl Input {
     fn new(field: &Field, name: String, values: &Values) -> Input {
+        // A choice without a value shows its first option.
         let value = match (values.get(&name), field.kind) {
-            ("", Kind::Choice([(usual, _), ..])) => usual,
+            ("", Kind::Choice([(first, _), ..])) => first,
             (value, _) => value,
         };
         let value = value.to_owned();
@@ -75,10 +76,10 @@ impl Input {
 
     /// The values to choose from, including the definition's value if it is another one.
     pub fn choices(&self) -> Vec<(&str, &str)> {
-        let Kind::Choice(known) = self.kind else { return Vec::new() };
-        let is_known = known.iter().any(|(value, _)| *value == self.value);
-        let custom = (!is_known).then_some((self.value.as_str(), self.value.as_str()));
-        known.iter().copied().chain(custom).collect()
+        let Kind::Choice(options) = self.kind else { return Vec::new() };
+        let is_listed = options.iter().any(|(value, _)| *value == self.value);
+        let custom = (!is_listed).then_some((self.value.as_str(), self.value.as_str()));
+        options.iter().copied().chain(custom).collect()
     }
 }
 
@@ -94,8 +95,8 @@ pub fn groups(sections: &[Section], values: &Values, is_new: bool) -> Vec<Group>
             Some((list, _)) => {
                 let items = 0..=values.items(list);
                 items
-                    .flat_map(|at| section.rows.iter().map(move |row| (at, row)))
-                    .map(|(at, row)| inputs(row, &format!("{list}.{at}.")))
+                    .flat_map(|index| section.rows.iter().map(move |row| (index, row)))
+                    .map(|(index, row)| inputs(row, &format!("{list}.{index}.")))
                     .collect()
             }
         };

@@ -46,6 +46,7 @@ pub const SECTIONS: &[Section] = &[
     secrets::SECTION,
 ];
 
+/// The values that the form shows for a job.
 pub fn read(job: &JobDefinition) -> Values {
     let mut values = Values::default();
     values.set("name", job.name.text());

@@ -29,10 +29,11 @@ impl<'a> Versions<'a> {
         (self.merge_field("", &mut conflicts), conflicts)
     }
 
-    fn map(self, part: impl Fn(&'a Value) -> &'a Value) -> Versions<'a> {
-        Versions { opened: part(self.opened), edited: part(self.edited), current: part(self.current) }
+    fn map(self, select: impl Fn(&'a Value) -> &'a Value) -> Versions<'a> {
+        Versions { opened: select(self.opened), edited: select(self.edited), current: select(self.current) }
     }
 
+    /// Merges one value, recursing into objects and lists if both sides have changed it. `field` is its path, for conflicts.
     fn merge_field(self, field: &str, conflicts: &mut Vec<Conflict>) -> Value {
         let Versions { opened, edited, current } = self;
         if is_same(opened, edited) || is_same(edited, current) {
@@ -101,6 +102,7 @@ fn item_names<'a>(list: &'a Value, key: &str) -> Option<Vec<&'a str>> {
 /// The names of both lists, in the current order unless the user has moved or inserted an item.
 fn merged_order<'a>(opened: &[&'a str], edited: &[&'a str], current: &[&'a str]) -> Vec<&'a str> {
     let kept: Vec<&str> = opened.iter().copied().filter(|name| edited.contains(name)).collect();
+    // If the kept items still come first and in their order, the user has only removed or appended items.
     let [first, second] = if edited.starts_with(&kept) { [current, edited] } else { [edited, current] };
     first.iter().chain(second.iter().filter(|name| !first.contains(name))).copied().collect()
 }

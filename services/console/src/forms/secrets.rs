@@ -28,6 +28,7 @@ pub const SECTION: Section = Section {
     list: Some(("secrets", "secret")),
 };
 
+/// Sets the values of one form row for each use of a secret.
 fn show(uses: impl Iterator<Item = SecretUse>, values: &mut Values) {
     for (row, secret) in uses.enumerate() {
         let (kind, target) = match secret.target {
@@ -54,6 +55,7 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
         let chosen = typed.text(&format!("secrets.{}.kind", item.at));
         let kind = [FILE, PULL_CONFIG].into_iter().find(|kind| *kind == chosen).unwrap_or(VARIABLE);
         let source = item.texts[0];
+        // Registry credentials have no target; the placeholder passes the check below and names them in its error.
         let target = if kind == PULL_CONFIG { "the image" } else { item.texts[1] };
         if source.is_empty() || target.is_empty() {
             return Err("each needs its path, and the name of a variable or the path of a file".to_owned());
@@ -95,13 +97,13 @@ pub fn read_app(app: &AppDefinition, values: &mut Values) {
 /// Rewrites an app's references. Entries of `secrets` keep their names, and files their other fields.
 pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String> {
     let Some(uses) = changed(typed)? else { return Ok(()) };
-    let old = references(app);
+    let old_references = references(app);
     // Remove the old references. A file that is still used keeps its volume entry.
-    for (name, known) in &old {
+    for (name, previous) in &old_references {
         app.secrets.edit().remove(name);
-        match &known.target {
+        match &previous.target {
             SecretTarget::Variable(variable) => drop(app.env.edit().remove(variable)),
-            SecretTarget::File(_) if uses.iter().any(|secret| secret.target == known.target) => {}
+            SecretTarget::File(_) if uses.iter().any(|secret| secret.target == previous.target) => {}
             SecretTarget::File(path) => {
                 app.container.edit().volumes.edit().retain(|volume| !is_file(volume, path));
             }
@@ -110,23 +112,29 @@ pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), Strin
     }
     // Add the new references. Each reuses the name of an old entry with the same source, preferably with the same target.
     for secret in &uses {
-        let same_source = old.iter().filter(|(_, known)| known.source == secret.source);
-        let known =
-            same_source.min_by_key(|(_, known)| known.target != secret.target).map(|(name, _)| name.clone());
+        let same_source = old_references.iter().filter(|(_, previous)| previous.source == secret.source);
+        let previous = same_source
+            .min_by_key(|(_, previous)| previous.target != secret.target)
+            .map(|(name, _)| name.clone());
         let secrets = app.secrets.edit();
-        let is_free = |name: &String| !secrets.contains_key(name) && old.iter().all(|(used, _)| used != name);
-        let name =
-            known.or_else(|| (0..usize::MAX).map(|n| format!("secret{n}")).find(is_free)).unwrap_or_default();
+        let is_free = |name: &String| {
+            !secrets.contains_key(name) && old_references.iter().all(|(used, _)| used != name)
+        };
+        let name = previous
+            .or_else(|| (0..usize::MAX).map(|n| format!("secret{n}")).find(is_free))
+            .unwrap_or_default();
         secrets.insert(name.clone(), SecretSource::new(&secret.source));
         add_reference(app, &secret.target, &name)?;
     }
     Ok(())
 }
 
+/// Whether the volume mounts a secret as a file at `path`.
 fn is_file(volume: &Volume, path: &str) -> bool {
     volume.secret.is_set() && volume.container_path.text() == path
 }
 
+/// Makes `target` refer to the entry `name` of the app's `secrets`.
 fn add_reference(app: &mut AppDefinition, target: &SecretTarget, name: &str) -> Result<(), String> {
     match target {
         SecretTarget::Variable(variable) => {
@@ -159,8 +167,8 @@ pub fn write_job(job: &mut JobDefinition, typed: &Typed<'_>) -> Result<(), Strin
     let Some(uses) = changed(typed)? else { return Ok(()) };
     let entries = uses.iter().map(|secret| {
         // A file keeps its mode.
-        let known = job.secrets.items().iter().find(|entry| entry.target() == secret.target);
-        let mut entry = known.cloned().unwrap_or_default();
+        let existing = job.secrets.items().iter().find(|entry| entry.target() == secret.target);
+        let mut entry = existing.cloned().unwrap_or_default();
         entry.overwrite(&JobSecret::new(secret));
         entry
     });

@@ -21,12 +21,12 @@ impl Values {
         self.0.insert(name.into(), value.into());
     }
 
-    /// Length of a list.
+    /// Number of rows in a list: the highest index in names like `LIST.INDEX.name`, plus one.
     pub fn items(&self, list: &str) -> usize {
-        let place = |name: &String| {
+        let row_index = |name: &String| {
             name.strip_prefix(list)?.strip_prefix('.')?.split_once('.')?.0.parse::<usize>().ok()
         };
-        self.0.keys().filter_map(place).max().map_or(0, |last| last + 1)
+        self.0.keys().filter_map(row_index).max().map_or(0, |last| last + 1)
     }
 
     /// Overwrites the values with the user's input.
@@ -40,9 +40,9 @@ impl Values {
                 continue;
             };
             let existing_rows = self.items(list);
-            for at in 0.. {
+            for index in 0.. {
                 let item = fields.iter().filter_map(|field| {
-                    let name = format!("{list}.{at}.{}", field.name);
+                    let name = format!("{list}.{index}.{}", field.name);
                     let text = typed.get(&name)?.to_owned();
                     Some((matches!(field.kind, Kind::Choice(_)) || text.trim().is_empty(), (name, text)))
                 });
@@ -51,7 +51,7 @@ impl Values {
                     break;
                 }
                 // A new row counts only if it has text. Choices always have a value, so they count as blank.
-                if at < existing_rows || is_blank.contains(&false) {
+                if index < existing_rows || is_blank.contains(&false) {
                     self.0.extend(item);
                 }
             }
@@ -101,6 +101,7 @@ impl<'a> Typed<'a> {
             if at >= existing_rows && input_names.iter().all(|name| self.typed.get(name).is_none()) {
                 return items;
             }
+            // An existing item that was already shown without text is kept: the user has not cleared it.
             let was_blank =
                 at < existing_rows && input_names.iter().all(|name| self.shown.get(name).is_empty());
             let item = Item { at, texts: input_names.each_ref().map(|name| self.text(name)) };
@@ -178,17 +179,17 @@ pub fn env_text<'a>(env: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
     env.filter_map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Parses lines of environment variables. Variables that were left out, and spaces at the end of a value, stay
-/// unchanged.
+/// Parses lines of environment variables. Those in `old` that the form can't show are kept, and so are the spaces around
+/// an unchanged value.
 pub fn read_env(text: &str, old: Vec<(String, Value)>) -> Result<Vec<(String, Value)>, String> {
     let mut env = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once('=').ok_or_else(|| format!("expected NAME=value, not {line}"))?;
         let (name, value) = (name.trim(), value.trim());
-        let known = old
-            .iter()
-            .find(|(known, text)| known == name && text.as_str().is_some_and(|text| text.trim() == value));
-        env.push((name.to_owned(), known.map_or_else(|| value.into(), |(_, value)| value.clone())));
+        let existing = old.iter().find(|(existing, text)| {
+            existing == name && text.as_str().is_some_and(|text| text.trim() == value)
+        });
+        env.push((name.to_owned(), existing.map_or_else(|| value.into(), |(_, value)| value.clone())));
     }
     let is_hidden = |(name, value): &(String, Value)| {
         env_text([(name.as_str(), value)].into_iter()).is_empty()

@@ -51,20 +51,22 @@ struct Positions {
 }
 
 impl Positions {
+    /// Sorts the indexes of `volumes` into the form's sections.
     fn of(volumes: &[Volume]) -> Positions {
-        let mut found = Positions::default();
-        for (at, volume) in volumes.iter().enumerate() {
+        let mut positions = Positions::default();
+        for (index, volume) in volumes.iter().enumerate() {
             if let Some(name) = volume.persistent_name() {
                 let mount = volumes.iter().position(|other| other.host_path == name.into());
-                found.persistent.push((at, mount));
+                positions.persistent.push((index, mount));
             } else if volume.external.get().is_some() {
-                found.named.push(at);
+                positions.named.push(index);
             } else if !volume.secret.is_set() && !volume.image.is_set() {
-                found.host.push(at);
+                positions.host.push(index);
             }
         }
-        found.host.retain(|at| found.persistent.iter().all(|(_, mount)| *mount != Some(*at)));
-        found
+        // The entry that mounts a persistent volume looks like a host directory, but belongs to that volume's row.
+        positions.host.retain(|index| positions.persistent.iter().all(|(_, mount)| *mount != Some(*index)));
+        positions
     }
 }
 
@@ -96,13 +98,13 @@ struct Entries<'a> {
 
 impl Entries<'_> {
     /// Restores the entry at a position, or appends one.
-    fn keep(&mut self, at: Option<usize>) -> &mut Volume {
-        let Some(at) = at else {
+    fn keep(&mut self, position: Option<usize>) -> &mut Volume {
+        let Some(position) = position else {
             self.new.push(None);
             let last = self.new.len() - 1;
             return self.new[last].insert(Volume { mode: "RW".into(), ..Volume::default() });
         };
-        self.new[at].insert(self.old[at].clone())
+        self.new[position].insert(self.old[position].clone())
     }
 
     fn write_mounts(&mut self, typed: &Typed<'_>, mounts: &Mounts, positions: &[usize]) {
@@ -127,6 +129,7 @@ impl Entries<'_> {
         if !typed.is_changed("persistent", NAMES) {
             return Ok(());
         }
+        // Clear the section's entries, then restore those whose rows were submitted.
         for (volume, mount) in positions {
             mount.iter().chain([volume]).for_each(|at| self.new[*at] = None);
         }
@@ -137,12 +140,12 @@ impl Entries<'_> {
             }
             let size: u32 =
                 size.parse().map_err(|_| format!("the size of {name} must be a whole number of MiB"))?;
-            let known = positions.get(item.at);
-            let volume = self.keep(known.map(|(volume, _)| *volume));
+            let existing = positions.get(item.at);
+            let volume = self.keep(existing.map(|(volume, _)| *volume));
             volume.container_path = name.into();
             volume.persistent.edit().size = size.into();
             if !inside.is_empty() {
-                let mount = self.keep(known.and_then(|(_, mount)| *mount));
+                let mount = self.keep(existing.and_then(|(_, mount)| *mount));
                 mount.container_path = inside.into();
                 mount.host_path = name.into();
             }

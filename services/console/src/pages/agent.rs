@@ -73,35 +73,45 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
             // Older masters and agents have no such lists.
             let volumes = volumes.unwrap_or_default().volumes;
             let reserved = reserved.unwrap_or_default();
-            let mut shown = AgentPage {
+            let mut agent_page = AgentPage {
                 reserved,
                 volumes,
                 ..AgentPage::new(frame, agent, &tasks, containers, time::now())
             };
-            if shown.maintenance == "moving" {
+            if agent_page.maintenance == "moving" {
                 let path = format!("/v2/agents/{}/moves", encode(&id));
                 match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
-                    Ok(moves) => shown.moves = moves.instances,
+                    Ok(moves) => agent_page.moves = moves.instances,
                     Err(why) => {
-                        shown.frame.add_missing("Marathon did not report how its instances move", &why);
+                        agent_page.frame.add_missing("Marathon did not report how its instances move", &why);
                     }
                 }
             }
-            page(StatusCode::OK, &shown)
+            page(StatusCode::OK, &agent_page)
         }
         Err(why) => error_page(&request, NavItem::Agents, "agent", &why),
     }
 }
 
 /// Releases a reservation or destroys a volume. The master checks the user's permission.
-pub async fn release(request: &PageRequest, agent: &str, id: &str) -> Result<HttpResponse, RequestError> {
+pub async fn release(
+    request: &PageRequest,
+    agent_id: &str,
+    reservation_id: &str,
+) -> Result<HttpResponse, RequestError> {
     let master = request.master();
-    let found: Reservations = master.get(&link(RESERVATIONS, &[("agent_id", agent), ("id", id)])).await?;
-    let row = found.reservations.iter().find(|row| row.id == id).ok_or("it no longer exists".to_owned());
+    let listed: Reservations =
+        master.get(&link(RESERVATIONS, &[("agent_id", agent_id), ("id", reservation_id)])).await?;
+    let row = listed
+        .reservations
+        .iter()
+        .find(|row| row.id == reservation_id)
+        .ok_or("it no longer exists".to_owned());
     let refused = |why| RequestError::Refused(StatusCode::CONFLICT, format!("It can't be released: {why}."));
     master.send(row.and_then(sdk::operations::release).map_err(refused)?).await
 }
 
+/// The error for an agent that the master doesn't know.
 fn unknown() -> RequestError {
     let why = "It may have been marked unreachable or gone, or have registered again with another id.";
     RequestError::Refused(StatusCode::NOT_FOUND, why.to_owned())
@@ -119,11 +129,11 @@ impl AgentPage {
             frame.add_missing("The agent did not report its tasks' resource usage", &why);
             Vec::new()
         });
-        let used: BTreeMap<&str, &ExecutorUsage> =
+        let usage_by_task: BTreeMap<&str, &ExecutorUsage> =
             containers.iter().map(|container| (container.source.as_str(), container)).collect();
         let rows = tasks.tasks.iter().map(|task| {
             let row = TaskRow::new(task, now);
-            match used.get(task.id.as_str()) {
+            match usage_by_task.get(task.id.as_str()) {
                 Some(container) => row.using(memory_use(&container.statistics)),
                 None => row,
             }

@@ -24,6 +24,7 @@ fn api_request(id: &str, action: &str) -> Result<(&'static str, Value), RequestE
     Ok((path, json!({"type": kind, kind.to_ascii_lowercase(): {"agent_id": {"value": id}}})))
 }
 
+/// Handles a button of an agent's page, and redirects back to that page.
 pub async fn act(request: PageRequest, Path(id): Path<String>, body: Bytes) -> Response {
     let form = Query::parse(&String::from_utf8_lossy(&body));
     let done = async {

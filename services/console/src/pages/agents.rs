@@ -65,6 +65,7 @@ impl AgentFilter {
         }
     }
 
+    /// A link to `path` that keeps the search text and sets the other parameters.
     fn link(&self, path: &str, state: &str, sort: &str, order: &str, offset: &str) -> String {
         let parameters =
             [("q", &*self.search), ("state", state), ("sort", sort), ("order", order), ("offset", offset)];
@@ -123,6 +124,7 @@ impl<'a> AgentsPage<'a> {
     }
 }
 
+/// The header of a sortable column. Its link sorts by `key`, or reverses the order if the list is already sorted by it.
 fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column {
     let sort_key = if filter.sort.is_empty() { "hostname" } else { filter.sort.as_str() };
     let is_sorted = sort_key == key;
@@ -174,9 +176,9 @@ pub fn status(agent: &Agent, now: f64) -> Status {
 }
 
 /// Time of an agent's registration; unknown for lost agents.
-pub fn registered(agent: &Agent, time: fn(f64, f64) -> Time, now: f64) -> Time {
+pub fn registered(agent: &Agent, format_time: fn(f64, f64) -> Time, now: f64) -> Time {
     let registered = agent.registration.as_ref().map_or(0.0, |registration| registration.registered);
-    if registered > 0.0 { time(registered, now) } else { Time::unknown() }
+    if registered > 0.0 { format_time(registered, now) } else { Time::unknown() }
 }
 
 fn attributes(agent: &Agent) -> String {

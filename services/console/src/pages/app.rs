@@ -140,10 +140,13 @@ impl AppPage {
         let row = apps.into_iter().next().unwrap_or_default();
         let needs_reason =
             row.waiting > 0 || row.unhealthy > 0 || !row.headline.is_empty() || problem.is_some();
-        let config = data.app.version_info.last_config_change_at.as_ref();
+        let config_version = data.app.version_info.last_config_change_at.as_ref();
         AppPage {
             frame,
-            digests: config.and_then(|config| details.digests.get(config)).cloned().unwrap_or_default(),
+            digests: config_version
+                .and_then(|config_version| details.digests.get(config_version))
+                .cloned()
+                .unwrap_or_default(),
             app: data.app.typed,
             row,
             framework: framework_id.unwrap_or_default(),
@@ -193,6 +196,7 @@ impl AppPage {
         }
     }
 
+    /// The app's properties as labels and values, with passwords in its command masked.
     fn facts(&self) -> Vec<(String, String)> {
         let mut facts = facts(&self.app, &self.digests);
         if let Some(passwords) = &self.passwords {
@@ -270,6 +274,7 @@ fn instance_status(instance: &Instance) -> Status {
     }
 }
 
+/// The app's properties as labels and values. Empty ones are left out.
 fn facts(app: &App, digests: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let mut facts = vec![("Cpus".to_owned(), number(app.cpus)), ("Memory".to_owned(), megabytes(app.mem))];
     let mut add = |name: &str, value: String| {

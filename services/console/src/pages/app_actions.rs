@@ -49,6 +49,7 @@ fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>)
 
 /// Refuses to scale an app that somebody else has scaled since the page was loaded.
 async fn check_instances(request: &PageRequest, id: &str, form: &Query) -> Result<(), RequestError> {
+    // The form's `opened` is the number of instances that the page showed.
     let Some(opened) = form.get("opened") else { return Ok(()) };
     let app = request.marathon()?.get::<SingleApp>(&api_path(id)).await?.app.unwrap_or_default();
     let current = app.instances.to_string();

@@ -74,11 +74,11 @@ impl MergedLog {
     }
 
     /// The search form and the link to older lines for a task's page, which shows the end of each file by itself.
-    pub fn before(request: &PageRequest, task: &Task, shown: &[Log]) -> MergedLog {
+    pub fn before(request: &PageRequest, task: &Task, shown_files: &[Log]) -> MergedLog {
         let mut log = MergedLog::new(request);
-        if shown.iter().any(|file| file.start > 0) {
+        if shown_files.iter().any(|file| file.start > 0) {
             let mut cursor = Cursor::default();
-            shown.iter().for_each(|file| cursor.add(&task.id, &file.name, file.start));
+            shown_files.iter().for_each(|file| cursor.add(&task.id, &file.name, file.start));
             log.link_older(request, &cursor);
         }
         log
@@ -123,7 +123,7 @@ impl MergedLog {
             ));
         }
         let mut older = Cursor::default();
-        let mut read = Vec::new();
+        let mut read_sources = Vec::new();
         let mut files = Vec::new();
         for (source, result) in sources.iter().zip(results) {
             match result {
@@ -131,7 +131,7 @@ impl MergedLog {
                     if is_stored && let Some(note) = limit_note(source.label, &matches) {
                         log.note(note);
                     }
-                    read.push(source);
+                    read_sources.push(source);
                     files.push(matches);
                 }
                 Err(note) => {
@@ -144,14 +144,15 @@ impl MergedLog {
             }
         }
         let page = LogPage::new(&files, log.grep.is_empty());
-        for (source, offset) in read.iter().zip(&page.older) {
+        for (source, offset) in read_sources.iter().zip(&page.older) {
             older.add(&source.task.id, source.file, *offset);
         }
+        // An offset above 0 means that the file has earlier output.
         if page.older.iter().any(|offset| *offset > 0) {
             log.link_older(request, &older);
         }
         for PageLine { file, millis, line } in page.lines {
-            log.lines.push((prefix(millis, read[file].label, is_stored), line));
+            log.lines.push((prefix(millis, read_sources[file].label, is_stored), line));
         }
         log
     }
@@ -169,6 +170,7 @@ impl Source<'_> {
         if search.range.is_empty() {
             return Ok(Matches::default());
         }
+        // `Ok(None)` means that the agent is too old to search the stored log.
         let searching = async {
             match files::search(request, task, file, &search).await {
                 // A 404 without a message means that the agent is too old to have the search route.
@@ -208,23 +210,24 @@ fn limit_note(label: &str, matches: &Matches) -> Option<String> {
 
 /// The text before a line. Stored lines may be days old, so they have a date.
 fn prefix(millis: Option<i64>, label: &str, has_date: bool) -> String {
-    let Some(at) = millis.map(|millis| millis as f64 / 1000.0) else { return label.to_owned() };
-    let date = if has_date { format!("{:.10} ", time::iso(at)) } else { String::new() };
-    format!("{date}{} {label}", time::clock(at))
+    let Some(seconds) = millis.map(|millis| millis as f64 / 1000.0) else { return label.to_owned() };
+    // The first ten characters of the ISO time are the date.
+    let date = if has_date { format!("{:.10} ", time::iso(seconds)) } else { String::new() };
+    format!("{date}{} {label}", time::clock(seconds))
 }
 
 /// A task of an app, with the ids that locate its sandbox.
-pub fn locate(framework: &str, app: &App, id: &str, agent: &str) -> Task {
+pub fn locate(framework: &str, app: &App, task_id: &str, agent_id: &str) -> Task {
     // The tasks `web.instance-UUID.CONTAINER` of a pod run in the executor `instance-web.UUID`.
-    let instance = id.rsplit_once('.').and_then(|(instance, _)| instance.rsplit_once(".instance-"));
+    let instance = task_id.rsplit_once('.').and_then(|(instance, _)| instance.rsplit_once(".instance-"));
     let executor_id = match instance {
         Some((pod, uuid)) if app.pod.is_some() => format!("instance-{pod}.{uuid}"),
-        _ => id.to_owned(),
+        _ => task_id.to_owned(),
     };
     Task {
-        id: id.to_owned(),
+        id: task_id.to_owned(),
         framework_id: framework.to_owned(),
-        agent_id: agent.to_owned(),
+        agent_id: agent_id.to_owned(),
         details: Some(TaskDetails { executor_id, ..TaskDetails::default() }),
         ..Task::default()
     }

@@ -57,7 +57,9 @@ async fn agents(request: &PageRequest, framework: &str, app: &App, flat_id: &str
     running.chain(ended).filter(|agent| seen.insert(agent.clone())).collect()
 }
 
+/// Asks the app's agents for the usage history of its executors, and sums it up into charts.
 pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
+    // Executor IDs begin with the app's ID with underscores for slashes, and for pods with `instance-` before that.
     let flat_id = app.id.trim_start_matches('/').replace('/', "_");
     let prefix = format!("{}{flat_id}.", if app.pod.is_some() { "instance-" } else { "" });
     let mut agents = agents(request, framework, app, &flat_id).await;
@@ -103,6 +105,7 @@ fn charts(app: &App, points: &[&UsagePoint]) -> Vec<Chart> {
 
 /// The sum over all instances for each step, oldest first; none where no instance was measured.
 fn sums(points: &[&UsagePoint], value: fn(&UsagePoint) -> f64) -> Vec<Option<f64>> {
+    // Indexed by age, so the newest step comes first until the final reversal.
     let mut sums = vec![None; HISTORY_POINTS as usize];
     for point in points {
         if let Some(sum) = sums.get_mut((point.age / HISTORY_STEP) as usize) {
@@ -116,12 +119,13 @@ fn sums(points: &[&UsagePoint], value: fn(&UsagePoint) -> f64) -> Vec<Option<f64
 impl Chart {
     fn new(name: &'static str, values: &[Option<f64>], requested: f64, format: fn(f64) -> String) -> Chart {
         let peak = values.iter().flatten().fold(0.0, |peak, value| value.max(peak));
-        let top = peak.max(requested).max(f64::MIN_POSITIVE);
-        let y = |value: f64| format!("{:.1}", HEIGHT * (1.0 - FILL * value / top));
+        // The positive minimum avoids a division by zero.
+        let scale_max = peak.max(requested).max(f64::MIN_POSITIVE);
+        let y = |value: f64| format!("{:.1}", HEIGHT * (1.0 - FILL * value / scale_max));
         let x = |step: usize| WIDTH * step as f64 / values.len() as f64;
         let mut line = String::new();
         let mut area = String::new();
-        let mut start = 0;
+        let mut first_step = 0;
         // Each run of measured steps becomes its own path segment, so steps without data show as gaps.
         for run in values.chunk_by(|a, b| a.is_some() == b.is_some()) {
             // A value is the usage in the step before its time.
@@ -129,13 +133,13 @@ impl Chart {
                 let ends = run
                     .iter()
                     .flatten()
-                    .zip(start + 1..)
+                    .zip(first_step + 1..)
                     .map(|(value, end)| format!(" {} {}", x(end), y(*value)));
-                let points = format!("{} {}{}", x(start), y(first), ends.collect::<Vec<_>>().concat());
+                let points = format!("{} {}{}", x(first_step), y(first), ends.collect::<Vec<_>>().concat());
                 line += &format!("M{points}");
-                area += &format!("M{} {HEIGHT} {points}V{HEIGHT}z", x(start));
+                area += &format!("M{} {HEIGHT} {points}V{HEIGHT}z", x(first_step));
             }
-            start += run.len();
+            first_step += run.len();
         }
         Chart {
             name,

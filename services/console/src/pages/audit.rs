@@ -56,7 +56,7 @@ pub struct AuditPage {
 pub async fn show(request: PageRequest) -> Response {
     let offset = request.parameter("offset").and_then(|offset| offset.parse().ok()).unwrap_or(0);
     let offset: usize = offset.min(MAX_LIMIT - ROWS);
-    let (filter, found) = match search(&request, offset + ROWS).await {
+    let (filter, results) = match search(&request, offset + ROWS).await {
         Ok(searched) => searched,
         Err(why) => return error_page(&request, NavItem::Audit, "audit log", &why),
     };
@@ -64,9 +64,10 @@ pub async fn show(request: PageRequest) -> Response {
     let mut frame = Frame::load(&request, NavItem::Audit, "Audit log", source).await;
     // A search may read whole files.
     frame.is_live = false;
-    page(StatusCode::OK, &AuditPage::new(frame, found, &request.query, offset))
+    page(StatusCode::OK, &AuditPage::new(frame, results, &request.query, offset))
 }
 
+/// Runs the search in the request's query for up to `limit` entries. Returns the parsed filter too.
 async fn search(request: &PageRequest, limit: usize) -> Result<(AuditFilter, AuditResults), RequestError> {
     let filter = serving::audit::parse_filter(&request.query);
     let mut filter = filter.map_err(|why| RequestError::Refused(StatusCode::BAD_REQUEST, why.to_string()))?;
@@ -77,18 +78,18 @@ async fn search(request: &PageRequest, limit: usize) -> Result<(AuditFilter, Aud
         cluster: request.cluster(),
         schedulers: schedulers.into_iter().filter_map(|(name, server)| Some((name, server.ok()?))).collect(),
     };
-    let found = match request.parameter("agent") {
+    let results = match request.parameter("agent") {
         Some(agent) => servers.search_agent(agent, &filter).await?,
         None => servers.search(&filter).await?,
     };
-    Ok((filter, found))
+    Ok((filter, results))
 }
 
 impl AuditPage {
-    fn new(mut frame: Frame, found: AuditResults, query: &Query, offset: usize) -> AuditPage {
-        frame.notes.extend(found.missing.iter().take(MAX_NOTES).map(ToString::to_string));
-        if found.missing.len() > MAX_NOTES {
-            let more = found.missing.len() - MAX_NOTES;
+    fn new(mut frame: Frame, results: AuditResults, query: &Query, offset: usize) -> AuditPage {
+        frame.notes.extend(results.missing.iter().take(MAX_NOTES).map(ToString::to_string));
+        if results.missing.len() > MAX_NOTES {
+            let more = results.missing.len() - MAX_NOTES;
             frame
                 .notes
                 .push(format!("Entries of {more} more hosts are missing; `tepui audit --json` lists them."));
@@ -126,12 +127,16 @@ impl AuditPage {
             },
             fields: FIELDS.map(field).into(),
             kept: values(&["agent", "state", "q"]),
-            rows: found.entries.into_iter().skip(offset).map(row).collect(),
+            rows: results.entries.into_iter().skip(offset).map(row).collect(),
             pager: Pager {
-                text: if found.has_more && is_last { "A filter finds older entries" } else { "Newest first" }
-                    .to_owned(),
+                text: if results.has_more && is_last {
+                    "A filter finds older entries"
+                } else {
+                    "Newest first"
+                }
+                .to_owned(),
                 before: (offset > 0).then(|| page_link(state, offset.saturating_sub(ROWS))),
-                after: (found.has_more && !is_last).then(|| page_link(state, offset + ROWS)),
+                after: (results.has_more && !is_last).then(|| page_link(state, offset + ROWS)),
             },
         }
     }

@@ -89,6 +89,7 @@ impl Target {
         }
     }
 
+    /// The URL of the page of the app or job with this name.
     fn page_of(&self, name: &str) -> String {
         match self.subject {
             Subject::App => app_link(name),
@@ -200,6 +201,7 @@ impl Target {
         })
     }
 
+    /// Renders the definition read-only, with its passwords masked.
     async fn show_masked(&self, request: &PageRequest, mut definition: Value) -> Response {
         Passwords::of(&definition).mask_definition(&mut definition);
         let title = format!("Definition of {}", self.name.as_deref().unwrap_or_default());
@@ -221,7 +223,13 @@ impl Target {
     }
 
     /// Renders the page, either initially or with the user's input and the reason why it was refused.
-    async fn show(&self, request: &PageRequest, base: &Value, tab: Tab, typed: Option<Refusal>) -> Response {
+    async fn show(
+        &self,
+        request: &PageRequest,
+        base: &Value,
+        tab: Tab,
+        refusal: Option<Refusal>,
+    ) -> Response {
         let create = if self.subject == Subject::App { "Create app" } else { "Create job" };
         let title = self.name.as_ref().map_or_else(|| create.to_owned(), |name| format!("Change {name}"));
         let api_call = match (self.subject, &self.name) {
@@ -230,8 +238,8 @@ impl Target {
             (Subject::Job, _) => format!("POST {}", job::save_path(base)),
         };
         let frame = Frame::load(request, self.nav_item(), title, api_call).await;
-        let is_typed = typed.is_some();
-        let Refusal { errors, sign_in } = typed.unwrap_or_default();
+        let is_typed = refusal.is_some();
+        let Refusal { errors, sign_in } = refusal.unwrap_or_default();
         let status = if errors.is_empty() { StatusCode::OK } else { StatusCode::UNPROCESSABLE_ENTITY };
         let stack = if self.name.is_some() { base["labels"][STACK_LABEL].as_str() } else { None };
         let template = EditPage {
@@ -283,6 +291,7 @@ impl Refusal {
     }
 }
 
+/// Shows the form for a GET request, optionally filled in with the query's `version`. Viewers get a read-only page.
 async fn open(request: &PageRequest, mut target: Target) -> Response {
     let read = async {
         target.opened = target.read(request, None).await?;
@@ -294,8 +303,8 @@ async fn open(request: &PageRequest, mut target: Target) -> Response {
     let base = match read.await {
         Ok(base) => base,
         Err(why) => {
-            let what = if target.subject == Subject::App { "app" } else { "job" };
-            return error_page(request, target.nav_item(), what, &why);
+            let noun = if target.subject == Subject::App { "app" } else { "job" };
+            return error_page(request, target.nav_item(), noun, &why);
         }
     };
     if target.is_read_only(request, &target.opened).await {
@@ -317,6 +326,7 @@ async fn open(request: &PageRequest, mut target: Target) -> Response {
 /// Handles a button of the page: `do` names a tab, or is `review` or `save`.
 async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Response {
     let typed = Query::parse(&String::from_utf8_lossy(body));
+    // Present only if the form was submitted from the JSON tab.
     let json = typed.get("json");
     let base = serde_json::from_str(typed.get("base").unwrap_or_default());
     let base: Value = base.unwrap_or_else(|_| target.subject.new_definition());

@@ -49,20 +49,20 @@ pub struct Log {
 }
 
 impl Log {
-    /// `end` is the offset in the file after the chunk.
+    /// The last `MAX_LINES` whole lines of a chunk. `end` is the offset in the file after the chunk.
     pub fn new(task: &Task, file: &str, chunk: &Chunk, end: u64) -> Log {
         let here = task_link(&task.framework_id, &task.id);
         // With agent and executor the master needn't look up the task each time the script asks for more.
         let more = [("file", file), ("agent", task.agent_id.as_str()), ("executor", executor_id(task))];
-        let skipped = first_line_start(chunk);
-        let text = &chunk.data[skipped..];
+        let skipped_bytes = first_line_start(chunk);
+        let text = &chunk.data[skipped_bytes..];
         let (mut lines, codes) = styled_lines(text);
-        let hidden = lines.len().saturating_sub(MAX_LINES);
-        let hidden_bytes: usize = text.split_inclusive('\n').take(hidden).map(str::len).sum();
+        let hidden_lines = lines.len().saturating_sub(MAX_LINES);
+        let hidden_bytes: usize = text.split_inclusive('\n').take(hidden_lines).map(str::len).sum();
         Log {
             name: file.to_owned(),
-            lines: lines.split_off(hidden),
-            start: chunk.offset + (skipped + hidden_bytes) as u64,
+            lines: lines.split_off(hidden_lines),
+            start: chunk.offset + (skipped_bytes + hidden_bytes) as u64,
             codes,
             is_open: !chunk.data.is_empty() && !chunk.data.ends_with('\n'),
             end,
@@ -120,10 +120,10 @@ pub struct Files {
 }
 
 /// Path of a request about a file or directory in a task's sandbox.
-fn sandbox_path(task: &Task, what: &str, path: &str) -> String {
+fn sandbox_path(task: &Task, operation: &str, path: &str) -> String {
     let path =
         format!("{}/{path}", model::sandbox::sandbox_path(&task.framework_id, executor_id(task), &task.id));
-    format!("/agent/{}/files/{what}?path={}", encode(&task.agent_id), encode(path.trim_end_matches('/')))
+    format!("/agent/{}/files/{operation}?path={}", encode(&task.agent_id), encode(path.trim_end_matches('/')))
 }
 
 fn executor_id(task: &Task) -> &str {
@@ -183,6 +183,7 @@ pub async fn search_end(
 ) -> Result<Matches, RequestError> {
     let invalid = |why: std::io::Error| RequestError::InvalidResponse(why.to_string());
     let block = last_lines(request, task, file).await?;
+    // The closure tells the search whether its time is up; here it never is.
     let mut matches = search.run(&block, &|| false).map_err(invalid)?;
     if block.offset > 0 {
         matches.stop.get_or_insert(Stop { offset: block.offset, limit: Limit::Bytes });
@@ -206,9 +207,9 @@ async fn last_lines(request: &PageRequest, task: &Task, file: &str) -> Result<Bl
 
 /// The offset in the file after a chunk. If a character is cut at the end, the next chunk begins with it. Invalid UTF-8
 /// was replaced by characters of another length, so the length of the text can't be used.
-fn end_in_file(chunk: &Chunk, length: u64) -> u64 {
+fn end_in_file(chunk: &Chunk, requested_length: u64) -> u64 {
     let is_replaced = chunk.data.contains(char::REPLACEMENT_CHARACTER);
-    chunk.offset + if is_replaced { length } else { chunk.data.len() as u64 }
+    chunk.offset + if is_replaced { requested_length } else { chunk.data.len() as u64 }
 }
 
 /// The end of a file, or of both stdout and stderr if `file` is empty.
@@ -240,18 +241,18 @@ pub async fn list(request: &PageRequest, task: &Task, directory: &str) -> Result
 
 /// Returns new output to the script that follows a log. The script passes `codes` from one response to the next request,
 /// since a chunk may end within a style or an escape sequence.
-pub async fn log(request: PageRequest, Path((framework, id)): Path<(String, String)>) -> Response {
+pub async fn log(request: PageRequest, Path((framework, task_id)): Path<(String, String)>) -> Response {
     let chunk = async {
         let offset: u64 = request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0);
         let task = match (request.query.get("agent"), request.query.get("executor")) {
             (Some(agent), Some(executor)) => Task {
-                id,
+                id: task_id,
                 framework_id: framework,
                 agent_id: agent.to_owned(),
                 details: Some(TaskDetails { executor_id: executor.to_owned(), ..Default::default() }),
                 ..Default::default()
             },
-            _ => task::find(&request, &framework, &id).await?,
+            _ => task::find(&request, &framework, &task_id).await?,
         };
         let file = request.parameter("file").unwrap_or("stdout");
         let (mut chunk, end) = read(&request, &task, file, Some(offset)).await?;
@@ -272,10 +273,10 @@ pub async fn log(request: PageRequest, Path((framework, id)): Path<(String, Stri
 }
 
 /// Streams a whole file.
-pub async fn download(request: PageRequest, Path((framework, id)): Path<(String, String)>) -> Response {
+pub async fn download(request: PageRequest, Path((framework, task_id)): Path<(String, String)>) -> Response {
     let file = request.parameter("file").unwrap_or("stdout");
     let opening = async {
-        let task = task::find(&request, &framework, &id).await?;
+        let task = task::find(&request, &framework, &task_id).await?;
         request.master().open(HttpRequest::get(sandbox_path(&task, "download", file))).await
     };
     let opened = match opening.await {
@@ -287,6 +288,7 @@ pub async fn download(request: PageRequest, Path((framework, id)): Path<(String,
         Some((part, opened))
     });
     let name = file.rsplit('/').next().unwrap_or_default();
+    // Other characters could break out of the quoted file name in the header.
     let plain = |c: char| if c.is_ascii_alphanumeric() || "._- ".contains(c) { c } else { '_' };
     let disposition = format!("attachment; filename=\"{}\"", name.chars().map(plain).collect::<String>());
     let mut response = (headers("application/octet-stream"), Body::from_stream(parts)).into_response();

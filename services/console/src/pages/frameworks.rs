@@ -41,10 +41,10 @@ pub async fn show(request: PageRequest) -> Response {
         return show_framework(&request, id).await;
     }
     match request.master().get("/overview/frameworks").await {
-        Ok(all) => {
+        Ok(frameworks) => {
             let data = "GET /overview/frameworks".to_owned();
             let frame = Frame::load(&request, NavItem::Frameworks, "Frameworks", data).await;
-            page(StatusCode::OK, &FrameworksPage { frame, all, now: time::now() })
+            page(StatusCode::OK, &FrameworksPage { frame, all: frameworks, now: time::now() })
         }
         Err(why) => error_page(&request, NavItem::Frameworks, "list of frameworks", &why),
     }

@@ -11,6 +11,7 @@ use crate::amounts::bytes;
 use crate::frame::{NavItem, error_page};
 use crate::session::PageRequest;
 
+/// The stored images, and the names of those of which the server has no copy.
 async fn fetch(request: &PageRequest) -> Result<(ImageList, Vec<String>), RequestError> {
     let why = "Only the console of `tepui server` lists images.";
     let cluster =
@@ -20,7 +21,7 @@ async fn fetch(request: &PageRequest) -> Result<(ImageList, Vec<String>), Reques
 
 pub async fn show(request: PageRequest) -> Response {
     let (stored, missing) = match fetch(&request).await {
-        Ok(found) => found,
+        Ok(lists) => lists,
         Err(why) => return error_page(&request, NavItem::Images, "list of images", &why),
     };
     let warning = |name: &String| {

@@ -129,6 +129,7 @@ impl JobPage {
     }
 }
 
+/// The job's properties as labels and values. Empty ones are left out.
 fn facts(job: &JobDefinition) -> Vec<(&'static str, String)> {
     let rows = [
         ("Starts", starts(&job.schedule.text(), &job.time_zone.text(), job.parents.items())),

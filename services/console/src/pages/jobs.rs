@@ -73,8 +73,8 @@ impl<'a> JobsPage<'a> {
         });
         // Jobs that have never run count with a duration of zero.
         let length = (end - begin).max(60.0);
-        // In a short chain, times without seconds would be equal.
-        let precision = if length < 300.0 { 8 } else { 5 };
+        // Characters of `HH:MM:SS` to show. In a short chain, times without seconds would be equal.
+        let clock_length = if length < 300.0 { 8 } else { 5 };
         JobsPage {
             frame,
             summary: format!(
@@ -93,7 +93,7 @@ impl<'a> JobsPage<'a> {
             now,
             pager: Pager::new(jobs.offset, jobs.jobs.len(), jobs.found, &in_state(selected_state)),
             chain: jobs.chain.iter().map(|job| span(job, begin, length)).collect(),
-            clocks: [0.0, 0.5, 1.0].map(|part| time::clock(begin + part * length)[..precision].to_owned()),
+            clocks: [0.0, 0.5, 1.0].map(|part| time::clock(begin + part * length)[..clock_length].to_owned()),
         }
     }
 
@@ -126,30 +126,32 @@ pub fn starts(schedule: &str, time_zone: &str, parents: &[String]) -> String {
     let period =
         schedule.strip_prefix("R/").and_then(|rest| rest.rsplit_once("/P")).map(|(_, period)| period);
     let unit = |(text, unit): &(&str, &str)| {
-        let (before, after) = text.split_once('#')?;
-        let number: u32 = period?.strip_prefix(before)?.strip_suffix(after)?.parse().ok()?;
+        let (prefix, suffix) = text.split_once('#')?;
+        let number: u32 = period?.strip_prefix(prefix)?.strip_suffix(suffix)?.parse().ok()?;
         Some(format!("every {number} {unit}"))
     };
+    // Patterns of ISO 8601 periods, in which `#` stands for the number.
     let units = [("T#S", "s"), ("T#M", "min"), ("T#H", "h"), ("#D", "d"), ("#W", "weeks"), ("#M", "months")];
     let text = units.iter().find_map(unit).unwrap_or_else(|| schedule.to_owned());
     if time_zone.is_empty() { text } else { format!("{text} ({time_zone})") }
 }
 
+/// A job's bar on a timeline that starts at `begin` and lasts `length` seconds. Times are cut to `HH:MM`.
 fn span(job: &ChainedJob, begin: f64, length: f64) -> Span {
-    let from = job.starts;
-    let to = from + job.takes;
+    let start = job.starts;
+    let end = start + job.takes;
     Span {
         name: job.name.clone(),
         href: job_link(&job.name),
         after: if job.parents.is_empty() {
-            time::clock(from)[..5].to_owned()
+            time::clock(start)[..5].to_owned()
         } else {
             job.parents.join(", ")
         },
-        from: width(share(from - begin, length)),
+        from: width(share(start - begin, length)),
         // Short spans get a minimum width to be visible.
         width: width(share(job.takes, length).max(0.01)),
-        text: format!("about {} to {}", &time::clock(from)[..5], &time::clock(to)[..5]),
+        text: format!("about {} to {}", &time::clock(start)[..5], &time::clock(end)[..5]),
     }
 }
 

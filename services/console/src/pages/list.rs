@@ -104,15 +104,16 @@ impl List {
         page(StatusCode::OK, &self.select(frame, request.uri.path(), filter, offset))
     }
 
+    /// Builds the page with the rows that contain `filter` in any cell, ignoring case, from `offset` on.
     fn select(mut self, mut frame: Frame, path: &str, filter: &str, offset: usize) -> ListPage {
-        let wanted = filter.to_lowercase();
-        self.rows.retain(|row| row.iter().any(|cell| cell.text.to_lowercase().contains(&wanted)));
-        let found = self.rows.len();
-        let offset = offset.min(found);
+        let needle = filter.to_lowercase();
+        self.rows.retain(|row| row.iter().any(|cell| cell.text.to_lowercase().contains(&needle)));
+        let total = self.rows.len();
+        let offset = offset.min(total);
         self.rows.drain(..offset);
         self.rows.truncate(ROWS);
         frame.notes.append(&mut self.warnings);
-        let pager = Pager::new(offset, self.rows.len(), found, &link(path, &[("q", filter)]));
+        let pager = Pager::new(offset, self.rows.len(), total, &link(path, &[("q", filter)]));
         let text = filter.to_owned();
         let search =
             Search { rows: self.noun, hint: "Any text in a row", text, kept: Vec::new(), chips: Vec::new() };

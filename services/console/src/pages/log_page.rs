@@ -29,8 +29,8 @@ impl Cursor {
     }
 
     pub fn get(&self, task: &str, file: &str) -> Option<u64> {
-        let wanted = key(task, file);
-        self.0.iter().find(|(key, _)| *key == wanted).map(|(_, offset)| *offset)
+        let file_key = key(task, file);
+        self.0.iter().find(|(key, _)| *key == file_key).map(|(_, offset)| *offset)
     }
 
     pub fn add(&mut self, task: &str, file: &str, offset: u64) {
@@ -64,23 +64,25 @@ impl LogPage {
     /// one to the next.
     pub fn new(files: &[Matches], consecutive: bool) -> LogPage {
         // Lines are taken from the end of their files, so that none is skipped even if a clock was set back.
-        let mut left: Vec<usize> = files.iter().map(|file| file.lines.len()).collect();
+        // For each file, the number of lines not yet taken. Each round takes the newest remaining line of all files.
+        let mut remaining: Vec<usize> = files.iter().map(|file| file.lines.len()).collect();
         for _ in 0..MAX_LINES {
-            let candidates = files.iter().zip(&left).enumerate().filter_map(|(index, (file, left))| {
-                let line = file.lines[..*left].last()?;
-                // Files without times take turns, so that one instance doesn't displace the others.
-                Some((line.millis, line.order, Reverse(file.lines.len() - left), index))
-            });
+            let candidates =
+                files.iter().zip(&remaining).enumerate().filter_map(|(index, (file, remaining))| {
+                    let line = file.lines[..*remaining].last()?;
+                    // Files without times take turns, so that one instance doesn't displace the others.
+                    Some((line.millis, line.order, Reverse(file.lines.len() - remaining), index))
+                });
             let Some((.., index)) = candidates.max() else { break };
-            left[index] -= 1;
+            remaining[index] -= 1;
         }
         // Each file's lines from its `left` index on are on this page. The earlier ones are only read for their style.
         let mut lines = Vec::new();
         let mut older = Vec::new();
-        for (index, (file, left)) in files.iter().zip(left).enumerate() {
-            older.push(match left {
+        for (index, (file, remaining)) in files.iter().zip(remaining).enumerate() {
+            older.push(match remaining {
                 0 => file.stop.map_or(0, |stop| stop.offset),
-                _ => file.lines.get(left).map_or(file.end, |first| first.offset),
+                _ => file.lines.get(remaining).map_or(file.end, |first| first.offset),
             });
             let mut reader = Reader::default();
             for (position, Match { text, is_cut, millis, order, .. }) in file.lines.iter().enumerate() {
@@ -88,7 +90,7 @@ impl LogPage {
                     reader = Reader::default();
                 }
                 let line = reader.line(text);
-                if position >= left {
+                if position >= remaining {
                     lines.push((*order, PageLine { file: index, millis: *millis, line }));
                 }
             }

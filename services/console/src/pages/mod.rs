@@ -101,18 +101,18 @@ pub struct Pager {
 pub const ROWS: usize = 100;
 
 impl Pager {
-    /// `link` is the address of the page, to which the offset is appended.
-    pub fn new(offset: usize, shown: usize, found: usize, link: &str) -> Pager {
+    /// Describes `shown` rows from `offset` on, out of `total`. `link` is the page's address, to which the offset is appended.
+    pub fn new(offset: usize, shown: usize, total: usize, link: &str) -> Pager {
         let separator = if link.contains('?') { '&' } else { '?' };
         let page_link = |offset: usize| format!("{link}{separator}offset={offset}");
         Pager {
             text: if shown == 0 {
                 "Nothing here".to_owned()
             } else {
-                format!("{} to {} of {}", count(offset + 1), count(offset + shown), count(found))
+                format!("{} to {} of {}", count(offset + 1), count(offset + shown), count(total))
             },
             before: (offset > 0).then(|| page_link(offset.saturating_sub(ROWS))),
-            after: (offset + shown < found).then(|| page_link(offset + shown)),
+            after: (offset + shown < total).then(|| page_link(offset + shown)),
         }
     }
 
@@ -187,9 +187,9 @@ pub fn short_id(id: &str) -> String {
 /// The name of a task. For an app or a pod it is that in `tepui ps`: `shop_web.2c2ab1f6`, then a pod's container.
 pub fn task_name(task: &Task) -> String {
     let instance_name =
-        task.id.rsplit_once('.').and_then(|(start, end)| match start.rsplit_once(".instance-") {
-            Some((pod, uuid)) => parse_uuid(uuid).map(|_| format!("{pod}.{uuid:.8}.{end}")),
-            None => parse_uuid(end).map(|_| format!("{start}.{end:.8}")),
+        task.id.rsplit_once('.').and_then(|(head, tail)| match head.rsplit_once(".instance-") {
+            Some((pod, uuid)) => parse_uuid(uuid).map(|_| format!("{pod}.{uuid:.8}.{tail}")),
+            None => parse_uuid(tail).map(|_| format!("{head}.{tail:.8}")),
         });
     instance_name
         .unwrap_or_else(|| if task.name.is_empty() { task.id.clone() } else { task.short_name().to_owned() })

@@ -21,10 +21,10 @@ pub struct NetworksPage {
 
 pub async fn show(request: PageRequest) -> Response {
     match request.master().get::<Networks>("/networks").await {
-        Ok(all) => {
+        Ok(networks) => {
             let data = "GET /networks".to_owned();
             let frame = Frame::load(&request, NavItem::Networks, "Networks", data).await;
-            page(StatusCode::OK, &NetworksPage { frame, all })
+            page(StatusCode::OK, &NetworksPage { frame, all: networks })
         }
         Err(why) => error_page(&request, NavItem::Networks, "list of networks", &why),
     }

@@ -36,6 +36,7 @@ pub struct ReviewPage {
 }
 
 impl ReviewPage {
+    /// Whether the dry run has found no changes.
     fn is_same(&self) -> bool {
         self.dry_run.as_ref().is_some_and(|dry_run| dry_run.changes.is_empty())
     }
@@ -51,11 +52,12 @@ pub fn text(value: &Value) -> String {
 }
 
 /// Path of a request that replaces an app's whole definition: fields that were removed from it are reset.
+/// `dry_run` is `"true"`, or empty to leave that parameter out.
 pub fn whole(path: &str, dry_run: &str) -> String {
     link(path, &[("partialUpdate", "false"), ("force", "true"), ("dryRun", dry_run)])
 }
 
-/// Requests a dry run from Marathon.
+/// Requests a dry run from Marathon; `None` if its version has no dry runs.
 async fn try_out(
     request: &PageRequest,
     id: &str,

@@ -35,15 +35,17 @@ fn own_page(next: Option<&str>) -> String {
     next.unwrap_or("/ui/").to_owned()
 }
 
-/// The scheduler to sign in to. The server that hosts the console takes precedence.
+/// The scheduler to sign in to; empty for the master. The server that hosts the console comes first, until the user is
+/// signed in there.
 fn scheduler(request: &PageRequest, parameters: &Query) -> &'static str {
     if !request.is_known_by(&request.logins) {
         return if request.console.settings.begins_with_apps { "marathon" } else { "" };
     }
     let name = parameters.get("for").unwrap_or_default();
-    ["marathon", "chronos"].into_iter().find(|known| *known == name).unwrap_or_default()
+    ["marathon", "chronos"].into_iter().find(|candidate| *candidate == name).unwrap_or_default()
 }
 
+/// Renders the sign-in page, with `error` if that isn't empty.
 async fn form(request: &PageRequest, parameters: &Query, status: StatusCode, error: String) -> Response {
     let frame = Frame { is_live: false, ..Frame::new(request, NavItem::Other, "Sign in") };
     let next = own_page(parameters.get("next"));
@@ -92,6 +94,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     let settings = &request.console.settings;
     let mut logins = SessionCredentials { name: name.to_owned(), ..request.logins.clone() };
     let requested_scheduler = scheduler(&request, &inputs);
+    // Whether the requested server accepts the credentials. An empty `requested_scheduler` stands for the master.
     let mut is_known = false;
     if requested_scheduler.is_empty() || !request.is_known_by(&request.logins) {
         match accepts(&settings.master, "/overview", &login).await {

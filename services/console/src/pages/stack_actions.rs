@@ -13,6 +13,7 @@ use super::{stack_details, stack_link};
 use crate::frame::{NavItem, change_error, go_to};
 use crate::session::PageRequest;
 
+/// Restarts, stops or starts each app of a stack. Refuses while another command is changing the stack.
 async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result<(), RequestError> {
     let marathon = request.marathon()?;
     if let Some(user) = stack_details::Details::read(request, stack, &[]).await.changed_by {

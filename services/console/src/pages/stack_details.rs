@@ -39,6 +39,7 @@ impl Details {
     pub fn new(apps: &[WithJson<App>], record: &StackRecord) -> Details {
         let mut ports = Vec::new();
         for app in apps {
+            // `None` adds the ports that the definition gives without any instance.
             let instances = app.tasks.iter().map(Some).chain([None]);
             for port in instances.flat_map(|instance| ports_of(app, instance)).collect::<BTreeSet<_>>() {
                 let serving =
@@ -91,13 +92,14 @@ pub async fn log(request: &PageRequest, apps: &[WithJson<App>], rows: &Apps, job
     let mut shown_jobs: Vec<_> = jobs.jobs.iter().collect();
     shown_jobs.sort_by_key(|job| job.failures == 0);
     shown_jobs.truncate(MAX_TASKS);
-    let failed = shown_jobs.partition_point(|job| job.failures > 0);
-    let chronos = jobs.framework_id.as_deref().unwrap_or_default();
-    let job_requests: Vec<_> = shown_jobs.iter().map(|job| last_run(request, chronos, &job.name)).collect();
+    let failed_count = shown_jobs.partition_point(|job| job.failures > 0);
+    let chronos_id = jobs.framework_id.as_deref().unwrap_or_default();
+    let job_requests: Vec<_> =
+        shown_jobs.iter().map(|job| last_run(request, chronos_id, &job.name)).collect();
     let (tasks_by_app, last_runs) = tokio::join!(join_all(app_requests), join_all(job_requests));
     let mut services: Vec<Vec<(String, Task)>> = last_runs.into_iter().map(Vec::from_iter).collect();
     // The order is: failing jobs, apps, other jobs.
-    services.splice(failed..failed, tasks_by_app);
+    services.splice(failed_count..failed_count, tasks_by_app);
     // One task of each service, before the second of any.
     let mut tasks: Vec<_> = services.into_iter().flat_map(|tasks| tasks.into_iter().enumerate()).collect();
     tasks.sort_by_key(|(rank, _)| *rank);
@@ -105,6 +107,7 @@ pub async fn log(request: &PageRequest, apps: &[WithJson<App>], rows: &Apps, job
     app_log::read_tasks(request, tasks, "tepui compose logs").await
 }
 
+/// The tasks of an app for the stack's log, each labelled with the service's name.
 async fn app_tasks(
     request: &PageRequest,
     framework: &str,
@@ -123,6 +126,7 @@ async fn app_tasks(
     tasks
 }
 
+/// The task of a job's last run that had one, labelled with the job's name.
 async fn last_run(request: &PageRequest, framework: &str, job: &str) -> Option<(String, Task)> {
     let path = format!("/v1/scheduler/job/history/{}", escape(job));
     let history: WithJson<History> = request.chronos().ok()?.get(&path).await.ok()?;

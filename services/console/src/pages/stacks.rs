@@ -49,7 +49,7 @@ struct Members {
 }
 
 impl Members {
-    /// Reads them with the page's layout, which notes if the jobs are missing.
+    /// Reads up to `limit` apps and jobs of `stack`, and the page's layout, which gets a note if the jobs can't be read.
     async fn read(request: &PageRequest, stack: &str, limit: &str) -> Result<(Frame, Members), RequestError> {
         let filter = [("stack", stack), ("limit", limit)];
         let title = if stack == ALL_STACKS { "Stacks" } else { stack };
@@ -91,14 +91,15 @@ struct StacksPage {
 }
 
 pub async fn list(request: PageRequest) -> Response {
+    // A limit of 0 fetches only the counts.
     match Members::read(&request, ALL_STACKS, "0").await {
         Ok((frame, members)) => {
             let by_stack = members.summaries();
-            let found = by_stack.len();
+            let total = by_stack.len();
             let offset =
-                request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0).min(found);
+                request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0).min(total);
             let stacks: Vec<_> = by_stack.into_iter().skip(offset).take(ROWS).collect();
-            let pager = Pager::new(offset, stacks.len(), found, "/ui/stacks");
+            let pager = Pager::new(offset, stacks.len(), total, "/ui/stacks");
             page(StatusCode::OK, &StacksPage { frame, stacks, pager })
         }
         Err(why) => error_page(&request, NavItem::Stacks, "list of stacks", &why),
@@ -160,7 +161,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
 
 pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
     match Box::pin(read(&request, &name)).await {
-        Ok(shown) => page(StatusCode::OK, &shown),
+        Ok(stack_page) => page(StatusCode::OK, &stack_page),
         Err(why) => error_page(&request, NavItem::Stacks, "stack", &why),
     }
 }

@@ -128,9 +128,9 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
     );
     let title = format!("{} on {}", task_name(&task), task.hostname.as_deref().unwrap_or_default());
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
-    let shown = AgentData { directory, file, logs, files, container };
+    let agent_data = AgentData { directory, file, logs, files, container };
     let frame = Frame::load(&request, NavItem::Other, title, format!("GET {data}")).await;
-    page(StatusCode::OK, &TaskPage { log, ..TaskPage::new(frame, task, shown, time::now()) })
+    page(StatusCode::OK, &TaskPage { log, ..TaskPage::new(frame, task, agent_data, time::now()) })
 }
 
 /// Requests the task's container from its agent; none after a timeout.
@@ -195,15 +195,16 @@ impl TaskPage {
     }
 }
 
-/// Breadcrumbs of a task: its app or job if this console shows them, or else its framework.
-fn breadcrumbs([apps, jobs]: &[String; 2], task: &Task) -> (NavItem, [(String, String); 2]) {
+/// Breadcrumbs of a task: its app or job if this console shows them, or else its framework. The first argument has the
+/// framework IDs of Marathon and Chronos, each empty if unknown.
+fn breadcrumbs([marathon_id, chronos_id]: &[String; 2], task: &Task) -> (NavItem, [(String, String); 2]) {
     let belongs_to = |framework: &String| !framework.is_empty() && *framework == task.framework_id;
-    let (nav_item, list_title, href, owner) = if belongs_to(apps)
+    let (nav_item, list_title, href, owner) = if belongs_to(marathon_id)
         && let Some(app) = app_of(&task.id)
     {
         let owner = (app.trim_start_matches('/').to_owned(), app_link(&app));
         (NavItem::Apps, "Apps", "/ui/apps", owner)
-    } else if belongs_to(jobs)
+    } else if belongs_to(chronos_id)
         && let Some(job) = task.name.strip_prefix("ChronosTask:")
     {
         (NavItem::Jobs, "Jobs", "/ui/jobs", (job.to_owned(), job_link(job)))
@@ -248,6 +249,7 @@ fn may_edit(frame: &Frame, task: &Task) -> bool {
         || access_path(task).map_or_else(|| frame.roles.may_edit_some(), |path| frame.roles.may_edit(path))
 }
 
+/// The URL for a shell in the task's container; empty unless the task is running in one.
 fn terminal(task: &Task) -> String {
     let container = container_id(task);
     if task.state != "TASK_RUNNING" || container.is_empty() {
@@ -256,16 +258,18 @@ fn terminal(task: &Task) -> String {
     format!("/ui/terminal/{}/{}", encode(&task.agent_id), encode(container))
 }
 
-fn uses(used: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar)> {
+/// The usage bars of a task. Its CPU usage is the average since it started.
+fn uses(statistics: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar)> {
     let mut bars = Vec::new();
-    if let Some((mem, limit)) = memory_use(used) {
+    if let Some((mem, limit)) = memory_use(statistics) {
         bars.push(("Memory", UsageBar::limited_megabytes(mem, limit)));
     }
     let running_seconds = (now - task.began).max(1.0);
-    let cpus = (used.cpus_user_time_secs.unwrap_or_default() + used.cpus_system_time_secs) / running_seconds;
-    let limit = used.cpus_limit.unwrap_or(task.resources.cpus);
+    let cpus = (statistics.cpus_user_time_secs.unwrap_or_default() + statistics.cpus_system_time_secs)
+        / running_seconds;
+    let limit = statistics.cpus_limit.unwrap_or(task.resources.cpus);
     bars.push(("Cpus, on average", UsageBar::cpus((cpus * 100.0).round() / 100.0, limit)));
-    if let Some(disk) = used.disk_used_bytes.map(|bytes| bytes / 1024.0 / 1024.0) {
+    if let Some(disk) = statistics.disk_used_bytes.map(|bytes| bytes / 1024.0 / 1024.0) {
         bars.push(("Disk", UsageBar::limited_megabytes(disk, task.resources.disk)));
     }
     bars

@@ -104,10 +104,10 @@ impl Shell {
 
     /// Sends keys one request after another. Keys that arrive during a request are sent together in the next one.
     async fn write_all(self: Arc<Shell>, mut waiting: mpsc::Receiver<WaitingKeys>) {
-        while let Some((mut keys, mut room)) = waiting.recv().await {
-            while let Ok((later_keys, later_room)) = waiting.try_recv() {
+        while let Some((mut keys, mut permit)) = waiting.recv().await {
+            while let Ok((later_keys, later_permit)) = waiting.try_recv() {
                 keys = Keys { size: later_keys.size, text: keys.text + &later_keys.text };
-                room.merge(later_room);
+                permit.merge(later_permit);
             }
             if let Err(why) = self.write(&keys).await {
                 tracing::debug!(agent_id = self.agent, "failed to send terminal input: {}", why.text());
@@ -156,8 +156,8 @@ impl Terminal {
     /// Queues keys for sending; returns false if too many are waiting.
     fn send(&self, text: String) -> bool {
         let length = u32::try_from(text.len()).unwrap_or(u32::MAX);
-        let Ok(room) = self.room.clone().try_acquire_many_owned(length) else { return false };
-        self.keys.try_send((Keys { size: self.size, text }, room)).is_ok()
+        let Ok(permit) = self.room.clone().try_acquire_many_owned(length) else { return false };
+        self.keys.try_send((Keys { size: self.size, text }, permit)).is_ok()
     }
 
     fn resize(&mut self, columns: u16) {
@@ -237,6 +237,7 @@ pub async fn connect(request: PageRequest, shell_path: ShellPath, upgrade: WebSo
     })
 }
 
+/// Passes frames to the browser and keys to the shell, until the shell exits or the socket closes.
 async fn exchange(socket: &mut WebSocket, terminal: &mut Terminal) -> Result<(), BoxError> {
     loop {
         tokio::select! {

@@ -49,6 +49,7 @@ pub async fn show(request: PageRequest) -> Response {
         Err(why) => return error_page(&request, NavItem::Volumes, "list of volumes", &why),
     };
     let mut reserved = Reservations::default();
+    // Fetch the reservations page by page, until a request fails or `MAX_RESERVATIONS` is reached.
     let is_complete = loop {
         let path = format!("/overview/reservations?offset={}", reserved.reservations.len());
         let Ok(batch) = request.master().get::<Reservations>(&path).await else { break false };
@@ -72,12 +73,14 @@ pub async fn show(request: PageRequest) -> Response {
     )
 }
 
+/// The workloads that use a volume now, followed by the recorded ones that are not running.
 fn users_of(volume: &ListedVolume) -> String {
     let idle = volume.record.workloads.difference(&volume.users).filter(|path| *path != "/");
     Vec::from_iter(volume.users.iter().cloned().chain(idle.map(|path| format!("{path} (not running)"))))
         .join(", ")
 }
 
+/// The rows of the named and persistent volumes, each with its last backup. Those with a problem come first.
 fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volumes, now: f64) -> Vec<Row> {
     let outage =
         |agent: &str| if list.down.contains(agent) { "its agent doesn't respond" } else { "" }.to_owned();

@@ -89,6 +89,7 @@ pub const SECTIONS: &[Section] = &[
 const HOSTS_LABEL: &str = "HAPROXY_0_VHOST";
 const GROUP_LABEL: &str = "HAPROXY_GROUP";
 
+/// The values that the form shows for an app.
 pub fn read(app: &AppDefinition) -> Values {
     let mut values = Values::default();
     values.set("id", app.id.text());
@@ -98,15 +99,15 @@ pub fn read(app: &AppDefinition) -> Values {
     values.set("mem", app.mem.text());
     values.set("image", app.docker().map_or("", |docker| docker.image.as_str()));
     values.set("networks", app.networks.names().join(", "));
-    for (at, port) in ports_of(app).iter().enumerate() {
+    for (row, port) in ports_of(app).iter().enumerate() {
         let blank_if_zero = |text: String| if text == "0" { String::new() } else { text };
         // Without `requirePorts`, a port in the definition is only a service port for load balancers.
         let is_fixed = !is_on_host(app) || app.require_ports.get() == Some(&true);
-        values.set(format!("ports.{at}.name"), port.name.text());
-        values.set(format!("ports.{at}.inside"), blank_if_zero(port.container_port.text()));
+        values.set(format!("ports.{row}.name"), port.name.text());
+        values.set(format!("ports.{row}.inside"), blank_if_zero(port.container_port.text()));
         let host = if is_on_host(app) { &port.port } else { &port.host_port };
         values.set(
-            format!("ports.{at}.host"),
+            format!("ports.{row}.host"),
             if is_fixed { blank_if_zero(host.text()) } else { String::new() },
         );
     }
@@ -135,6 +136,7 @@ fn is_on_host(app: &AppDefinition) -> bool {
     app.networks.items().iter().all(Network::is_host)
 }
 
+/// The app's port definitions on the host's network, or else its port mappings.
 fn ports_of(app: &AppDefinition) -> &[Port] {
     if is_on_host(app) { app.port_definitions.items() } else { app.port_mappings() }
 }
@@ -194,8 +196,8 @@ fn write_networks(app: &mut AppDefinition, typed: &Typed<'_>) {
     let Some(text) = typed.changed("networks") else { return };
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let networks = names.map(|name| {
-        let known = app.networks.items().iter().find(|network| network.name.as_str() == name);
-        known.cloned().unwrap_or_else(|| Network::overlay(name))
+        let existing = app.networks.items().iter().find(|network| network.name.as_str() == name);
+        existing.cloned().unwrap_or_else(|| Network::overlay(name))
     });
     let mut networks: Vec<Network> = networks.collect();
     if networks.is_empty() {
@@ -213,24 +215,25 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         return Ok(());
     }
     let items = typed.items("ports", NAMES);
+    // Each item's `texts` are in the order of `NAMES`.
     let has_container_port = items.iter().any(|item| !item.texts[1].is_empty());
     let is_mapped = !is_on_host(app) || has_container_port;
     let has_host_port = items.iter().any(|item| !item.texts[2].is_empty());
     let ports = items.iter().map(|item| {
-        let [name, inside, host] = item.texts;
-        let inside = port(inside)?;
-        let host = port(host)?;
+        let [name, container_port, host_port] = item.texts;
+        let container_port = port(container_port)?;
+        let host_port = port(host_port)?;
         let mut entry = ports_of(app).get(item.at).cloned().unwrap_or_default();
         entry.name = definition::Field::non_empty(name);
         if is_mapped {
             entry.port.clear();
-            entry.container_port = inside.into();
+            entry.container_port = container_port.into();
             // On an overlay network, a port without a host port is reachable only from that network.
             let is_published =
-                host > 0 || app.networks.names().is_empty() || entry.host_port.get() == Some(&0);
-            entry.host_port = is_published.then_some(host).into();
+                host_port > 0 || app.networks.names().is_empty() || entry.host_port.get() == Some(&0);
+            entry.host_port = is_published.then_some(host_port).into();
         } else if has_host_port || !entry.port.is_set() {
-            entry.port = host.into();
+            entry.port = host_port.into();
         }
         Ok(entry)
     });
@@ -254,6 +257,7 @@ fn write_check(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         return Ok(());
     }
     let checks = app.health_checks.edit();
+    // The check is taken out here and put back at the end, so the early return for "no protocol" deletes it.
     let mut check = if checks.is_empty() { HealthCheck::default() } else { checks.remove(0) };
     if typed.changed("check").is_some() {
         check.path.clear();

@@ -81,14 +81,14 @@ pub struct ClusterPage<'a> {
     failures: Vec<Row>,
 }
 
-/// The counts of Marathon's apps, and those with a deployment in progress.
+/// The counts of Marathon's apps, and those with a deployment in progress. `None` if the console has no Marathon.
 async fn apps(request: &PageRequest) -> Option<Result<Apps, RequestError>> {
     request.console.settings.marathon.as_ref()?;
     let limit = MAX_DEPLOYMENTS.to_string();
     Some(app_state::read(request, &[("state", "deploying"), ("limit", limit.as_str())]).await)
 }
 
-/// The counts of Chronos' jobs.
+/// The counts of Chronos' jobs. `None` if the console has no Chronos.
 async fn jobs(request: &PageRequest) -> Option<Result<Jobs, RequestError>> {
     request.console.settings.chronos.as_ref()?;
     Some(super::jobs::read(request, &[("limit", "0")]).await)
@@ -117,7 +117,7 @@ pub async fn show(request: PageRequest) -> Response {
             let problem = problem.map(|problem| format!("Marathon: {problem}"));
             let critical =
                 problems.iter().filter(|problem| problem.is_critical()).map(|problem| format!("{problem}."));
-            let problem = problem.or_else(|| critical.reduce(|all, next| format!("{all} {next}")));
+            let problem = problem.or_else(|| critical.reduce(|joined, next| format!("{joined} {next}")));
             let why = problem.map_or(why, |why| RequestError::Refused(StatusCode::SERVICE_UNAVAILABLE, why));
             error_page(&request, NavItem::Cluster, "cluster", &why)
         }
@@ -173,12 +173,12 @@ impl<'a> ClusterPage<'a> {
 }
 
 /// Why the apps or jobs of a scheduler are missing.
-fn missing_list(scheduler: &str, page: &str, why: &RequestError) -> String {
+fn missing_list(scheduler: &str, page_name: &str, why: &RequestError) -> String {
     match why {
         RequestError::Unauthorized => {
-            format!("{scheduler} needs other credentials: open {page} to sign in there.")
+            format!("{scheduler} needs other credentials: open {page_name} to sign in there.")
         }
-        why => format!("The {} can't be shown. {}", page.to_lowercase(), why.text()),
+        why => format!("The {} can't be shown. {}", page_name.to_lowercase(), why.text()),
     }
 }
 
@@ -209,8 +209,8 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
 }
 
 /// Colour of the role at this index.
-fn colour(at: usize) -> &'static str {
-    COLOURS[at.min(COLOURS.len() - 1)]
+fn colour(index: usize) -> &'static str {
+    COLOURS[index.min(COLOURS.len() - 1)]
 }
 
 fn capacities(cluster: &Cluster) -> Vec<Capacity> {
@@ -240,29 +240,31 @@ fn capacity(
     })
 }
 
+/// Lays out amounts, each with its CSS class, as adjacent segments of a bar of size `whole`.
 fn side_by_side(parts: impl Iterator<Item = (&'static str, f64)>, whole: f64) -> Vec<Share> {
-    let mut before = 0.0;
+    let mut offset = 0.0;
     let mut shares = Vec::new();
     for (class, amount) in parts.filter(|(_, amount)| *amount > 0.0) {
-        shares.push(Share { class, from: width(share(before, whole)), width: width(share(amount, whole)) });
-        before += amount;
+        shares.push(Share { class, from: width(share(offset, whole)), width: width(share(amount, whole)) });
+        offset += amount;
     }
     shares
 }
 
+/// The chart's columns: the master's counts of agents per tenth of allocated memory, then the agents that it lists singly.
 fn columns(cluster: &Cluster) -> Vec<Column> {
     let fill = &cluster.fill;
     let tallest = fill.tenths.iter().copied().max().unwrap_or(0).max(1);
-    let tenth = |(at, agents): (usize, &usize)| Column {
+    let tenth = |(index, agents): (usize, &usize)| Column {
         href: link("/ui/agents", &[("sort", "mem")]),
         title: format!(
             "{} with {} to {} % of their memory allocated",
             counted(*agents, "agent", "agents"),
-            at * 10,
-            at * 10 + 10
+            index * 10,
+            index * 10 + 10
         ),
         top: count(*agents),
-        label: (at * 10 + 10).to_string(),
+        label: (index * 10 + 10).to_string(),
         parts: vec![upward("s2", 0.0, count_share(*agents, tallest))],
     };
     let names: Vec<&str> = cluster.roles.iter().map(|role| role.name.as_str()).collect();
@@ -271,8 +273,8 @@ fn columns(cluster: &Cluster) -> Vec<Column> {
 }
 
 /// A segment of a column. SVG coordinates begin at the top.
-fn upward(class: &'static str, from: f64, height: f64) -> Share {
-    Share { class, from: width((1.0 - from - height).max(0.0)), width: width(height) }
+fn upward(class: &'static str, bottom: f64, height: f64) -> Share {
+    Share { class, from: width((1.0 - bottom - height).max(0.0)), width: width(height) }
 }
 
 /// The part of a host name or address that distinguishes it from others.
@@ -285,18 +287,19 @@ fn short_name(hostname: &str) -> &str {
     part.unwrap_or_default()
 }
 
+/// An agent's column: its memory stacked by role, with the offered part on top. The order of `roles` gives the colours.
 fn column(agent: &FilledAgent, roles: &[&str]) -> Column {
     let total = agent.total.mem;
-    let mut before = 0.0;
+    let mut stacked_height = 0.0;
     let mut parts = Vec::new();
     let used = agent.roles.iter().map(|(role, amount)| {
-        let at = roles.iter().position(|known| known == role).unwrap_or(COLOURS.len());
-        (colour(at), *amount)
+        let index = roles.iter().position(|name| name == role).unwrap_or(COLOURS.len());
+        (colour(index), *amount)
     });
     for (class, amount) in used.chain([("", agent.offered.mem)]).filter(|(_, amount)| *amount > 0.0) {
         let height = share(amount, total);
-        parts.push(upward(class, before, height));
-        before += height;
+        parts.push(upward(class, stacked_height, height));
+        stacked_height += height;
     }
     let is_away = agent.state != "active";
     let mem = megabytes_of(agent.used.mem, total);

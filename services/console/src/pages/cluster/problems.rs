@@ -25,6 +25,7 @@ pub(super) async fn load(request: &PageRequest, timeout: Duration) -> Vec<Proble
     master.into_iter().chain(marathon).chain(chronos).collect::<ProblemList>().problems
 }
 
+/// A server's list of problems; empty without a server. A failed request becomes a warning that names it as `name`.
 async fn fetch(name: &str, server: Option<Server>, path: &str, timeout: Duration) -> Vec<Problem> {
     let Some(server) = server else { return Vec::new() };
     let (why, remedy) = match Box::pin(server.get_within::<ProblemList>(path, timeout)).await {
