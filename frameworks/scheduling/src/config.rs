@@ -160,6 +160,7 @@ fn ensemble(flags: &ServiceFlags<'_>, ip: IpAddr) -> Result<Option<ZooKeeperUrl>
 fn url_of_hosts(flags: &ServiceFlags<'_>) -> Option<String> {
     let hosts = flags.zk_hosts.trimmed()?;
     let hosts = hosts.strip_prefix("zk://").unwrap_or(hosts);
+    // A path in `zk_hosts` is dropped.
     let hosts = hosts.split('/').next().unwrap_or(hosts);
     let path = flags.zk_path.text().trim().trim_matches('/');
     Some(format!("zk://{hosts}/{path}"))

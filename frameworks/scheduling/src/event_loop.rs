@@ -104,15 +104,15 @@ impl<L: SchedulerLogic> LoopHandle<L> {
         self.inputs.clone()
     }
 
-    /// Waits until the state satisfies `wanted`; `None` on timeout.
+    /// Waits until a view satisfies `condition`, and returns it; `None` on timeout or at the end of the term.
     pub async fn view_once(
         &self,
-        limit: Duration,
-        wanted: impl Fn(&L::View) -> bool + Send + Sync,
+        timeout: Duration,
+        condition: impl Fn(&L::View) -> bool + Send + Sync,
     ) -> Option<Arc<L::View>> {
         let mut view = self.view.clone();
-        let known = async { Some(view.wait_for(|view| wanted(view)).await.ok()?.clone()) };
-        tokio::time::timeout(limit, known).await.ok()?
+        let matching = async { Some(view.wait_for(|view| condition(view)).await.ok()?.clone()) };
+        tokio::time::timeout(timeout, matching).await.ok()?
     }
 
     /// Requests a change, and waits until it is on disk.
@@ -152,12 +152,12 @@ impl<L: SchedulerLogic> EventLoop<L> {
         effects: Vec<EffectOf<L>>,
         outbox: mpsc::Sender<Vec<Outgoing<L>>>,
     ) -> (EventLoop<L>, watch::Receiver<Arc<L::View>>) {
-        let (view, seen) = watch::channel(Arc::new(logic.view()));
+        let (view, view_receiver) = watch::channel(Arc::new(logic.view()));
         let mut this = EventLoop { logic, view, outbox, replies: BTreeMap::new(), last_request: 0 };
         let first = this.outgoing(effects);
         // The channel is still empty.
         let _ = this.outbox.try_send(first);
-        (this, seen)
+        (this, view_receiver)
     }
 
     /// Runs until the term ends.
@@ -184,6 +184,7 @@ impl<L: SchedulerLogic> EventLoop<L> {
         }
     }
 
+    /// One step of the loop: applies the inputs and a due tick, reconciles, publishes the view, and sends on the effects.
     async fn apply_inputs(&mut self, arrived: &mut Vec<Input<L>>) {
         let (now, mut effects) = (clock::now(), Vec::new());
         for input in arrived.drain(..) {
@@ -211,6 +212,7 @@ impl<L: SchedulerLogic> EventLoop<L> {
         }
     }
 
+    /// Prepares effects for the outbox. A response gets the reply channel of its request.
     fn outgoing(&mut self, effects: Vec<EffectOf<L>>) -> Vec<Outgoing<L>> {
         let outgoing = effects.into_iter().filter_map(|effect| {
             Some(match effect {

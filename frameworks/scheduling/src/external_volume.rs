@@ -58,6 +58,7 @@ impl ExternalVolume {
     pub fn check_paths(container: &Field<'_>, workload: &str) {
         for volume in container.get("volumes").items() {
             let field = volume.get("external").get("name");
+            // Invalid names are reported by `ExternalVolume::read`.
             let name = field.text().filter(|name| NamedVolume::at(name, "/").is_ok());
             let path = |name: String| NamedVolume::at(&name, home(workload, "*", false))?.path(workload, "/");
             if let Some(Err(why)) = name.map(path) {
@@ -66,6 +67,7 @@ impl ExternalVolume {
         }
     }
 
+    /// Validates the driver, the name and the options.
     fn parse(&self) -> Result<NamedVolume, VolumeError> {
         if self.provider.trim() != PROVIDER {
             check_driver(&self.provider)?;

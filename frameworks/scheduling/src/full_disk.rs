@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 /// Largest body that is examined, in bytes.
 const MAX_SUSPENSION: usize = 256;
 
+/// Middleware: on a full disk, only reads, deletions, kills, the console and a scale to 0 instances get through.
 pub(crate) async fn refuse_growth(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let is_removal = request.method() == Method::DELETE || path == "/v2/tasks/delete";

@@ -27,6 +27,7 @@ struct Assumption {
 }
 
 impl KnownVolumes {
+    /// Applies the master's records, which replace the assumptions about the same paths.
     pub fn apply(&mut self, update: VolumeUpdate) {
         self.is_tracked = true;
         for path in update.paths.keys() {
@@ -43,9 +44,10 @@ impl KnownVolumes {
         for (path, creates) in &demand.mounts {
             let confirmed = self.map.copies(path).to_vec();
             let mut copies = confirmed.clone();
-            let known = demand.copy_on(&copies, agent.id.as_str());
-            let Some(index) = known.or(creates.then_some(copies.len())) else { continue };
-            if known.is_none() {
+            // The launch uses the agent's copy, or else creates one, which is appended, if the mount allows that.
+            let existing = demand.copy_on(&copies, agent.id.as_str());
+            let Some(index) = existing.or(creates.then_some(copies.len())) else { continue };
+            if existing.is_none() {
                 copies.push(VolumeRecord {
                     path: path.clone(),
                     agent_id: agent.id.to_string(),

@@ -138,6 +138,7 @@ async fn next_term<S: Service>(
     }
 }
 
+/// Starts the term's parts, and returns when the first of them exits.
 async fn run_term<S: Service>(context: &LeaderContext<S>, term: &LeaderTerm) -> TermEnd {
     let mut parts = match start_term(context, term).await {
         Ok(parts) => parts,
@@ -171,6 +172,7 @@ async fn start_term<S: Service>(
     Ok(parts)
 }
 
+/// The store for this term: the local file if there is one, or else ZooKeeper through the election's session.
 fn open<S: Service>(context: &LeaderContext<S>, term: &LeaderTerm) -> Result<Box<dyn FencedStore>, TermEnd> {
     match (&context.store, &term.session) {
         (Some(file), _) => Ok(Box::new(file.share())),

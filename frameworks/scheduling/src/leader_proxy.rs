@@ -72,6 +72,7 @@ impl LeaderProxy {
         Ok(self.response(answer, via))
     }
 
+    /// The request's headers for the leader: without those of the connection, with this hop and the client's address added.
     fn forwarded_headers(
         &self,
         received: &HeaderMap,
@@ -84,8 +85,8 @@ impl LeaderProxy {
         let mut headers: Vec<_> = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
         headers.push((self.via.clone(), via));
         let client = client.to_string();
-        let before = received.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
-        let chain: Vec<&str> = before.chain([client.as_str()]).collect();
+        let earlier_hops = received.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
+        let chain: Vec<&str> = earlier_hops.chain([client.as_str()]).collect();
         headers.extend(HeaderValue::try_from(chain.join(",")).map(|chain| (FORWARDED_FOR, chain)));
         if !received.contains_key(FORWARDED_HOST) {
             headers.extend(received.get(HOST).map(|host| (FORWARDED_HOST, host.clone())));
@@ -105,7 +106,7 @@ impl LeaderProxy {
     }
 }
 
-/// Marathon: the protocol's version, and this process's address.
+/// The value of the via header. Marathon: the protocol's version, and this process's address.
 fn via(own_address: Option<&Leader>) -> HeaderValue {
     let address = own_address.map(|address| address.shown().to_string()).unwrap_or_default();
     HeaderValue::try_from(format!("1.1 {address}")).unwrap_or(HeaderValue::from_static("1.1"))

@@ -70,14 +70,14 @@ impl<H: Clone> LeadershipHandle<H> {
     /// Waits for a leader that has read its records; `None` after a timeout.
     pub async fn request_target(&self) -> Option<RequestTarget<H>> {
         let (mut state, mut leader) = (self.state.clone(), self.leader.clone());
-        let found = async {
+        let target = async {
             loop {
-                let (local_state, other) =
+                let (local_state, elected) =
                     (state.borrow_and_update().clone(), leader.borrow_and_update().clone());
-                match (local_state, other) {
+                match (local_state, elected) {
                     (LeadershipState::Leading(leader), _) => return Some(RequestTarget::Local(leader)),
-                    (LeadershipState::Standby, Some(other)) if Some(&other) != self.own_address.get() => {
-                        return Some(RequestTarget::Remote(other));
+                    (LeadershipState::Standby, Some(elected)) if Some(&elected) != self.own_address.get() => {
+                        return Some(RequestTarget::Remote(elected));
                     }
                     _ => {}
                 }
@@ -89,6 +89,6 @@ impl<H: Clone> LeadershipHandle<H> {
                 changed.ok()?;
             }
         };
-        tokio::time::timeout(LEADER_TIMEOUT, found).await.ok().flatten()
+        tokio::time::timeout(LEADER_TIMEOUT, target).await.ok().flatten()
     }
 }

@@ -61,7 +61,7 @@ pub trait SchedulerLogic: Send + Sized + 'static {
         let call = match effect {
             Effect::Accept { offer, operations, launches } => {
                 let mut operations: Vec<_> = operations.iter().map(Operation::to_wire).collect();
-                let mut single = Vec::new();
+                let mut single_tasks = Vec::new();
                 for launch in &launches {
                     let LaunchInfo { executor, tasks } = Self::launch_info(launch);
                     if Self::is_too_late(launch, now) {
@@ -69,13 +69,14 @@ pub trait SchedulerLogic: Send + Sized + 'static {
                     } else if let Some(executor) = executor {
                         operations.push(launch::launch_group(executor, tasks));
                     } else {
-                        single.extend(tasks);
+                        single_tasks.extend(tasks);
                     }
                 }
-                if !single.is_empty() {
-                    operations.push(launch::launch_tasks(single));
+                if !single_tasks.is_empty() {
+                    operations.push(launch::launch_tasks(single_tasks));
                 }
                 let offer = Offer { id: (&offer).into(), ..Offer::default() };
+                // Nothing is left if all launches were too late; the offer is then returned at once.
                 if operations.is_empty() {
                     launch::decline(vec![offer.id], Duration::ZERO)
                 } else {

@@ -75,17 +75,18 @@ impl MasterConnection {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);
-            let Some(to) = &master else { continue };
+            let Some(address) = &master else { continue };
             if !self.state.borrow().is_subscribed {
                 continue;
             }
             let request = HttpRequest { timeout: CHECK_TIMEOUT, ..HttpRequest::get("/health") };
             // Any response counts, even a 401.
-            let cause = client.send_request(to, &request).await.err().map(|error| error_chain(&error));
+            let cause = client.send_request(address, &request).await.err().map(|error| error_chain(&error));
             self.on_check(cause);
         }
     }
 
+    /// Records the result of a poll: `cause` is its error, `None` if the master answered.
     fn on_check(&self, cause: Option<String>) {
         let now = clock::now();
         self.state.send_if_modified(|state| {

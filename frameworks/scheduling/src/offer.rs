@@ -101,12 +101,12 @@ pub(crate) fn read_agent(
     domain: Option<&v1::DomainInfo>,
     listed: &[v1::Attribute],
 ) -> Arc<Agent> {
-    let zone = domain.and_then(|domain| domain.fault_domain.as_ref());
+    let fault_domain = domain.and_then(|domain| domain.fault_domain.as_ref());
     Arc::new(Agent {
         id: AgentId::from(id),
         host: host.to_owned(),
-        region: zone.map(|domain| domain.region.name.clone()),
-        zone: zone.map(|domain| domain.zone.name.clone()),
+        region: fault_domain.map(|domain| domain.region.name.clone()),
+        zone: fault_domain.map(|domain| domain.zone.name.clone()),
         attributes: attributes(listed),
     })
 }

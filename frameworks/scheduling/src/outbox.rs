@@ -64,6 +64,7 @@ impl<L: SchedulerLogic> Outbox<L> {
         self.release(others)
     }
 
+    /// Sends the effects that aren't records. Fails at the end of the term, or as soon as the lease is no longer held.
     fn release(&mut self, batch: Vec<Outgoing<L>>) -> Result<(), TermEnd> {
         for outgoing in batch {
             if !self.lease.holds() {

@@ -14,6 +14,7 @@ pub fn has_port_variables(labels: &BTreeMap<String, String>) -> bool {
 /// Refuses a definition whose label is neither true nor false.
 pub fn check_port_variables(definition: &Field<'_>, labels: &BTreeMap<String, String>) {
     let value = labels.get(PORT_VARIABLES_LABEL);
+    // `has_port_variables` holds for every value but "false".
     if has_port_variables(labels) && value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("true")) {
         definition.refuse_at(&format!("/labels/{PORT_VARIABLES_LABEL}"), "must be 'true' or 'false'");
     }

@@ -15,6 +15,7 @@ pub fn decode<T: DeserializeOwned>(content: &[u8]) -> Result<T, InvalidInput> {
     Ok(serde_json::from_slice(content).map_err(|error| error.to_string())?)
 }
 
+/// The store's change for a record; no `content` removes it.
 pub fn change(key: String, content: Option<Vec<u8>>) -> RecordChange {
     match content {
         Some(value) => RecordChange::Put { key, value },

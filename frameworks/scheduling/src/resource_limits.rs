@@ -47,6 +47,7 @@ impl ResourceLimits {
     }
 }
 
+/// Reads one limit: `unlimited`, or a number that must not be below the `request`.
 fn limit(field: &Field<'_>, request: Milli) -> Option<Limit> {
     let word = if field.is_text() { field.text() } else { None };
     match word.as_deref().map(str::trim) {

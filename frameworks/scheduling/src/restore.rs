@@ -30,6 +30,7 @@ impl RestorePoint {
     /// How long the leader with this epoch waits before it launches what the backup asks for: it may run already, on
     /// an agent that isn't back yet.
     pub fn launch_delay(self, epoch: u64) -> Duration {
+        // Only the first leader after the restore waits.
         if epoch == self.epoch + 1 { RETURN_TIME } else { Duration::ZERO }
     }
 
@@ -38,6 +39,7 @@ impl RestorePoint {
         demand.mounts.keys().find_map(|path| {
             let copies = map.copies(path);
             let is_bound = copies.iter().any(|copy| demand.has_used(copy));
+            // If the workload has used some copies, only those matter; otherwise all do.
             let relevant_copies = copies.iter().filter(|copy| !is_bound || demand.has_used(copy));
             let mut taken = relevant_copies
                 .map(|copy| &copy.taken_over_by)

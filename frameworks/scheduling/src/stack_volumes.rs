@@ -17,15 +17,16 @@ pub fn may_edit(rights: &Rights, path: &str) -> bool {
     rights.may(Action::EditApp, &Object::at(Path::of(path)))
 }
 
-/// Refuses the `wanted` volumes that a stack owns. Those that the `deployed` definition has stay shared.
+/// Refuses the `requested` volumes that a stack owns. Those that the `deployed` definition has stay shared.
 pub async fn require_unowned(
     master: &MasterClient,
-    mut wanted: Vec<VolumePath>,
+    mut requested: Vec<VolumePath>,
     deployed: &[VolumePath],
 ) -> Result<(), ApiError> {
-    wanted.retain(|volume| !deployed.contains(volume) && !volume.stack_name().is_empty());
-    wanted.sort();
-    for volumes in wanted.chunk_by(|volume, other| volume.directory() == other.directory()) {
+    requested.retain(|volume| !deployed.contains(volume) && !volume.stack_name().is_empty());
+    requested.sort();
+    // One request to the master for each directory.
+    for volumes in requested.chunk_by(|volume, other| volume.directory() == other.directory()) {
         let path = format!("/stacks?name={}", encode(volumes[0].stack_name()));
         let Some(StackList { stacks }) = master.get(&path, MASTER_TIMEOUT).await else {
             let why =

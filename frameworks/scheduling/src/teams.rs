@@ -51,6 +51,7 @@ impl LaunchInfo {
             }
             restrictions.check_memory(self.executor.as_ref(), &tasks)?;
             containers.clone().flatten().try_for_each(|container| check_volumes(container, path))?;
+            // Fails with the first error from resolving the networks.
             errors.into_iter().try_for_each(Err)?;
         }
         for interface in containers.flat_map(wanted) {

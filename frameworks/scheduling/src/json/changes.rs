@@ -5,12 +5,14 @@ use serde_json::{Map, Value};
 
 /// Each field that differs, with its old and new value.
 pub fn field_changes(old: &Value, new: &Value) -> Vec<FieldChange> {
-    let mut found = Vec::new();
-    compare("", old, new, &mut found);
-    found
+    let mut changes = Vec::new();
+    compare("", old, new, &mut changes);
+    changes
 }
 
-fn compare(field: &str, old: &Value, new: &Value, found: &mut Vec<FieldChange>) {
+/// Adds the differences below the path `field`. Objects are compared by key, lists of objects of equal length by item, and
+/// everything else as a whole.
+fn compare(field: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>) {
     match (old, new) {
         _ if old == new => {}
         (Value::Object(a), Value::Object(b)) => {
@@ -18,15 +20,15 @@ fn compare(field: &str, old: &Value, new: &Value, found: &mut Vec<FieldChange>) 
             let added = b.keys().filter(|key| !a.contains_key(*key));
             for key in a.keys().chain(added) {
                 let name = if field.is_empty() { key.clone() } else { format!("{field}.{key}") };
-                compare(&name, &get(a, key), &get(b, key), found);
+                compare(&name, &get(a, key), &get(b, key), changes);
             }
         }
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() && b.iter().all(Value::is_object) => {
             for (i, (a, b)) in a.iter().zip(b).enumerate() {
-                compare(&format!("{field}[{i}]"), a, b, found);
+                compare(&format!("{field}[{i}]"), a, b, changes);
             }
         }
-        _ => found.push(FieldChange { field: field.to_owned(), old: old.clone(), new: new.clone() }),
+        _ => changes.push(FieldChange { field: field.to_owned(), old: old.clone(), new: new.clone() }),
     }
 }
 

@@ -36,10 +36,11 @@ struct Problems {
     ignored: RefCell<Errors>,
 }
 
-fn add(errors: &RefCell<Errors>, path: &str, new: &[&str]) {
+/// Adds messages to the errors of a path, without duplicates. Paths beyond [`MAX_PATHS`] are dropped.
+fn add(errors: &RefCell<Errors>, path: &str, messages: &[&str]) {
     let mut errors = errors.borrow_mut();
     let path = if path.is_empty() { "/" } else { path };
-    let index = match errors.iter().position(|(known, _)| known == path) {
+    let index = match errors.iter().position(|(existing, _)| existing == path) {
         Some(index) => index,
         None if errors.len() == MAX_PATHS => return,
         None => {
@@ -48,8 +49,8 @@ fn add(errors: &RefCell<Errors>, path: &str, new: &[&str]) {
         }
     };
     // A field may be read more than once.
-    for error in new {
-        if !errors[index].1.iter().any(|known| known == error) {
+    for error in messages {
+        if !errors[index].1.iter().any(|existing| existing == error) {
             errors[index].1.push((*error).to_owned());
         }
     }
@@ -88,6 +89,7 @@ impl<'a> Field<'a> {
         Field { value: Some(value).filter(|value| !value.is_null()), path: String::new(), app: 0, problems }
     }
 
+    /// A child field whose path is this one's followed by `step`.
     fn at(&self, value: Option<&'a Value>, step: &str) -> Field<'a> {
         Field { value, path: format!("{}{step}", self.path), ..*self }
     }
@@ -173,6 +175,7 @@ impl<'a> Field<'a> {
         self.invalid(code, &format!("expected {expected}, found {found}"));
     }
 
+    /// The member `name` of an object. It is missing if it is `null`, or if this is no object.
     pub fn get(&self, name: &str) -> Field<'a> {
         let value = self.value.and_then(|value| value.get(name)).filter(|value| !value.is_null());
         self.at(value, &format!("/{name}"))
@@ -266,6 +269,7 @@ impl<'a> Field<'a> {
 
     /// Octal digits in a string. A number is refused, because it may or may not have been meant as octal.
     pub fn file_mode(&self) -> Option<FileMode> {
+        // A value of another type is parsed as "", so that it gets the error of an invalid mode.
         let text = if self.is_text() { self.text() } else { self.is_given().then(String::new) };
         text?.parse::<FileMode>().map_err(|why| self.refuse(&why.to_string())).ok()
     }
@@ -334,12 +338,12 @@ impl<'a> Field<'a> {
     /// One of several keywords, in any letter case.
     pub fn word<T: Copy>(&self, words: &[(&str, T)]) -> Option<T> {
         let text = self.value?.as_str().unwrap_or_default().trim();
-        let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
-        if found.is_none() {
-            let known: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-            self.mistyped("error.unknown.enum.literal", &format!("one of {}", known.join(", ")));
+        let matching = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
+        if matching.is_none() {
+            let allowed: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+            self.mistyped("error.unknown.enum.literal", &format!("one of {}", allowed.join(", ")));
         }
-        found.map(|(_, value)| *value)
+        matching.map(|(_, value)| *value)
     }
 
     /// Reports an option of `docker run` that is invalid, unsupported or without effect.
@@ -351,7 +355,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Reports each of these fields that is present as unsupported.
+    /// Reports each of these fields that is in use as unsupported. `false` and empty lists or objects don't count.
     pub fn refuse_given(&self, names: &[&str], why: &str) {
         let is_used = |value: &Value| match value {
             Value::Array(items) => !items.is_empty(),
