@@ -35,7 +35,8 @@ pub enum Redirect {
 }
 
 impl BrowserSignIn<'_> {
-    /// Takes the next step. The error is a message for the user.
+    /// Starts a sign-in, or completes it if the request is the provider's callback, which has a `state` parameter. The error is
+    /// a message for the user.
     pub async fn step(&self) -> Result<Redirect, SignInError> {
         let query = Query::parse(self.uri.query().unwrap_or_default());
         let Some(state) = query.get("state") else {
@@ -50,6 +51,7 @@ impl BrowserSignIn<'_> {
         Ok(Redirect::Back { next, signed_in: read(&self.client.post(TOKEN_PATH, &proof).await?)? })
     }
 
+    /// Redirects to the provider, and stores the PKCE verifier and the page to return to, `next`, in a cookie.
     async fn start(&self, next: &str) -> Result<Redirect, SignInError> {
         let request = StartRequest { redirect_uri: self.redirect_uri() };
         let response = self.client.post(START_PATH, &request).await?;

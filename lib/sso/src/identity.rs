@@ -64,7 +64,7 @@ impl ExpectedClaims<'_> {
         if self.nonce.is_some_and(|nonce| text("nonce") != Some(nonce)) {
             return Err("it belongs to another sign-in");
         }
-        if claims.get("exp").and_then(Value::as_f64).is_none_or(|end| end + LEEWAY < self.now) {
+        if claims.get("exp").and_then(Value::as_f64).is_none_or(|expiry| expiry + LEEWAY < self.now) {
             return Err("it has expired; compare the clocks of master and provider");
         }
         text("sub").ok_or("it has no subject")?;
@@ -104,6 +104,7 @@ pub(crate) struct Person {
 }
 
 impl ClaimNames {
+    /// Whether the claims have both the user's name and groups.
     pub(crate) fn are_in(&self, claims: &Claims) -> bool {
         claims.contains_key(&self.name) && claims.contains_key(&self.groups)
     }
@@ -147,6 +148,7 @@ impl ClaimNames {
         let groups = texts(claims.get(&self.groups));
         let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
         let text = |claim: &str| claims.get(claim).and_then(Value::as_str);
+        // A Google account without `hd` is private. Unless it is at gmail.com it gets "", which no listed domain admits.
         let private_domain = if name.ends_with("@gmail.com") { "gmail.com" } else { "" };
         let organization =
             text("hd").or(text("iss").is_some_and(is_google).then_some(private_domain)).map(str::to_owned);
@@ -178,6 +180,7 @@ impl Admission {
             .any(|listed| listed.eq_ignore_ascii_case(domain))
     }
 
+    /// Whether `--oidc_allow` lists a user by domain, by name or by group.
     pub(crate) fn admits(&self, person: &Person) -> bool {
         // With Google, the organization that manages the account must be listed too: the address alone proves nothing.
         let is_in_domain = person.name.rsplit_once('@').is_some_and(|(_, domain)| self.has_domain(domain))

@@ -98,12 +98,12 @@ impl Provider {
         let mut builder = new_builder();
         if let Some(path) = &settings.ca_file {
             let pem = read_text("oidc_ca_file", path)?;
-            let found = Certificate::from_pem_bundle(pem.as_bytes())
+            let bundle = Certificate::from_pem_bundle(pem.as_bytes())
                 .ok()
                 .filter(|certificates| !certificates.is_empty());
             let missing =
                 || invalid_flag("oidc_ca_file", &path.to_string_lossy(), "expected certificates in PEM");
-            builder = builder.tls_certs_only(found.ok_or_else(missing)?);
+            builder = builder.tls_certs_only(bundle.ok_or_else(missing)?);
         }
         let failed = |why| {
             let why =
@@ -121,6 +121,7 @@ impl Provider {
         Ok(Provider { settings, client, description: Mutex::default() })
     }
 
+    /// The provider's discovery document, which is cached for some minutes.
     pub(crate) async fn description(&self) -> Result<Arc<Description>, ProviderError> {
         let cached = self.description.lock().await.clone();
         if let Some((_, description)) = cached.filter(|(at, _)| at.elapsed() < DESCRIPTION_LIFETIME) {
@@ -136,6 +137,7 @@ impl Provider {
         Ok(description)
     }
 
+    /// The `scope` parameter: `openid`, and the configured scopes or else those usual ones that the provider supports.
     fn scope(&self, description: &Description) -> String {
         let usual = USUAL_SCOPES.into_iter().filter(|scope| match &description.scopes_supported {
             Some(supported) => supported.iter().any(|name| name == scope),
@@ -196,6 +198,7 @@ impl Provider {
         }
     }
 
+    /// Exchanges an authorization code or a device code for the provider's tokens.
     pub(crate) async fn redeem(&self, proof: &Proof) -> Result<Tokens, ProviderError> {
         let description = self.description().await?;
         let url = &description.token_endpoint;
@@ -245,14 +248,14 @@ impl Provider {
         }
     }
 
-    /// Sends a form of the device flow. Dex and Google read the credentials only from the form here; other providers accept only
-    /// the method that the client is registered with.
+    /// Sends a form of the device flow, first with the credentials in the form, then if need be by `basic_method`. Dex and
+    /// Google read them only from the form here; other providers accept only the method that the client is registered with.
     async fn post_for_device<T: DeserializeOwned>(
         &self,
         description: &Description,
         url: &str,
         form: &[(&str, &str)],
-        basic: Authentication,
+        basic_method: Authentication,
     ) -> Result<T, ProviderError> {
         let client = &self.settings.device_client;
         let has_basic = client.secret_file.is_some() && description.accepts("client_secret_basic");
@@ -262,7 +265,7 @@ impl Provider {
                 other => return other,
             }
         }
-        self.post(client, basic, url, form).await
+        self.post(client, basic_method, url, form).await
     }
 
     /// Sends a form, with the client's id and secret.
@@ -307,6 +310,7 @@ fn endpoint(url: &str) -> Result<Url, ProviderError> {
     protected_url(url).map_err(|why| ProviderError::Failed(format!("{url}: {why}")))
 }
 
+/// Sends a request and parses its JSON response. An OAuth error with a status of 4xx, except 404, becomes `Refused`.
 async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, ProviderError> {
     let failed = |why: reqwest::Error| ProviderError::Failed(error_chain(&why));
     let mut response = request.header(ACCEPT, wire::media::JSON).send().await.map_err(failed)?;
@@ -323,8 +327,8 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Provide
     }
     if status == StatusCode::OK {
         // The parser's error is discarded, since it could quote parts of tokens.
-        let unknown = |_| ProviderError::Failed(format!("{url}: the response is not valid OpenID Connect"));
-        return serde_json::from_slice(&body).map_err(unknown);
+        let malformed = |_| ProviderError::Failed(format!("{url}: the response is not valid OpenID Connect"));
+        return serde_json::from_slice(&body).map_err(malformed);
     }
     match serde_json::from_slice(&body) {
         Ok(refusal) if status.is_client_error() && status != StatusCode::NOT_FOUND => {

@@ -86,6 +86,7 @@ async fn device_code(State(sign_on): State<Arc<SignOn>>) -> Result<Json<DeviceCo
     sign_on.provider.device_code(&new_verifier()?).await.map(Json).map_err(|why| sign_on.explain(why))
 }
 
+/// Exchanges the provider's code for a cluster token. Responds with 202 while the user has not completed a device flow.
 async fn token(
     State(sign_on): State<Arc<SignOn>>,
     client: ConnectionHandle,
@@ -103,6 +104,7 @@ async fn token(
             );
         }
         other => {
+            // The audit log records a failed sign-in, unless the call further down replaces it.
             serving::audit::set_sign_in(None, false);
             other.map_err(|why| sign_on.explain(why))?
         }
@@ -141,6 +143,7 @@ impl SignOn {
         let checked = expected.check(&tokens.id_token);
         let mut claims =
             checked.map_err(|why| forbidden(&format!("The provider's ID token is refused: {why}")))?;
+        // Missing claims may be in the user info. Those of the ID token take precedence.
         if !self.settings.claims.are_in(&claims) {
             match self.provider.user_info(tokens).await {
                 Ok(user_info) if user_info.get("sub") == claims.get("sub") => {
@@ -182,9 +185,10 @@ impl SignOn {
             .map_err(|why| internal_error(&error_chain(&why)))?;
         let Person { name, mut groups, .. } = person;
         let lifetime = self.settings.lifetime;
-        let end = now().saturating_add(lifetime).as_secs();
-        let sign =
-            |groups: &[String]| key.issue(&name, &TokenScope { groups: groups.to_vec(), limits: None }, end);
+        let expiry = now().saturating_add(lifetime).as_secs();
+        let sign = |groups: &[String]| {
+            key.issue(&name, &TokenScope { groups: groups.to_vec(), limits: None }, expiry)
+        };
         let mut token = sign(&groups);
         // Groups without grants are dropped only if the token is too long: keeping them lets later grants apply at once.
         if token.len() > MAX_TOKEN_LENGTH {
