@@ -65,9 +65,9 @@ pub struct Resolvers {
 impl Config {
     /// Reads the flags. `client` connects to the masters.
     pub fn from_flags(flags: &Flags, client: HttpClient) -> Result<Config, BadFlag> {
-        let dns = flags.dns_on.get()?;
-        let http = flags.http_on.get()?;
-        if !dns && !http {
+        let serves_dns = flags.dns_on.get()?;
+        let serves_http = flags.http_on.get()?;
+        if !serves_dns && !serves_http {
             let why = "nothing is left to serve, because --dns_on is also false";
             return Err(flags.http_on.invalid_value("false", why));
         }
@@ -80,10 +80,10 @@ impl Config {
         let config = Config {
             master,
             client,
-            listener: dns.then_some(listener),
+            listener: serves_dns.then_some(listener),
             is_internal: false,
             peers: None,
-            http: http.then(|| http_settings(flags)).transpose()?,
+            http: serves_http.then(|| http_settings(flags)).transpose()?,
             enumerates: flags.enumeration_on.get()?,
             rules: Rules {
                 domain,
@@ -112,10 +112,10 @@ fn parts(text: &str, separator: char) -> impl Iterator<Item = &str> {
 fn domain(flags: &Flags) -> Result<String, BadFlag> {
     let text = flags.domain.text();
     let domain = text.trim_end_matches('.').to_ascii_lowercase();
-    let fits = |label: &str| {
+    let is_valid_label = |label: &str| {
         (1..=63).contains(&label.len()) && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
-    if domain.len() > 200 || !domain.split('.').all(fits) {
+    if domain.len() > 200 || !domain.split('.').all(is_valid_label) {
         return Err(flags.domain.invalid("expected a domain such as mesos or cluster.example"));
     }
     Ok(domain)

@@ -30,7 +30,7 @@ pub fn read_config_file(values: &mut FlagValues) -> Result<(), BadFlag> {
     let Some(path) = flags.config.get()? else { return Ok(()) };
     let refused = |why: String| flags.config.invalid(why);
     let text = read(&path).map_err(refused)?;
-    let found = flags_in(&text).map_err(refused)?;
+    let file_flags = flags_in(&text).map_err(refused)?;
     // Mesos-DNS: with a configuration file it listens on all addresses, and forwards queries for other domains.
     let defaults = [
         (flags.listener.name(), "0.0.0.0"),
@@ -38,7 +38,8 @@ pub fn read_config_file(values: &mut FlagValues) -> Result<(), BadFlag> {
         (flags.http_listener.name(), "0.0.0.0"),
         (flags.resolvers.name(), "8.8.8.8"),
     ];
-    for (flag, value) in found.into_iter().chain(defaults.map(|(flag, value)| (flag, value.to_owned()))) {
+    for (flag, value) in file_flags.into_iter().chain(defaults.map(|(flag, value)| (flag, value.to_owned())))
+    {
         if values.given(flag).is_none() {
             values.set(flag, value);
         }
@@ -60,15 +61,16 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
     let text = text.trim_start_matches('\u{feff}');
     let entries: Map<String, Value> =
         serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
-    let mut found = Vec::new();
+    let mut flags = Vec::new();
     // Mesos-DNS: keys are case-insensitive.
+    // Each entry is the key in lower case, the key as written, and the value.
     let entries = entries.iter().map(|(key, value)| (key.to_lowercase(), key, value));
     let entries: Vec<_> = entries.filter(|(_, _, value)| !value.is_null()).collect();
     for (lower, key, value) in &entries {
         if let Some(flag) = flag_of(lower) {
             let text =
                 text_of(value).ok_or_else(|| format!("'{key}' is {value}, which is not a valid value"))?;
-            found.push((flag, text));
+            flags.push((flag, text));
         } else if !["mesosauthentication", "mesoscredentials", "iamconfigfile"].contains(&lower.as_str())
             && !WITHOUT_EFFECT.contains(&lower.as_str())
         {
@@ -90,12 +92,12 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
                 let part = credentials.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
                 let text = part.and_then(|(_, value)| value.as_str());
                 let text = text.ok_or_else(|| format!("'mesosCredentials' has no '{name}'"))?;
-                found.push((flag, text.to_owned()));
+                flags.push((flag, text.to_owned()));
             }
         }
         other => return Err(format!("'mesosAuthentication' is '{other}'; only \"basic\" is supported")),
     }
-    Ok(found)
+    Ok(flags)
 }
 
 /// The flag for a key in lower case.

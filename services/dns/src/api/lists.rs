@@ -32,6 +32,7 @@ impl Serialize for Tasks<'_> {
             let (rtype, host) = described(&record.data);
             RecordRow { name: record.name.to_string(), host, rtype }
         };
+        // This consumes the iterator, so the tasks can be serialized only once.
         serializer.collect_seq(self.0.borrow_mut().by_ref().map(|task| TaskRow {
             name: task.name,
             id: task.id.as_str(),

@@ -161,9 +161,9 @@ struct HostRow {
 
 fn hosts(directory: &Directory, host: &str) -> Vec<HostRow> {
     let name = name_in(host);
-    let found = directory.zone().get(&name).into_iter().flat_map(|node| addresses(node.records()));
+    let ips = directory.zone().get(&name).into_iter().flat_map(|node| addresses(node.records()));
     let row = |address: IpAddr| HostRow { host: name.clone(), ip: address.to_string() };
-    or_empty(found.map(row).collect())
+    or_empty(ips.map(row).collect())
 }
 
 #[derive(Default, Serialize)]

@@ -104,11 +104,12 @@ impl Directory {
 
     /// Builds a zone with the records of all rows and of this server.
     pub(super) fn whole_zone(&self) -> Zone {
-        let (best, others): (Vec<Row>, Vec<Row>) = self.rows().partition(|row| self.rank(row) == 0);
+        let (best_rows, fallback_rows): (Vec<Row>, Vec<Row>) =
+            self.rows().partition(|row| self.rank(row) == 0);
         let server_records = records::of_name_server(&self.rules);
         let mut zone =
-            Zone::new(best.iter().flat_map(|row| self.records(row)).chain(server_records).collect());
-        for row in others {
+            Zone::new(best_rows.iter().flat_map(|row| self.records(row)).chain(server_records).collect());
+        for row in fallback_rows {
             self.records(&row).into_iter().for_each(|record| zone.of_rank(self.rank(&row)).add(record));
         }
         zone
@@ -120,6 +121,7 @@ impl Directory {
         self.tables.task(key).and_then(|task| self.rank_of(task)).unwrap_or_default()
     }
 
+    /// The position of the task's status in `RANKS`; `None` if that status gets no records.
     fn rank_of(&self, task: &Task) -> Option<usize> {
         let status = self.tables.endpoint(task).status;
         RANKS.iter().position(|ranked| *ranked == status)
@@ -131,10 +133,11 @@ impl Directory {
         named.map(|(name, address)| records::of_virtual_address(name, *address)).collect()
     }
 
+    /// The addresses of a host that is given by address or by name. Empty while the name isn't resolved.
     fn addresses_of(&self, host: &str) -> Vec<IpAddr> {
         match host.parse() {
             Ok(address) => vec![address],
-            Err(_) => self.hosts.get(host).map(|found| (**found).clone()).unwrap_or_default(),
+            Err(_) => self.hosts.get(host).map(|addresses| (**addresses).clone()).unwrap_or_default(),
         }
     }
 
@@ -148,6 +151,7 @@ impl Directory {
         self.tables.framework(id).filter(|framework| framework.standing.owns_all(Kind::Framework))
     }
 
+    /// The records of a row; `None` if the row is gone or gets no records.
     fn try_records(&self, row: &Row) -> Option<Vec<Record>> {
         let tables = &self.tables;
         Some(match row {

@@ -64,16 +64,16 @@ impl Node {
 
     fn add(&mut self, data: Data) {
         match self.records.binary_search_by(|(stored, _)| stored.cmp(&data)) {
-            Ok(at) => self.records[at].1 += 1,
-            Err(at) => self.records.insert(at, (data, 1)),
+            Ok(index) => self.records[index].1 += 1,
+            Err(index) => self.records.insert(index, (data, 1)),
         }
     }
 
     fn remove(&mut self, data: &Data) {
-        let Ok(at) = self.records.binary_search_by(|(stored, _)| stored.cmp(data)) else { return };
-        self.records[at].1 -= 1;
-        if self.records[at].1 == 0 {
-            self.records.remove(at);
+        let Ok(index) = self.records.binary_search_by(|(stored, _)| stored.cmp(data)) else { return };
+        self.records[index].1 -= 1;
+        if self.records[index].1 == 0 {
+            self.records.remove(index);
         }
     }
 
@@ -183,12 +183,12 @@ impl Zone {
     /// below it.
     pub fn get(&self, name: &str) -> Option<&Node> {
         let key: &dyn HashedName = &(hash_of(name), name);
-        let found = self.nodes.get(key).map(|node| &**node);
+        let best_node = self.nodes.get(key).map(|node| &**node);
         match &self.fallback {
-            Some(fallback) if found.is_none_or(|node| node.records.is_empty()) => {
-                fallback.get(name).or(found)
+            Some(fallback) if best_node.is_none_or(|node| node.records.is_empty()) => {
+                fallback.get(name).or(best_node)
             }
-            _ => found,
+            _ => best_node,
         }
     }
 
@@ -202,6 +202,7 @@ impl Zone {
         let zones = std::iter::successors(Some(self), |zone| zone.fallback.as_deref());
         let nodes = zones.flat_map(|zone| zone.nodes.iter()).filter(|(_, node)| !node.records.is_empty());
         let entries = nodes.map(|(key, node)| (&*key.name, &**node));
+        // Skip the nodes of a fallback zone that a better rank hides.
         entries.filter(|(name, node)| self.get(name).is_some_and(|answer| std::ptr::eq(answer, *node)))
     }
 
@@ -220,8 +221,8 @@ impl Zone {
             let parent = key.parent();
             self.nodes.insert(key, node);
             let Some(parent) = parent else { return };
-            if let Some(above) = self.nodes.get_mut(&parent) {
-                above.below += 1;
+            if let Some(parent_node) = self.nodes.get_mut(&parent) {
+                parent_node.below += 1;
                 return;
             }
             (key, node) = (parent, Node { records: Vec::new(), below: 1 });
@@ -236,8 +237,8 @@ impl Zone {
         while self.nodes.get(&key).is_some_and(|node| node.is_empty()) {
             self.nodes.remove(&key);
             let Some(parent) = key.parent() else { return };
-            if let Some(above) = self.nodes.get_mut(&parent) {
-                above.below -= 1;
+            if let Some(parent_node) = self.nodes.get_mut(&parent) {
+                parent_node.below -= 1;
             }
             key = parent;
         }

@@ -43,6 +43,7 @@ impl Queries {
     }
 }
 
+/// Receives the waiting packets into the slots of `memory`, and lists each one's length and sender in `packets`.
 fn receive(
     socket: &UdpSocket,
     memory: &mut [u8],
@@ -57,9 +58,9 @@ fn receive(
     Ok(())
 }
 
-fn address(found: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = found.as_sockaddr_in().map(|address| SocketAddrV4::from(*address).into());
-    v4.or_else(|| found.as_sockaddr_in6().map(|address| SocketAddrV6::from(*address).into()))
+fn address(storage: &SockaddrStorage) -> Option<SocketAddr> {
+    let v4 = storage.as_sockaddr_in().map(|address| SocketAddrV4::from(*address).into());
+    v4.or_else(|| storage.as_sockaddr_in6().map(|address| SocketAddrV6::from(*address).into()))
 }
 
 /// Replies to a batch of queries. Their memory is used again for the next batch.
@@ -83,25 +84,25 @@ impl Replies {
 
     /// Sends all replies.
     pub(super) async fn send(&mut self, socket: &UdpSocket) {
-        let mut left = &self.packets[..];
-        while let Some((_, client)) = left.first() {
-            let sent = socket.async_io(Interest::WRITABLE, || send(socket, &self.bytes, left)).await;
+        let mut unsent = &self.packets[..];
+        while let Some((_, client)) = unsent.first() {
+            let sent = socket.async_io(Interest::WRITABLE, || send(socket, &self.bytes, unsent)).await;
             // An error refers to the first packet, so the others are retried.
             let count = sent.unwrap_or_else(|error| {
                 tracing::debug!(%client, %error, "failed to send a response");
                 1
             });
-            left = left.get(count.max(1)..).unwrap_or_default();
+            unsent = unsent.get(count.max(1)..).unwrap_or_default();
         }
         self.packets.clear();
         self.bytes.clear();
     }
 }
 
-/// Returns how many were sent.
+/// Sends packets, each a range of `bytes`, with one system call. Returns how many were sent.
 fn send(socket: &UdpSocket, bytes: &[u8], packets: &[(Range<usize>, SocketAddr)]) -> io::Result<usize> {
-    let part = |(place, client): &(Range<usize>, SocketAddr)| {
-        ([IoSlice::new(&bytes[place.clone()])], SocketAddrAny::from(*client))
+    let part = |(range, client): &(Range<usize>, SocketAddr)| {
+        ([IoSlice::new(&bytes[range.clone()])], SocketAddrAny::from(*client))
     };
     let parts: Vec<_> = packets.iter().map(part).collect();
     let mut options: Vec<_> = packets.iter().map(|_| SendAncillaryBuffer::default()).collect();

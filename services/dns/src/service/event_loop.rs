@@ -77,9 +77,10 @@ fn may_name_host(event: &Event) -> bool {
     matches!(event, Event::Subscribed { .. } | Event::FrameworkAdded(..))
 }
 
-async fn wait(when: Option<Instant>) {
-    match when {
-        Some(when) => tokio::time::sleep(clock::until(when)).await,
+/// Sleeps until `deadline`, or forever if there is none.
+async fn wait(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep(clock::until(deadline)).await,
         None => std::future::pending().await,
     }
 }

@@ -86,6 +86,7 @@ impl Forwarder {
         Some(answer)
     }
 
+    /// The servers for a name: those of its zone, else those in `--resolvers`, else the host's, which are cached briefly.
     async fn servers_for(&self, name: &Name) -> Arc<[SocketAddr]> {
         if let Some((_, servers)) = self.resolvers.zones.iter().find(|(zone, _)| zone.zone_of(name)) {
             return servers.as_slice().into();
@@ -93,6 +94,7 @@ impl Forwarder {
         if let Some(servers) = &self.resolvers.others {
             return servers.as_slice().into();
         }
+        // The cache is the time of the last read, and the servers.
         let mut cache = self.host_servers.lock().await;
         if cache.0.is_none_or(|read_at| read_at.elapsed() >= RESOLV_CONF_TTL) {
             let servers = self.host_resolvers().await.unwrap_or_default().into();
@@ -101,6 +103,7 @@ impl Forwarder {
         cache.1.clone()
     }
 
+    /// The host's resolvers without the cluster's own DNS servers. `None` if the host queries only the cluster.
     async fn host_resolvers(&self) -> Option<Vec<SocketAddr>> {
         let peers = self.peers.as_ref().map(|peers| peers.borrow().clone()).unwrap_or_default();
         let is_of_cluster = |server: &SocketAddr| {
@@ -136,12 +139,13 @@ fn is_self(listener: SocketAddr, server: SocketAddr) -> bool {
     listener.port() == server.port() && is_own_address
 }
 
-/// The first response that is neither SERVFAIL nor REFUSED, or else any response.
+/// Queries the servers in turn, without waiting long for each. Returns the first response that is neither SERVFAIL nor
+/// REFUSED, or else any response.
 async fn first_answer(
     servers: &[SocketAddr],
     query: &[u8],
     by_tcp: bool,
-    limit: Duration,
+    server_timeout: Duration,
 ) -> Option<Vec<u8>> {
     let query: Arc<[u8]> = query.into();
     let mut exchanges = JoinSet::new();
@@ -153,12 +157,14 @@ async fn first_answer(
             let server = *server;
             let query = query.clone();
             exchanges.spawn(async move {
-                let answer = timeout(limit, exchange(server, &query, by_tcp)).await;
+                let answer = timeout(server_timeout, exchange(server, &query, by_tcp)).await;
                 answer.unwrap_or_else(|late| Err(late.into())).map_err(|error| (server, error))
             });
         }
         // After the last server, only the timeout remains.
-        let pause = if next_server.is_some() { NEXT_SERVER_DELAY.min(limit) } else { limit };
+        let pause =
+            if next_server.is_some() { NEXT_SERVER_DELAY.min(server_timeout) } else { server_timeout };
+        // From the outside in: the pause, whether any exchange is left, whether its task finished, and its own result.
         match timeout(pause, exchanges.join_next()).await {
             Ok(Some(Ok(Ok(answer)))) if is_good(&answer) => return Some(answer),
             Ok(Some(Ok(Ok(answer)))) => rejection = Some(answer),
@@ -181,9 +187,9 @@ async fn exchange(server: SocketAddr, query: &[u8], by_tcp: bool) -> io::Result<
         let answer = read(&mut stream).await?.filter(|answer| is_answer(answer, &query));
         answer.ok_or(io::ErrorKind::InvalidData)?
     } else {
-        let any: IpAddr =
+        let unspecified: IpAddr =
             if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).await?;
+        let socket = UdpSocket::bind((unspecified, 0)).await?;
         socket.connect(server).await?;
         socket.send(&query).await?;
         let mut answer = vec![0; MAX_MESSAGE];

@@ -49,9 +49,9 @@ impl HostNames {
     pub(super) async fn next(&mut self) -> Option<(String, Vec<IpAddr>)> {
         loop {
             match self.running.join_next().await? {
-                Ok((host, Ok(found))) => {
+                Ok((host, Ok(addresses))) => {
                     self.failed.remove(&host);
-                    return Some((host, found.into_iter().collect()));
+                    return Some((host, addresses.into_iter().collect()));
                 }
                 Ok((host, Err(error))) if !self.failed.contains(&host) => {
                     tracing::warn!(host, %error, "failed to resolve the host of a master or scheduler");
@@ -71,8 +71,8 @@ async fn addresses(host: String, permits: Arc<Semaphore>) -> (String, io::Result
         let _permit = permit;
         Ok((name.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect())
     };
-    let found = background::spawn_blocking(look_up).await;
-    (host, found.unwrap_or_else(|error| Err(error.into())))
+    let resolved = background::spawn_blocking(look_up).await;
+    (host, resolved.unwrap_or_else(|error| Err(error.into())))
 }
 
 #[cfg(test)]

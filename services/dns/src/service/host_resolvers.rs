@@ -36,6 +36,7 @@ impl HostResolvers {
             .0
             .iter()
             .map(|listed| listed.iter().copied().filter(|server| !loops(server)).collect::<Vec<_>>());
+        // The first file with a usable server wins. A host that lists no server at all gets an empty list instead of `None`.
         usable.find(|servers| !servers.is_empty()).or_else(|| host.is_empty().then(Vec::new))
     }
 }

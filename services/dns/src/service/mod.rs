@@ -68,6 +68,7 @@ impl NameServer {
         NameServer::follow(Masters::Detected { leader: detector.leader(), _detector: detector }, config)
     }
 
+    /// Binds the sockets and spawns all parts of the server, which gets its tables from `masters`.
     fn follow(masters: Masters, config: Config) -> Result<NameServer, DnsError> {
         let local_addresses = sockets::own_addresses();
         let bind = |address| {
@@ -97,7 +98,7 @@ impl NameServer {
 
         let mut parts = JoinSet::new();
         if let Some(file) = config.state_file.clone() {
-            // The queue is still empty.
+            // The queue is still empty, so there is room for the saved events.
             state_file::load(&file).into_iter().for_each(|event| _ = sender.try_send(event));
             parts.spawn(state_file::keep_saved(file, directory.clone(), Directory::tables));
         }

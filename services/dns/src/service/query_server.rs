@@ -35,6 +35,7 @@ pub(super) struct QueryServer {
 }
 
 impl QueryServer {
+    /// Whether this client gets answers. An internal server answers only private addresses and agents.
     fn serves(&self, directory: &Directory, client: SocketAddr) -> bool {
         let agents = || directory.tables().agents().map(|(_, agent)| agent.address.ip());
         !self.is_internal || is_internal(client.ip(), agents())
@@ -94,13 +95,14 @@ impl QueryServer {
         self.counters.authoritative.add_successes(plain_count);
     }
 
+    /// Forwards a query, waits for its response, and counts the result.
     async fn exchange(&self, name: &Name, query: &[u8], by_tcp: bool) -> Option<Vec<u8>> {
         let reply = self.forwarder.forward(name, query, by_tcp).await;
         self.counters.forwarded.count(reply.as_deref());
         reply
     }
 
-    /// Forwards a query in the background. Returns the reply if too many are waiting already.
+    /// Forwards a query in the background, which also replies. If too many are waiting, returns a SERVFAIL to send instead.
     fn forward(
         &self,
         socket: &Arc<UdpSocket>,

@@ -73,6 +73,7 @@ pub(super) fn own_addresses() -> Vec<IpAddr> {
 fn global_ipv6_addresses(table: &str) -> BTreeSet<IpAddr> {
     let global_address = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
+        // Scope 00 is global.
         let [address, _, _, "00", ..] = fields[..] else { return None };
         Some(IpAddr::V6(u128::from_str_radix(address, 16).ok()?.into()))
     };

@@ -31,8 +31,9 @@ pub(super) fn zones() -> impl Iterator<Item = Name> {
 /// The records of a name, which must be in lower case and end with a dot.
 pub(super) fn node<'a>(directory: &'a Directory, name: &str) -> Option<&'a Node> {
     let name = name.strip_suffix('.')?;
-    let below = ROOTS.into_iter().find_map(|root| name.strip_suffix(root)?.strip_suffix('.'))?;
-    let (name, zone) = below.rsplit_once('.').unwrap_or(("", below));
+    let relative_name = ROOTS.into_iter().find_map(|root| name.strip_suffix(root)?.strip_suffix('.'))?;
+    let (name, zone) = relative_name.rsplit_once('.').unwrap_or(("", relative_name));
+    // The last arm is for `l4lb` and `dclb`, the zones of VIPs.
     match zone {
         "mesos" => own_node(directory, name),
         "dcos" => match name.rsplit_once('.') {
@@ -44,13 +45,13 @@ pub(super) fn node<'a>(directory: &'a Directory, name: &str) -> Option<&'a Node>
     }
 }
 
-/// The records of a name in the cluster's domain.
-fn own_node<'a>(directory: &'a Directory, below: &str) -> Option<&'a Node> {
-    directory.zone().get(&joined(below, &directory.rules.domain))
+/// The records of `relative_name` in the cluster's domain; an empty name is the domain itself.
+fn own_node<'a>(directory: &'a Directory, relative_name: &str) -> Option<&'a Node> {
+    directory.zone().get(&joined(relative_name, &directory.rules.domain))
 }
 
-fn joined(below: &str, domain: &str) -> String {
-    if below.is_empty() { format!("{domain}.") } else { format!("{below}.{domain}.") }
+fn joined(relative_name: &str, domain: &str) -> String {
+    if relative_name.is_empty() { format!("{domain}.") } else { format!("{relative_name}.{domain}.") }
 }
 
 /// The addresses of a task with a name such as `web.marathon`.
@@ -75,8 +76,8 @@ fn has_services_at_agents(directory: &Directory, name: &str) -> bool {
         Data::Service { target, .. } => target.ends_with(&suffix),
         Data::Address(_) => false,
     };
-    // Names of tasks and frameworks may both have dots.
-    let parts = name.match_indices('.').map(|(at, _)| (&name[..at], &name[at + 1..]));
+    // Names of tasks and frameworks may both have dots, so try each dot as the boundary between them.
+    let parts = name.match_indices('.').map(|(dot, _)| (&name[..dot], &name[dot + 1..]));
     let services = parts.flat_map(|(task, framework)| {
         ["tcp", "udp"].map(|protocol| own_node(directory, &format!("_{task}._{protocol}.{framework}")))
     });

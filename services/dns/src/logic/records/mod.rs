@@ -30,8 +30,8 @@ impl Collector<'_> {
     }
 
     /// Appends the domain to a name; none if the result is too long for a DNS query.
-    fn name(&self, below: &str) -> Option<Arc<str>> {
-        let name = format!("{below}.{}.", self.rules.domain);
+    fn name(&self, relative_name: &str) -> Option<Arc<str>> {
+        let name = format!("{relative_name}.{}.", self.rules.domain);
         let fits = |label: &str| (1..=MAX_LABEL).contains(&label.len());
         let labels = name.strip_suffix('.')?;
         (name.len() <= MAX_NAME && labels.split('.').all(fits)).then(|| name.into())
@@ -46,6 +46,7 @@ impl Collector<'_> {
         self.add(name, Data::Address(address));
     }
 
+    /// Adds an SRV record, unless `target` is `None` because its name is invalid.
     fn service(&mut self, name: &str, target: &Option<Arc<str>>, port: u16) {
         if let Some(target) = target {
             self.add(name, Data::Service { target: target.clone(), port });
@@ -101,10 +102,10 @@ pub(super) fn of_masters(
         collector.service(&format!("_leader._{protocol}"), &target, leader.port());
     }
     let mut number = 0;
-    let mut known = Vec::new();
+    let mut seen = Vec::new();
     for mut addresses in masters.chain([vec![leader.ip()]]) {
         let is_resolved = !addresses.is_empty();
-        addresses.retain(|ip| !known.contains(ip));
+        addresses.retain(|ip| !seen.contains(ip));
         // A duplicate of an earlier master gets no number. An unresolved master keeps its number.
         if is_resolved && addresses.is_empty() {
             continue;
@@ -113,7 +114,7 @@ pub(super) fn of_masters(
             collector.address("master", *ip);
             collector.address(&format!("master{number}"), *ip);
         }
-        known.append(&mut addresses);
+        seen.append(&mut addresses);
         number += 1;
     }
     collector.finish()
@@ -137,12 +138,12 @@ pub(super) fn of_task(
     id: &TaskId,
     task: &Task,
     framework: &str,
-    agent: IpAddr,
+    agent_ip: IpAddr,
 ) -> Vec<Record> {
     let mut collector = Collector::new(rules);
     let framework = rules.labels.labels(framework);
     let suffix = format!("-{}-{}", short_hash(id), tail(&task.agent));
-    let addresses = addresses(rules, task, agent);
+    let addresses = addresses(rules, task, agent_ip);
     if let (Some(path), Some(aliases)) = (task.labels.get(PATH_LABEL), task.labels.get(ALIASES_LABEL)) {
         for name in alias_names(path, aliases) {
             addresses.iter().for_each(|address| collector.address(&format!("{name}.{framework}"), *address));
@@ -150,10 +151,11 @@ pub(super) fn of_task(
     }
     let discovery_name = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
     for name in rules.labels.task_names(&task.name, discovery_name) {
+        // The name that all instances share, and the one of this task alone, to which SRV records point.
         let hosts = [format!("{name}.{framework}"), format!("{}.{framework}", unique(&name, &suffix))];
         for host in &hosts {
             addresses.iter().for_each(|address| collector.address(host, *address));
-            collector.address(&format!("{host}.slave"), agent);
+            collector.address(&format!("{host}.slave"), agent_ip);
         }
         let in_container = collector.name(&hosts[1]);
         let on_agent = collector.name(&format!("{}.slave", hosts[1]));
@@ -168,7 +170,7 @@ pub(super) fn of_task(
         }
         for port in task.discovery.iter().flat_map(|discovery| &discovery.ports) {
             // A host port points to the agent. Mesos-DNS names the container's address even if nothing listens there.
-            let is_elsewhere = port.is_on_host && !addresses.contains(&agent);
+            let is_elsewhere = port.is_on_host && !addresses.contains(&agent_ip);
             let target = if is_elsewhere { &on_agent } else { &in_container };
             let port_name = rules.labels.label(&port.name);
             for service in protocols(rules, &port.protocol).iter().map(|protocol| service(protocol)) {
@@ -190,16 +192,17 @@ fn unique(name: &str, suffix: &str) -> String {
 
 /// A task's addresses. Mesos-DNS: from the first source that has any.
 fn addresses(rules: &Rules, task: &Task, agent: IpAddr) -> Vec<IpAddr> {
-    let known = &task.addresses;
+    let reported = &task.addresses;
     let addresses_from = |source: &IpSource| match source {
         IpSource::Host => vec![agent],
-        IpSource::Mesos => known.mesos.clone(),
-        IpSource::Docker => known.docker.clone(),
-        IpSource::Netinfo => known.netinfo.clone(),
+        IpSource::Mesos => reported.mesos.clone(),
+        IpSource::Docker => reported.docker.clone(),
+        IpSource::Netinfo => reported.netinfo.clone(),
     };
     rules.ip_sources.iter().map(addresses_from).find(|addresses| !addresses.is_empty()).unwrap_or_default()
 }
 
+/// The labels for a comma-separated list of protocols; TCP and UDP if it is empty.
 fn protocols(rules: &Rules, text: &str) -> Vec<String> {
     let labels = text.split(',').map(|protocol| rules.labels.label(protocol));
     let labels: Vec<String> = labels.filter(|protocol| !protocol.is_empty()).collect();
@@ -210,6 +213,7 @@ fn protocols(rules: &Rules, text: &str) -> Vec<String> {
 fn short_hash(id: &TaskId) -> String {
     let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, id.as_str().as_bytes());
     let bits = hash.as_ref().iter().take(4).fold(0_u32, |bits, byte| (bits << 8) | u32::from(*byte));
+    // Each digit is five bits, from the most significant ones on.
     let digit = |shift: u32| char::from(DIGITS[(bits >> shift) as usize % DIGITS.len()]);
     [27, 22, 17, 12, 7].map(digit).iter().collect()
 }

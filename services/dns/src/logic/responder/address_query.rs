@@ -58,6 +58,7 @@ impl Responder {
         if !directory.is_known() {
             return false;
         }
+        // A record takes 12 bytes besides its address of 4 or 16.
         let (records, record_size) = match self.plain_node(directory, query.name) {
             Some(node) if query.kind == A => (node.a(), 16),
             Some(node) => (node.aaaa(), 28),
@@ -92,8 +93,8 @@ impl Responder {
 
     /// The records of a name in the cluster's domain, or of a VIP.
     fn plain_node<'a>(&self, directory: &'a Directory, name: &str) -> Option<&'a Node> {
-        let below = name.strip_suffix('.')?.strip_suffix(directory.rules.domain.as_str());
-        if below.is_some_and(|below| below.is_empty() || below.ends_with('.')) {
+        let prefix = name.strip_suffix('.')?.strip_suffix(directory.rules.domain.as_str());
+        if prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.')) {
             return directory.zone().get(name);
         }
         if self.dcos_zones.is_empty() {
@@ -104,7 +105,7 @@ impl Responder {
 
     fn write_address(&self, data: &Data, reply: &mut Vec<u8>) {
         let mut write = |kind: u8, octets: &[u8], size: u8| {
-            // The name is a pointer to that of the question.
+            // A pointer to the question's name, the type and the class IN; then the TTL, the data's length and the data.
             reply.extend_from_slice(&[0xc0, HEADER_SIZE, 0, kind, 0, 1]);
             reply.extend_from_slice(&self.authority.ttl.to_be_bytes());
             reply.extend_from_slice(&[0, size]);
@@ -131,6 +132,7 @@ impl<'a> AddressQuery<'a> {
         let (name, rest) = read_name(questions, name)?;
         // The question's type, and its class, which must be IN (1).
         let [0, kind @ (A | AAAA), 0, 1, rest @ ..] = rest else { return None };
+        // An OPT record: the root name, its type, the payload size, no extended code, version 0, flags, and no options.
         let edns = match (additionals, rest) {
             (0, []) => None,
             (1, [0, 0, OPT, high, low, 0, 0, flags, _, 0, 0]) => {
@@ -160,23 +162,23 @@ fn read_name<'a>(mut packet: &'a [u8], text: &'a mut [u8; MAX_NAME]) -> Option<(
         if label == b"*" || !label.iter().all(is_plain) {
             return None;
         }
-        let room = text.get_mut(length..=length + label.len())?;
-        let (last, start) = room.split_last_mut()?;
-        start.copy_from_slice(label);
-        start.make_ascii_lowercase();
-        *last = b'.';
+        let slot = text.get_mut(length..=length + label.len())?;
+        let (dot, copy) = slot.split_last_mut()?;
+        copy.copy_from_slice(label);
+        copy.make_ascii_lowercase();
+        *dot = b'.';
         length += label.len() + 1;
         packet = rest;
     }
 }
 
 /// Shuffles records that all have the same size, since most clients use the first.
-fn shuffle(records: &mut [u8], size: usize, random: &mut SeededRng) {
-    for last in (1..records.len() / size).rev() {
-        let other = usize::try_from(random.below(last as u64 + 1)).unwrap_or(0);
-        let (before, from) = records.split_at_mut(last * size);
-        if other < last {
-            before[other * size..][..size].swap_with_slice(&mut from[..size]);
+fn shuffle(records: &mut [u8], record_size: usize, random: &mut SeededRng) {
+    for last in (1..records.len() / record_size).rev() {
+        let chosen = usize::try_from(random.below(last as u64 + 1)).unwrap_or(0);
+        let (head, tail) = records.split_at_mut(last * record_size);
+        if chosen < last {
+            head[chosen * record_size..][..record_size].swap_with_slice(&mut tail[..record_size]);
         }
     }
 }

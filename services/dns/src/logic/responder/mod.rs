@@ -273,9 +273,10 @@ impl Responder {
 
 /// Picks up to `max_records` records in random order, since most clients use the first.
 fn choose<'a>(records: &'a [(Data, u32)], max_records: usize, random: &mut SeededRng) -> Vec<&'a Data> {
+    // Take the records from a random position on, wrapping around at the end.
     let start = usize::try_from(random.below(records.len() as u64)).unwrap_or(0);
-    let (before, from) = records.split_at(start);
-    let mut chosen: Vec<&Data> = from.iter().chain(before).take(max_records).map(|(data, _)| data).collect();
+    let (head, tail) = records.split_at(start);
+    let mut chosen: Vec<&Data> = tail.iter().chain(head).take(max_records).map(|(data, _)| data).collect();
     random.shuffle(&mut chosen);
     chosen
 }
@@ -307,13 +308,14 @@ pub(super) fn name_of(text: &str) -> Option<Name> {
 
 /// Builds an error response to a possibly truncated packet. Returns `None` if it is not a query.
 pub fn failure(packet: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
-    let [high, low, flags, ..] = *packet else { return None };
+    // The header's 12 bytes begin with the ID and a byte of flags: 0x80 marks a response, and 1 asks for recursion.
+    let [id_high, id_low, flags, ..] = *packet else { return None };
     let has_header = packet.len() >= 12;
     let is_response = flags & 0x80 != 0;
     if !has_header || is_response {
         return None;
     }
-    let mut response = Message::error_msg(u16::from_be_bytes([high, low]), OpCode::Query, code);
+    let mut response = Message::error_msg(u16::from_be_bytes([id_high, id_low]), OpCode::Query, code);
     response.metadata.recursion_desired = flags & 1 != 0;
     if let Ok(request) = Message::from_vec(packet) {
         response.queries = request.queries;
@@ -327,6 +329,7 @@ fn encode(mut response: Message, limit: u16, sets_truncated: bool) -> Option<Vec
     if !header.metadata.truncation {
         return Some(bytes);
     }
+    // Count the records that fit without the EDNS record, whose room is reserved, and drop the rest.
     response.additionals.clear();
     let edns = response.edns.take();
     let room = if edns.is_some() { limit - EDNS_SIZE } else { limit };
