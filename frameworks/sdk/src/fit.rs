@@ -22,6 +22,7 @@ pub fn pick(offered: &Resources, wanted: &Resources) -> Option<Resources> {
     Some(picked)
 }
 
+/// Adds parts of the candidates to `picked`, in order, until they make up `amount`; `None` if they don't suffice.
 fn pick_scalar<'a>(
     candidates: impl Iterator<Item = &'a Resource>,
     amount: Milli,
@@ -46,9 +47,9 @@ fn pick_ranges<'a>(
     ranges: &Ranges,
     picked: &mut Resources,
 ) -> Option<()> {
-    let from =
+    let source =
         candidates.find(|r| matches!(&r.amount, Amount::Ranges(available) if available.contains(ranges)))?;
-    picked.add_one(&Resource { amount: Amount::Ranges(ranges.clone()), ..from.clone() });
+    picked.add_one(&Resource { amount: Amount::Ranges(ranges.clone()), ..source.clone() });
     Some(())
 }
 

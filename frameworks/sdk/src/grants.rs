@@ -89,8 +89,8 @@ impl GrantsCopy {
     pub fn restore_record(&self, stored: Arc<AccessRecord>) {
         self.0.send_modify(|state| {
             let is_received = state.last_request == RequestResult::Received;
-            let is_newer = |known: &Arc<AccessRecord>| {
-                if is_received { is_kept(&stored, known) } else { known.version < stored.version }
+            let is_newer = |current: &Arc<AccessRecord>| {
+                if is_received { is_kept(&stored, current) } else { current.version < stored.version }
             };
             if state.grants.as_ref().is_none_or(is_newer) {
                 state.grants = Some(stored);
@@ -141,8 +141,9 @@ impl GrantsCopy {
     /// Requests the grants once, and returns the pause before the next request.
     async fn request(&self, client: &HttpClient, master: &HostPort) -> Duration {
         let CopyState { master_version, last_request, .. } = self.0.borrow().clone();
-        let known = (last_request == RequestResult::Received).then(|| master_version.to_string());
-        let path = format!("/access?after={}", known.unwrap_or_default());
+        // With a version, the master holds the request until the grants change.
+        let known_version = (last_request == RequestResult::Received).then(|| master_version.to_string());
+        let path = format!("/access?after={}", known_version.unwrap_or_default());
         let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get(path) };
         let result = match client.send_request(master, &request).await {
             Err(error) => RequestResult::Failed(model::error_chain(&error)),
@@ -165,6 +166,7 @@ impl GrantsCopy {
         RETRY_PAUSE
     }
 
+    /// Records the result of a request. Received grants replace the copy, unless the master has lost its own.
     fn record(&self, result: RequestResult, received: Option<AccessRecord>) {
         self.0.send_modify(|state| {
             let was_refused = matches!(state.last_request, RequestResult::Refused(_));

@@ -156,6 +156,7 @@ impl TaskDescription {
         let container = container.get_or_insert_with(mesos_container);
         let host_volumes =
             volumes.iter().map(|mount| volume(&mount.container, Some(mount.host.clone()), mount.writable));
+        // Inserted before the container's own volumes.
         container.volumes.splice(..0, host_volumes);
         options.apply(container);
         // Other options have fields of their own in `ContainerInfo`.

@@ -262,11 +262,13 @@ impl Driver {
         }
     }
 
+    /// Queues a notification. If the stream has ended, the calls that still wait are reported as not sent.
     fn notify(&mut self, notification: Notification) {
-        let ended = matches!(notification, Notification::Disconnected { .. } | Notification::Failed { .. });
+        let has_ended =
+            matches!(notification, Notification::Disconnected { .. } | Notification::Failed { .. });
         self.has_failed |= matches!(notification, Notification::Failed { .. });
         self.backlog.push_back(SchedulerEvent::Notice(notification));
-        if ended {
+        if has_ended {
             if let Some(call) = self.in_flight.take() {
                 self.former_calls.spawn(call);
             }
@@ -284,6 +286,7 @@ impl Driver {
         }
     }
 
+    /// Starts the next queued call unless one is in flight, and completes the flushes ahead of it.
     fn send_next(&mut self) {
         while self.in_flight.is_none() {
             match self.queue.pop_front() {
@@ -303,6 +306,7 @@ impl Driver {
     }
 }
 
+/// Waits for the call in flight, and returns its failure if any. Never completes if there is no call.
 async fn in_flight(call: &mut Option<InFlight>) -> Option<SchedulerEvent> {
     match call {
         Some(call) => call.await,
@@ -330,6 +334,7 @@ async fn read(
     let _ = events.send(Event::Closed { connection, why, for_good }).await;
 }
 
+/// Forwards the stream's events, and returns why it ended; an empty string if the driver is gone.
 async fn forward_events(mut stream: Subscription, events: &mpsc::Sender<Event>, connection: u64) -> String {
     let leader = stream.leader().clone();
     let opened = Event::Opened { connection, leader, stream_id: stream.stream_id().to_owned() };

@@ -282,6 +282,7 @@ impl Session {
         }
     }
 
+    /// Notes the stream id, and the master's address after redirects. An earlier connection is ignored.
     fn opened(&mut self, opened_connection: u64, address: HostPort, stream_id: String) {
         if let Phase::Connecting { connection, leader, stream, .. } = &mut self.phase
             && *connection == opened_connection
@@ -343,6 +344,7 @@ impl Session {
         out.push(Effect::Notify(notification));
     }
 
+    /// Reports the lost connection, and schedules a reconnect after the backoff.
     fn lost(&mut self, now: Timestamp, why: String, out: &mut Vec<Effect>) {
         self.note_end(why, out);
         let until = now + self.pause();
@@ -365,6 +367,7 @@ impl Session {
         out.push(Effect::Notify(Notification::Failed { why }));
     }
 
+    /// Reconnects when the backoff is over, or closes a connection whose SUBSCRIBED or heartbeat is overdue.
     fn timer(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         let (connection, deadline, why) = match &self.phase {
             Phase::Failed | Phase::Waiting { until: None } => return,
@@ -393,6 +396,7 @@ impl Session {
         }
     }
 
+    /// Sends a call with the framework's id filled in, or returns it as [`Notification::NotSent`] without a subscription.
     fn call(&mut self, mut call: Box<Call>, out: &mut Vec<Effect>) {
         // Later subscriptions send the updated description.
         if let Some(update) = &mut call.update_framework {
