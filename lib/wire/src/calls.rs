@@ -40,7 +40,7 @@ pub fn describe_syntax_error(body: &[u8], at: usize, what: &str) -> String {
     format!("syntax error at line {line} near: {}", shown.trim_end())
 }
 
-/// Mesos: names the field itself, without the fields around it.
+/// Words an error as Mesos does, which names only the last field of a path: `type` for `accept.operations[0].type`.
 fn describe(error: JsonError) -> String {
     match error {
         JsonError::Type { path, .. } if path.is_empty() => "Expecting a JSON object".to_owned(),

@@ -26,6 +26,7 @@ pub fn complete(bytes: &[u8], table: &MessageSchema) -> Option<Vec<u8>> {
     })
 }
 
+/// Completes the value of one map entry, or appends the `empty` message if it has none. `None` if nothing changes.
 fn complete_entry(bytes: &[u8], table: &MessageSchema, empty: fn() -> Vec<u8>) -> Option<Vec<u8>> {
     let mut has_value = false;
     let rewritten = rewrite(bytes, |number, inner| {
@@ -52,6 +53,7 @@ fn rewrite(bytes: &[u8], mut replace: impl FnMut(u32, &[u8]) -> Option<Vec<u8>>)
             Wire::Bytes(inner) => replace(number, inner),
             Wire::Varint(_) | Wire::Other => None,
         };
+        // `out` begins at the first replacement, as a copy of everything before it.
         match (replacement, &mut out) {
             (Some(inner), out) => {
                 encode_field(number, &inner, out.get_or_insert_with(|| bytes[..start].to_vec()));

@@ -189,20 +189,20 @@ pub fn accept(headers: &HeaderMap) -> Result<ContentType, NegotiationError> {
 /// Message-Content-Type without records.
 pub fn agent_content_type(headers: &HeaderMap) -> Result<BodyFormat, NegotiationError> {
     let value = headers.get(CONTENT_TYPE).ok_or(NegotiationError::Missing("Content-Type"))?;
-    let inner = headers.get(MESSAGE_CONTENT_TYPE);
+    let message_type = headers.get(MESSAGE_CONTENT_TYPE);
     if value.as_bytes() == RECORDIO.as_bytes() {
-        let inner = inner.ok_or(NegotiationError::Stream {
+        let message_type = message_type.ok_or(NegotiationError::Stream {
             status: StatusCode::BAD_REQUEST,
             header: "Message-Content-Type",
             expected: "set for streaming requests",
         })?;
         let unsupported =
             NegotiationError::Unsupported { header: "Message-Content-Type", expected: MESSAGE_TYPES };
-        return ContentType::of(inner.as_bytes()).map(BodyFormat::Records).ok_or(unsupported);
+        return ContentType::of(message_type.as_bytes()).map(BodyFormat::Records).ok_or(unsupported);
     }
     let unsupported = NegotiationError::Unsupported { header: "Content-Type", expected: ALL_TYPES };
     let media = ContentType::of(value.as_bytes()).ok_or(unsupported)?;
-    if inner.is_some() {
+    if message_type.is_some() {
         return Err(NegotiationError::Stream {
             status: StatusCode::UNSUPPORTED_MEDIA_TYPE,
             header: "Message-Content-Type",
@@ -292,6 +292,7 @@ fn accepts(headers: &HeaderMap, header: &HeaderName, media: &str) -> bool {
     deciding_range.is_some_and(|range| !forbidden(range))
 }
 
+/// Whether an entry of an `Accept` header, ignoring its parameters, is this media range.
 fn matches(text: &str, range: &str) -> bool {
     let name = text.split(';').next().unwrap_or_default();
     name.trim().eq_ignore_ascii_case(range)

@@ -103,6 +103,7 @@ impl MessageWriter<'_> {
         if self.is_json() {
             writer::message(message, self.key(field));
         } else if M::table().maps {
+            // Unlike prost, `proto::encode` writes the map values that Mesos requires.
             self.delimited(field, &proto::encode(message));
         } else {
             prost::encoding::message::encode(field.0, message, self.out);
@@ -142,6 +143,7 @@ impl MessageWriter<'_> {
         }
         encode_key(field.0, WireType::LengthDelimited, self.out);
         let start = self.out.len();
+        // The length precedes the body but is known only afterwards, so room is reserved for it.
         self.out.extend([0; LENGTH_BYTES]);
         MessageWriter::write(self.media, self.out, fields);
         let length = self.out.len() - start - LENGTH_BYTES;

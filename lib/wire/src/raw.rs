@@ -9,7 +9,7 @@ pub enum Wire<'a> {
     Other,
 }
 
-/// Reads the next field, and advances `bytes`.
+/// Reads the number and value of the next field, and advances `bytes`. `depth` is the remaining limit on nested groups.
 pub fn field<'a>(bytes: &mut &'a [u8], depth: u32) -> Result<(u32, Wire<'a>), DecodeError> {
     let key = u32::try_from(varint(bytes)?).map_err(|_| MALFORMED)?;
     let number = key >> 3;

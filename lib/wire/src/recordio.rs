@@ -58,9 +58,9 @@ impl Decoder {
     }
 
     /// Adds the next chunk of the stream.
-    pub fn push(&mut self, piece: &[u8]) {
+    pub fn push(&mut self, chunk: &[u8]) {
         if self.failed.is_none() {
-            self.buffer.extend_from_slice(piece);
+            self.buffer.extend_from_slice(chunk);
         }
     }
 
@@ -104,7 +104,7 @@ impl Decoder {
         }
     }
 
-    /// Reads a whole length line from the buffer.
+    /// Consumes the length line of the next record; `None` while that line is incomplete.
     fn length(&mut self) -> Result<Option<usize>, RecordError> {
         let digits = self.buffer.iter().take_while(|byte| byte.is_ascii_digit()).take(MAX_DIGITS + 1).count();
         if digits > MAX_DIGITS {

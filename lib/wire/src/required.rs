@@ -74,6 +74,8 @@ pub fn check(bytes: &[u8], table: &'static MessageSchema) -> Result<(), DecodeEr
 }
 
 impl Checker {
+    /// Records the missing required fields of one message and those nested in it, and charges their memory to the budget.
+    /// `depth` is the remaining limit on nesting.
     fn message(
         &mut self,
         mut bytes: &[u8],
@@ -81,11 +83,12 @@ impl Checker {
         path: Option<&Path<'_>>,
         depth: u32,
     ) -> Result<(), DecodeError> {
+        // For each of `table.fields`: 0 while it is unset. For messages and maps it is also the index of the next element.
         let mut counts = [0_u32; 64];
         while !bytes.is_empty() {
             let (number, value) = field(&mut bytes, depth)?;
-            let found = table.fields.iter().zip(&mut counts).find(|(entry, _)| entry.number == number);
-            let Some((entry, count)) = found else { continue };
+            let matching = table.fields.iter().zip(&mut counts).find(|(entry, _)| entry.number == number);
+            let Some((entry, count)) = matching else { continue };
             match (&entry.kind, value) {
                 (Kind::Enum(name), Wire::Varint(value)) => {
                     *count = u32::from(name(truncate(value)).is_some());

@@ -27,7 +27,7 @@ pub fn write_integer(value: impl itoa::Integer, out: &mut Vec<u8>) {
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
-/// Length of the JSON number at the beginning of `text`.
+/// Length of the JSON number at the beginning of `text`; `None` if there is no valid one.
 pub fn token(text: &[u8]) -> Option<usize> {
     let mut at = usize::from(text.first() == Some(&b'-'));
     at = match text.get(at)? {
@@ -53,6 +53,7 @@ pub fn token(text: &[u8]) -> Option<usize> {
     Some(at)
 }
 
+/// The index after the run of digits that starts at `from`.
 fn digits(text: &[u8], from: usize) -> usize {
     from + text.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count()
 }

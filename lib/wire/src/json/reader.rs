@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
         Ok(Reader { text, at: 0, depth: 0, path: Vec::new(), missing: Vec::new(), budget })
     }
 
-    /// Checks that only white space follows the value.
+    /// Checks that only white space follows the value, and that no required field was missing.
     pub fn finish(mut self) -> Result<(), JsonError> {
         if self.peek().is_some() {
             return self.syntax("text after the end of the value");
@@ -105,6 +105,7 @@ impl<'a> Reader<'a> {
                 b'"' => {
                     self.at += 1;
                     let part = &rest[..end];
+                    // Without escapes the string is borrowed from the text.
                     return Ok(if owned.is_empty() { Cow::Borrowed(part) } else { Cow::Owned(owned + part) });
                 }
                 b'\\' => {
@@ -116,6 +117,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Consumes the escape sequence that begins at the current backslash.
     fn escape(&mut self) -> Result<char, JsonError> {
         let plain = match self.text.as_bytes().get(self.at + 1) {
             Some(byte @ (b'"' | b'\\' | b'/')) => char::from(*byte),
@@ -145,6 +147,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The UTF-16 code unit of the `\uXXXX` at offset `at`.
     fn hex(&self, at: usize) -> Option<u16> {
         let digits = self.text.as_bytes().get(at..at + 6)?.strip_prefix(b"\\u")?;
         digits.iter().try_fold(0, |unit, digit| {
@@ -153,10 +156,10 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Parses an object; `each` reads the value of one key.
+    /// Parses an object; `read_value` reads the value of one key.
     pub fn object(
         &mut self,
-        mut each: impl FnMut(&mut Self, Cow<'a, str>) -> Result<(), JsonError>,
+        mut read_value: impl FnMut(&mut Self, Cow<'a, str>) -> Result<(), JsonError>,
     ) -> Result<(), JsonError> {
         self.open()?;
         let mut has_more = self.peek() != Some(b'}');
@@ -169,24 +172,24 @@ impl<'a> Reader<'a> {
                 return self.syntax("expected ':'");
             }
             self.at += 1;
-            each(self, key)?;
+            read_value(self, key)?;
             has_more = self.comma(b'}')?;
         }
         self.close();
         Ok(())
     }
 
-    /// Parses an array; `each` reads one element.
+    /// Parses an array; `read_element` reads one element.
     pub fn array(
         &mut self,
-        mut each: impl FnMut(&mut Self) -> Result<(), JsonError>,
+        mut read_element: impl FnMut(&mut Self) -> Result<(), JsonError>,
     ) -> Result<(), JsonError> {
         self.open()?;
         let mut has_more = self.peek() != Some(b']');
         let mut index = 0;
         while has_more {
             self.path.push(Segment::Index(index));
-            each(self)?;
+            read_element(self)?;
             self.path.pop();
             index += 1;
             has_more = self.comma(b']')?;
@@ -195,6 +198,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Consumes the opening bracket, and enforces the limit on nesting.
     fn open(&mut self) -> Result<(), JsonError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
