@@ -140,6 +140,7 @@ impl Allocator {
     /// Queues an agent for the next round, if a framework may want its free resources.
     pub(super) fn reconsider(&mut self, slot: AgentSlot) {
         let agents = &mut self.agents;
+        // Less than the usual minimum matters only if some framework accepts that little.
         if agents.idle.contains(slot) || (!self.modest.is_empty() && agents.remnants.contains(slot)) {
             agents.candidates.insert(slot);
         }
@@ -154,19 +155,20 @@ impl Allocator {
         self.agents.remnants.set(slot, is_remnant);
     }
 
+    /// Replaces an agent's total resources, and applies the difference to the roles' reservations and the cluster's total.
     fn set_total(&mut self, slot: AgentSlot, total: &Resources) {
         let account = &mut self.agents.rows[slot];
         if account.total == *total {
             return;
         }
-        let before = std::mem::replace(&mut account.total, total.clone());
+        let old_total = std::mem::replace(&mut account.total, total.clone());
         account.shared = total.filter(|resource| resource.kind.shared);
         account.has_gpus = total.scalar("gpus") > Milli::ZERO;
         let mut reserved: BTreeMap<Role, Quantities> = BTreeMap::new();
         for resource in total.iter().filter(|resource| !is_unreserved(resource)) {
             reserved.entry(resource.reserved_for()).or_default().add(&Quantities::of([resource]));
         }
-        for resource in before.iter().filter(|resource| !is_unreserved(resource)) {
+        for resource in old_total.iter().filter(|resource| !is_unreserved(resource)) {
             reserved.entry(resource.reserved_for()).or_default().subtract(&Quantities::of([resource]));
         }
         for (role, change) in reserved.iter().filter(|(_, change)| !change.is_zero()) {
@@ -174,7 +176,7 @@ impl Allocator {
         }
         // The agent may bring tasks or reservations, which leave a role's offers beyond its guarantee.
         self.checked_shortage = Quantities::default();
-        let growth = Quantities::of(total).minus(&Quantities::of(&before));
+        let growth = Quantities::of(total).minus(&Quantities::of(&old_total));
         if !growth.is_zero() {
             self.agents.total.add(&growth);
             self.roles.total = self.roles.settings.counted_in_shares(self.agents.total.clone());

@@ -85,11 +85,13 @@ pub fn parse_constraints(
                 parsed.map_err(|why| format!("A role {role} has an invalid 'AttributeConstraint': {why}"))?,
             );
         }
+        // Constraints under an invalid role name are validated, but dropped.
         by_role.extend(Role::new(name).ok().map(|role| (role, Arc::new(RoleConstraints { groups }))));
     }
     Ok(by_role)
 }
 
+/// Converts one constraint. `patterns` caches the framework's compiled regexes, and `max_size` limits each of them.
 fn parse<'a>(
     constraint: &'a AttributeConstraint,
     patterns: &mut Patterns<'a>,
@@ -162,7 +164,7 @@ impl Constraint {
             (Predicate::Exists, Some(_)) => true,
             // Mesos: an attribute that is not a string meets every string constraint, negated or not.
             (_, Some(None)) => return true,
-            (Predicate::Equals(wanted), Some(Some(text))) => wanted == text,
+            (Predicate::Equals(expected), Some(Some(text))) => expected == text,
             (Predicate::Matches(pattern), Some(Some(text))) => pattern.1.is_match(text),
         };
         holds != self.is_negated

@@ -41,6 +41,7 @@ impl Filters {
         if self.by_agent.len() <= agent {
             self.by_agent.resize_with(agent + 1, AgentFilters::default);
         }
+        // Most frameworks decline the same resources, so equal ones share an `Arc`.
         let last = &mut self.by_agent[agent].last_refused;
         if **last != refused {
             *last = Arc::new(refused);
@@ -60,7 +61,7 @@ impl Filters {
         });
     }
 
-    /// Changes one list together with the indexes.
+    /// Applies `edit` to the filters of one member on one agent, and updates the indexes by member and by expiry.
     fn edit(&mut self, agent: AgentSlot, member: MemberId, edit: impl FnOnce(&mut Vec<Filter>)) {
         let lists = &mut self.by_agent[agent].by_member;
         let mut filters = lists.remove(&member).unwrap_or_default();

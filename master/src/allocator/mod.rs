@@ -147,6 +147,7 @@ impl Allocator {
         suppressed: &[Role],
     ) {
         let suppressed: BTreeSet<&Role> = suppressed.iter().collect();
+        // This creates the members for new roles, so the loop below sees both current and former ones.
         let members: BTreeSet<MemberId> =
             roles.iter().map(|role| self.roles.member(framework, role)).collect();
         for member in self.roles.members_of(framework) {
@@ -171,6 +172,7 @@ impl Allocator {
         self.roles.members_of(framework).into_iter().for_each(|member| self.disconnect(member));
     }
 
+    /// Stops offers to a member and drops its filters and requirements. It is removed unless it still holds resources.
     fn disconnect(&mut self, member: MemberId) {
         self.set_open(member, false);
         self.filters.forget_member(member);
@@ -214,7 +216,7 @@ impl Allocator {
         }
     }
 
-    /// Adds a filter: until then the framework isn't offered these resources, or a part of them, for the role.
+    /// Adds a filter: before `until`, the framework isn't offered these resources, or a part of them, for the role.
     pub fn refuse(&mut self, refused: &Grant, until: Instant) {
         let member = self.connected_member(&refused.framework, &refused.role);
         if let (Some(member), Some(agent)) = (member, self.agents.ids.get(&refused.agent)) {
@@ -312,7 +314,8 @@ impl Allocator {
     /// When the next batch is due.
     pub fn next_batch(&self) -> Option<Instant> {
         // An expired filter takes effect at the next batch, so that many of them cause only one round.
-        let expiry = self.filters.next_expiry().map(|end| self.after(end - Duration::from_micros(1)));
+        // One microsecond less, so that a filter which expires exactly at a batch time takes effect in that batch.
+        let expiry = self.filters.next_expiry().map(|expires| self.after(expires - Duration::from_micros(1)));
         self.batch.into_iter().chain(expiry).min()
     }
 
@@ -335,7 +338,7 @@ fn by_role(resources: &Resources) -> Vec<(&Role, Quantities, Quantities)> {
             continue;
         }
         let Some(role) = &resource.kind.allocated_to else { continue };
-        let at = sums.iter().position(|(known, ..)| *known == role).unwrap_or_else(|| {
+        let at = sums.iter().position(|(listed, ..)| *listed == role).unwrap_or_else(|| {
             sums.push((role, Quantities::default(), Quantities::default()));
             sums.len() - 1
         });

@@ -104,9 +104,9 @@ impl Allocator {
         let is_enough = |resources: &Resources| minimum.is_met(resources, &Quantities::of(resources));
         let role = &self.roles.rows[row.role].name;
         let usable = free.filter(|resource| is_for(resource, role));
-        let missing =
+        let lacking =
             usable.iter().find_map(|resource| missing_capability(resource, requirements.capabilities));
-        if let Some(capability) = missing
+        if let Some(capability) = lacking
             && is_enough(&usable)
         {
             return Obstacle::Capability(capability);
@@ -135,6 +135,7 @@ impl Allocator {
             let limit = quota.limit.get(name);
             let consumed = row.consumed.get(name);
             let promised = to_others.get(name);
+            // The innermost role whose limit leaves no more than the allowance is the cause. Without one, guarantees are.
             if limit - consumed - promised - missing <= allowance.get(name) {
                 let role = row.name.clone();
                 let name = name.to_owned();

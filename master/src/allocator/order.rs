@@ -44,27 +44,29 @@ impl RoleOrder {
         !self.lists[list as usize].is_empty()
     }
 
-    /// Moves a subrole in the lists.
-    fn replace(&mut self, before: Option<(Place, List)>, place: Option<(Place, List)>) {
+    /// Moves a subrole from its old place and list to the new ones; `None` means unlisted. `Claims` entries are in `Ready` too.
+    fn replace(&mut self, old_place: Option<(Place, List)>, place: Option<(Place, List)>) {
         for list in [List::Ready, List::Claims, List::AtLimit] {
             let is_in = |assigned: List| assigned == list || (assigned, list) == (List::Claims, List::Ready);
             let place_in_list = |entry: Option<(Place, List)>| {
                 let (place, assigned) = entry?;
                 is_in(assigned).then_some(place)
             };
-            let [before, place] = [before, place].map(place_in_list);
-            self.lists[list as usize].replace(before, place);
+            let [old_place, place] = [old_place, place].map(place_in_list);
+            self.lists[list as usize].replace(old_place, place);
         }
     }
 }
 
 impl RoleTree {
+    /// The sort key of a role or member, by its dominant share divided by `weight`.
     fn place_of(&self, held: &Held, weight: f64, rank: usize, id: usize) -> Place {
         let share = (held.scalars.share_of(&self.total) / weight).to_bits();
         Place { share, last_grant: held.last_grant, rank, id }
     }
 
-    /// Updates the place of a member, and that of its role's own frameworks.
+    /// Updates a member's place in the DRF order, and the entry that stands for all frameworks of its role. Does nothing while
+    /// the order is outdated, since `sort` then rebuilds it.
     pub(super) fn place_member(&mut self, member: MemberId) {
         if self.is_order_outdated {
             return;
@@ -72,13 +74,13 @@ impl RoleTree {
         let row = &self.members[member];
         let role = row.role;
         let place = row.order.is_open.then(|| self.place_of(&row.held, 1.0, row.order.rank, member));
-        let before = std::mem::replace(&mut self.members[member].order.place, place);
-        self.rows[role].order.members.replace(before, place);
+        let old_place = std::mem::replace(&mut self.members[member].order.place, place);
+        self.rows[role].order.members.replace(old_place, place);
         let row = &self.rows[role];
         let place = (!row.order.members.is_empty()).then(|| self.place_of(&row.held_directly, 1.0, 0, role));
         let order = &mut self.rows[role].order;
-        let before = std::mem::replace(&mut order.own_place, place);
-        order.lists[List::Ready as usize].replace(before, place);
+        let old_place = std::mem::replace(&mut order.own_place, place);
+        order.lists[List::Ready as usize].replace(old_place, place);
     }
 
     /// Updates the place of a role in the lists of its parent.
@@ -88,6 +90,7 @@ impl RoleTree {
         }
         let row = &self.rows[role];
         let order = &row.order;
+        // A role has a place only while some framework at or below it wants offers.
         let place = (order.has(List::Ready) || order.has(List::AtLimit)).then(|| {
             let is_enough = |room: super::Quantities| {
                 self.settings.minimum.may_be_met(&room.minus(&self.missing).or_zero())
@@ -102,10 +105,11 @@ impl RoleTree {
             (self.place_of(&row.held, row.weight, order.rank, role), list)
         });
         let parent = row.parent;
-        let before = std::mem::replace(&mut self.rows[role].order.place, place);
+        let old_place = std::mem::replace(&mut self.rows[role].order.place, place);
+        // `left_out` counts the roles that are listed as `AtLimit`.
         let left_out = |place: Option<(Place, List)>| usize::from(matches!(place, Some((_, List::AtLimit))));
-        self.left_out = self.left_out + left_out(place) - left_out(before);
-        self.rows[parent].order.replace(before, place);
+        self.left_out = self.left_out + left_out(place) - left_out(old_place);
+        self.rows[parent].order.replace(old_place, place);
     }
 
     /// Rebuilds the order if it is outdated.

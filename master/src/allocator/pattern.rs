@@ -71,6 +71,7 @@ fn rewrite(pattern: &str, replace: fn(char) -> Option<&'static str>) -> String {
     out + rest
 }
 
+/// Words a syntax error as RE2 does.
 fn describe(error: &ast::Error) -> String {
     let pattern = error.pattern();
     let span = error.span();
@@ -95,11 +96,11 @@ fn describe(error: &ast::Error) -> String {
 }
 
 /// Estimates the number of RE2's instructions. It is exact for literals, simple classes, groups and fixed counts.
-fn size_of(part: &Ast, pattern: &str) -> Result<usize, String> {
+fn size_of(node: &Ast, pattern: &str) -> Result<usize, String> {
     let sum = |parts: &[Ast]| {
         parts.iter().try_fold(0usize, |sum, child| Ok(sum.saturating_add(size_of(child, pattern)?)))
     };
-    match part {
+    match node {
         Ast::Empty(_) | Ast::Flags(_) | Ast::Assertion(_) => Ok(0),
         Ast::Literal(literal) => Ok(literal.c.len_utf8()),
         Ast::Dot(_) => Ok(2 + NON_ASCII_SIZE),
@@ -136,11 +137,13 @@ fn size_of(part: &Ast, pattern: &str) -> Result<usize, String> {
     }
 }
 
+/// Estimates RE2's instructions for `\d`, `\s`, `\w` or their negations.
 fn perl_size(class: &ast::ClassPerl) -> usize {
     let ranges = if class.kind == ast::ClassPerlKind::Digit { 1 } else { 3 };
     ranges + usize::from(class.negated) * (1 + NON_ASCII_SIZE)
 }
 
+/// Estimates RE2's instructions for the content of a bracketed class.
 fn item_size(item: &ClassSetItem) -> usize {
     match item {
         ClassSetItem::Perl(class) => perl_size(class),

@@ -34,6 +34,7 @@ impl Places {
     pub(super) fn after(&self, last: Option<Place>) -> Option<Place> {
         match (self, last) {
             (Places::Empty, _) => None,
+            // `None` is less than any `Some`, so without `last` this is the first place.
             (Places::One(only), _) => (Some(*only) > last).then_some(*only),
             (Places::Many(places), None) => places.first().copied(),
             (Places::Many(places), Some(last)) => {

@@ -71,6 +71,7 @@ impl Quantities {
             self.usual[at] += millis;
             return;
         }
+        // Only amounts that differ from `rest` are listed.
         match self.find(name) {
             Ok(at) if self.others[at].1 + millis == self.rest => drop(self.others.remove(at)),
             Ok(at) => self.others[at].1 += millis,
@@ -106,6 +107,8 @@ impl Quantities {
         self.rest = rest;
     }
 
+    /// The part of `combine` for names beyond the usual four. `rest` is the new amount of unlisted names; entries that
+    /// equal it are dropped.
     fn combine_others(&mut self, other: &Quantities, rest: i128, function: &dyn Fn(i128, i128) -> i128) {
         for (name, _) in &other.others {
             if let Err(at) = self.find(name) {

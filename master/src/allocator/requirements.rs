@@ -54,16 +54,17 @@ impl Minimum {
 
     /// Whether resources with these scalars are enough.
     pub(super) fn is_met(&self, resources: &Resources, scalars: &Quantities) -> bool {
-        let is_enough = |least: &Quantities| {
+        let is_enough = |alternative: &Quantities| {
             // Ranges and sets are counted only if the scalars alone fall short, and the four usual ones suffice.
-            least.fits_in(scalars) || (least.usual_fit_in(scalars) && least.fits_in(&counted(resources)))
+            alternative.fits_in(scalars)
+                || (alternative.usual_fit_in(scalars) && alternative.fits_in(&counted(resources)))
         };
         !resources.is_empty() && (self.0.is_empty() || self.0.iter().any(is_enough))
     }
 
-    /// Whether resources with at most these scalars can be enough.
+    /// A quick check of only cpus, mem, disk and gpus: false if resources with at most these scalars can't meet the minimum.
     pub(super) fn may_be_met(&self, scalars: &Quantities) -> bool {
-        self.0.is_empty() || self.0.iter().any(|least| least.usual_fit_in(scalars))
+        self.0.is_empty() || self.0.iter().any(|alternative| alternative.usual_fit_in(scalars))
     }
 
     /// Whether some resources meet this minimum and not the other.

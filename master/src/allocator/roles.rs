@@ -292,6 +292,7 @@ impl RoleTree {
         }
     }
 
+    /// Adds `change` to the quota usage of a role and its parents. A negative amount in a role with quota sets `has_eased`.
     fn consume(&mut self, mut role: RoleId, change: &Quantities) {
         let is_release = !Quantities::default().fits_in(change);
         while role != ROOT {
@@ -302,7 +303,7 @@ impl RoleTree {
         }
     }
 
-    /// Updates the promises and the places of a role and its parents.
+    /// Recomputes, for a role and its parents, the resources that must stay free for unmet guarantees, and their DRF order.
     pub(super) fn update(&mut self, mut role: RoleId) {
         while role != ROOT {
             let row = &mut self.rows[role];
@@ -337,8 +338,8 @@ impl RoleTree {
         &self.rows[ROOT].promised_below
     }
 
-    /// Calls `visit` with each role from this one upwards that has quota, and with the part of that role's promises
-    /// that is for others than this role's own frameworks. Returns that part of all promises.
+    /// Calls `visit` for each role with quota, from `role` upwards. Its last argument is what unmet guarantees of other roles
+    /// below the visited one need; those of `role`'s subroles count as such. Returns that amount for the whole cluster.
     pub(super) fn visit_quotas<'a>(
         &'a self,
         role: RoleId,
@@ -378,6 +379,7 @@ impl RoleTree {
     /// Whether an offer with these unreserved resources must be rescinded: its role is above a limit, or has more than
     /// its guarantee of resources that are promised to others and not free.
     pub(super) fn is_excess(&self, role: RoleId, offered: &Quantities, available: &Quantities) -> bool {
+        // `surplus` shrinks to the part of the offer that no guarantee of the role or its parents covers.
         let mut surplus = offered.clone();
         for row in self.chain(role) {
             let mut needed = row.consumed.clone().plus(&row.promised_below);

@@ -136,8 +136,8 @@ impl Allocator {
         }
     }
 
-    /// The agents of a round, each with whether all members are asked or only the revived ones. The others have
-    /// declined all that is free on an agent that hasn't changed, unless quota kept them from it.
+    /// The agents of a round, each with `true` if all members are asked, or `false` for only the revived ones. On an unchanged
+    /// agent the other members have already declined all that is free, unless quota kept them from it.
     fn agents_to_visit(&mut self, revived: &[MemberId]) -> Vec<(AgentSlot, bool)> {
         let candidates = std::mem::take(&mut self.agents.candidates);
         if self.open_members == 0 {
@@ -171,7 +171,7 @@ impl Allocator {
 }
 
 impl Round<'_> {
-    /// Offers the free resources of an agent to all members, or only to some.
+    /// Offers the free resources of an agent to all members, or to those in `only`, and records whether quota held some back.
     fn share_out(&mut self, agent: AgentSlot, only: Option<&[MemberId]>) {
         self.agent = agent;
         self.is_cut = false;
@@ -192,6 +192,7 @@ impl Round<'_> {
             && (self.is_cut
                 || allocator.roles.left_out > 0
                 || !unreserved.fits_in(&allocator.spare().at_most(&self.ceiling)));
+        // The mark is cleared only after all members were asked.
         if is_held_back || only.is_none() {
             set_contains(&mut allocator.agents.held_back, agent, is_held_back);
         }
@@ -210,6 +211,7 @@ impl Round<'_> {
             }
         }
         let roles = &self.allocator.roles;
+        // Then the roles that have free reservations on this agent, in DRF order.
         let reservations = self.free().iter().filter_map(|resource| resource.kind.reservations.last());
         let mut reserved: Vec<RoleId> =
             reservations.filter_map(|reservation| roles.names.get(&reservation.role).copied()).collect();
@@ -229,6 +231,7 @@ impl Round<'_> {
         let mut yielding = self.yielding.take().unwrap_or_default();
         yielding.sort_unstable();
         yielding.dedup();
+        // The members of a team share the time until which they yield.
         for team in yielding.chunk_by(|a, b| a.0 == b.0) {
             self.ask_some(&team.iter().map(|(_, member)| *member).collect::<Vec<_>>());
         }
@@ -271,6 +274,7 @@ impl Round<'_> {
             } else if matches!(pass, Pass::Reserved(_)) {
                 self.walk_all(place.id, pass)?;
             } else if self.allocator.roles.rows[place.id].has_unmet_guarantee() {
+                // An unmet guarantee covers all roles below it, so they are asked even if they have no claim of their own.
                 self.walk(place.id, List::Ready, pass)?;
             } else {
                 self.walk(place.id, list, pass)?;
@@ -285,6 +289,7 @@ impl Round<'_> {
         self.walk(role, List::AtLimit, pass)
     }
 
+    /// Asks a role's own frameworks in DRF order. Breaks once the agent has nothing left for this pass.
     fn walk_members(&mut self, role: RoleId, pass: Pass) -> ControlFlow<()> {
         let mut allowance = self.allowance(role);
         if pass == Pass::Everybody {
@@ -341,11 +346,13 @@ impl Round<'_> {
         allowance
     }
 
+    /// Whether the current agent has unreserved resources that an unmet guarantee of this allowance covers.
     fn has_claim(&self, allowance: &Allowance) -> bool {
         self.allocator.agents.rows[self.agent].unreserved.overlaps(&allowance.claim)
     }
 
-    /// Grants a member all that it may have of the agent. Returns whether that is anything.
+    /// Grants a member all that it may have of the agent, and returns whether it got an offer. A member whose team must yield
+    /// gets none now, and is queued to be asked last.
     fn ask(&mut self, member: MemberId, allowance: &Allowance) -> bool {
         let selected = self.allocator.select(self.agent, member, &allowance.scalars, self.now);
         let Ok(Selection { exclusive, shared, scalars }) = selected else { return false };

@@ -66,7 +66,11 @@ impl Allocator {
         };
         // Fast path for the most frequent case: the framework has declined everything that is free.
         check_filters(&account.free, &account.shared)?;
-        if requirements.constraints.as_ref().is_some_and(|wanted| !wanted.accepts(account.described.info())) {
+        if requirements
+            .constraints
+            .as_ref()
+            .is_some_and(|constraints| !constraints.accepts(account.described.info()))
+        {
             return Err(Refusal::Constraints);
         }
         let role = &self.roles.rows[row.role].name;
@@ -79,6 +83,7 @@ impl Allocator {
             return Err(Refusal::DiskFull);
         }
         let fits_allowance = account.unreserved.fits_in(allowance);
+        // Either all that is free, without a copy, or the usable part reduced to the allowance, if that can be enough.
         let exclusive = if fits_allowance && account.free.iter().all(is_usable) {
             Cow::Borrowed(&account.free)
         } else if account.free.iter().any(|resource| !is_unreserved(resource) && is_usable(resource))

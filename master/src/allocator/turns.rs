@@ -23,9 +23,11 @@ pub(super) struct Turns(BTreeMap<AgentSlot, BTreeMap<Role, Instant>>);
 
 impl Turns {
     pub(super) fn count_offer(&mut self, agent: AgentSlot, team: &Role, now: Instant) {
+        // Each offer counts like holding one for a second.
         self.count(agent, team, Duration::from_secs(1), now);
     }
 
+    /// Extends the time for which a team yields on an agent, in proportion to how long it `held` an offer.
     fn count(&mut self, agent: AgentSlot, team: &Role, held: Duration, now: Instant) {
         let teams = self.0.entry(agent).or_default();
         teams.retain(|_, until| *until > now);

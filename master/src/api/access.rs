@@ -90,6 +90,7 @@ pub async fn handle(
     Ok(json_response(&answer))
 }
 
+/// Names a change in the audit log, and has the master apply it.
 async fn submit(api: &Api, mut request: GrantsRequest, caller: &Caller) -> Result<(), ErrorResponse> {
     serving::audit::set_target([match &request.change {
         AccessChange::Grant(grant) => format!("grant {grant}"),
@@ -100,6 +101,7 @@ async fn submit(api: &Api, mut request: GrantsRequest, caller: &Caller) -> Resul
         AccessChange::RemoveUser { name } => format!("remove user {name}"),
         AccessChange::Token { .. } => "change tokens".to_owned(),
     }]);
+    // As a token change, the removal also revokes the user's logins and tokens.
     if let AccessChange::RemoveUser { name } = &request.change {
         request.change = TokenChange::RemoveUser { name: name.clone() }.at(super::tokens::now());
     }
@@ -110,17 +112,17 @@ async fn submit(api: &Api, mut request: GrantsRequest, caller: &Caller) -> Resul
 async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle) {
     let mut policy = api.handle.policy().subscribe();
     let mut leading = api.leading.clone();
-    let known = version.parse::<u64>().ok();
+    let known_version = version.parse::<u64>().ok();
     tokio::select! {
-        _ = policy.wait_for(|policy| Some(policy.grants.version) != known) => {}
+        _ = policy.wait_for(|policy| Some(policy.grants.version) != known_version) => {}
         _ = leading.wait_for(|leading| !leading) => {}
         () = connection.server_ends() => {}
         () = tokio::time::sleep(WAIT_TIMEOUT) => {}
     }
 }
 
-/// All grants, for a server that keeps a copy. While they restrict nothing it needs no credentials, and gets only that
-/// fact and the workload policies.
+/// The access record, for a server that keeps a copy. While the grants are open, an unauthenticated client gets the default
+/// grants with the workload policies and teams, and also the tokens unless reading needs authentication.
 fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
     let policy = api.policy();
     if caller.principal.is_none() && policy.grants.is_open() {
@@ -141,26 +143,26 @@ fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
 /// The grants at the paths that a client may view, with their teams, and the workload policies that apply there.
 pub(super) fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     let rights = policy.rights(caller.subject());
-    let mut grants = (*policy.grants).clone();
-    grants.tokens = Default::default();
-    grants.review = None;
+    let mut record = (*policy.grants).clone();
+    record.tokens = Default::default();
+    record.review = None;
     if !rights.may(Action::ViewGrants, &Object::cluster()) {
-        let Grants { rows, teams, .. } = &mut grants.grants;
+        let Grants { rows, teams, .. } = &mut record.grants;
         rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
         let holders: BTreeSet<&Who> = rows.iter().map(|row| &row.who).collect();
         teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
         let roles = rights.roles();
         let inherited: BTreeSet<&Path> =
             roles.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect();
-        grants.policies.retain(|path, _| {
+        record.policies.retain(|path, _| {
             inherited.contains(path) || rights.may(Action::ViewGrants, &Object::at(path.clone()))
         });
-        grants.team_records.retain(|name, _| rights.shows(&Path::of(name)));
-        grants.unrestricted.retain(|path| rights.shows(path));
-        grants.deleted_teams.clear();
-        grants.guests.clear();
+        record.team_records.retain(|name, _| rights.shows(&Path::of(name)));
+        record.unrestricted.retain(|path| rights.shows(path));
+        record.deleted_teams.clear();
+        record.guests.clear();
     }
-    grants
+    record
 }
 
 /// The name and roles of the client, the workload policy at the path in the query, and the decision about its action.
@@ -194,6 +196,7 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Resul
     // path, a new login is needed.
     let logins =
         policy.grants.tokens.current(now).filter(|(_, token)| Some(&token.name) == subject.name.as_ref());
+    // The maximum of booleans is `Some(false)` only if there are some and all are false.
     if logins.map(|(_, token)| token.path().covers(&object.path)).max() == Some(false) {
         answer["needs_new_login"] = true.into();
     }

@@ -29,17 +29,18 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Challenges(VecDeque<(Instant, Challenge)>);
 
 impl Challenges {
-    /// Adds a challenge, unless another one has its host name for now.
-    fn add(&mut self, now: Instant, new: Challenge) -> bool {
-        let is_taken =
-            |(at, old): &(Instant, Challenge)| old.is_alpn && old.name == new.name && now < *at + ALPN_TURN;
-        if new.is_alpn && self.0.iter().any(is_taken) {
+    /// Adds a challenge. Returns false if it is tls-alpn-01, and another such challenge has just taken its host name.
+    fn add(&mut self, now: Instant, challenge: Challenge) -> bool {
+        let is_taken = |(at, pending): &(Instant, Challenge)| {
+            pending.is_alpn && pending.name == challenge.name && now < *at + ALPN_TURN
+        };
+        if challenge.is_alpn && self.0.iter().any(is_taken) {
             return false;
         }
         if self.0.len() >= MAX_CHALLENGES {
             self.0.pop_front();
         }
-        self.0.push_back((now, new));
+        self.0.push_back((now, challenge));
         true
     }
 
@@ -73,7 +74,7 @@ pub async fn handle(api: &Api, request: HttpRequest, connection: &ConnectionHand
     }
 }
 
-/// Waits until the newest challenge has another token than this one.
+/// Waits until the newest challenge has another token than this one. Without any challenge the token counts as empty.
 async fn wait_for_other(mut challenges: watch::Receiver<Challenges>, token: &str) {
     let is_other = |current: &Challenges| {
         current.recent(Instant::now()).last().map_or("", |newest| newest.token()) != token

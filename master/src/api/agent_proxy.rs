@@ -46,6 +46,7 @@ const SANDBOX: &str = "sandbox; default-src 'none'";
 pub fn target(path: &str) -> Option<(&str, &str)> {
     let path = path.strip_prefix("/master").unwrap_or(path);
     let (id, rest) = path.strip_prefix("/agent/")?.split_once('/')?;
+    // The agent's path is `rest` with the slash before it.
     (!id.is_empty() && !rest.is_empty()).then(|| (id, &path[path.len() - rest.len() - 1..]))
 }
 
@@ -67,9 +68,10 @@ pub async fn handle(
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, "Expecting /agent/ID/PATH"));
     };
     let id = id.to_owned();
-    let bad = |_| ErrorResponse::new(StatusCode::BAD_REQUEST, "The path has invalid percent-encoding");
+    let invalid_path =
+        |_| ErrorResponse::new(StatusCode::BAD_REQUEST, "The path has invalid percent-encoding");
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-    let uri: Uri = format!("{path}{query}").parse().map_err(bad)?;
+    let uri: Uri = format!("{path}{query}").parse().map_err(invalid_path)?;
     let agent = AgentId::new(id.as_str());
     // Read-only requests accept the credentials of either realm.
     let has_login = api.guard.protects(READWRITE) || (!may_write && api.guard.protects(READONLY));

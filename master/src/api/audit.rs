@@ -39,6 +39,7 @@ pub fn describe_route(route: Option<Route>, uri: &Uri) {
     }
 }
 
+/// Whether a proxied request reads or writes a chunk of a volume transfer.
 fn is_chunk(uri: &Uri) -> bool {
     super::agent_proxy::target(uri.path()).is_some_and(|(_, path)| path == "/api/volumes")
         && matches!(super::query_of(uri).get("action"), Some("read" | "write"))
@@ -63,6 +64,7 @@ pub fn describe_call(kind: Type, call: &Call) {
     audit::set_target(targets_of(kind, call).unwrap_or_default());
 }
 
+/// The ids or names of the objects that an operator call changes. `None` for other calls, and if a field is missing.
 fn targets_of(kind: Type, call: &Call) -> Option<Vec<String>> {
     let agent = |id: &v1::AgentId| vec![id.value.clone()];
     Some(match kind {
@@ -106,6 +108,7 @@ pub fn begin_scheduler_call(
     let mut summary = None;
     let names = match action {
         SchedulerAction::Accept { operations, .. } if !operations.is_empty() => {
+            // A framework has a session in the log if `tepui run` has subscribed it.
             let verb = if log.is_own_session(caller, framework.as_str()) { RUN_SUMMARY } else { "launch" };
             let tasks = operations.iter().flat_map(tasks_of);
             summary = summarize(verb, &tasks.map(|task| path_of(task, caller)).collect());
@@ -126,8 +129,8 @@ fn summarize(verb: &str, paths: &BTreeSet<Path>) -> Option<String> {
 }
 
 fn tasks_of(operation: &v1::offer::Operation) -> impl Iterator<Item = &v1::TaskInfo> {
-    let single = operation.launch.iter().flat_map(|launch| &launch.task_infos);
-    single.chain(operation.launch_group.iter().flat_map(|group| &group.task_group.tasks))
+    let launched = operation.launch.iter().flat_map(|launch| &launch.task_infos);
+    launched.chain(operation.launch_group.iter().flat_map(|group| &group.task_group.tasks))
 }
 
 fn path_of(task: &v1::TaskInfo, caller: &Caller) -> Path {
@@ -154,6 +157,7 @@ pub struct SubscriptionAudit {
 
 impl SubscriptionAudit {
     pub fn new(log: &AuditLog, caller: &Caller, info: &v1::FrameworkInfo) -> SubscriptionAudit {
+        // The request itself gets no entry: `observe` writes one when the decision arrives.
         audit::set_is_change(false);
         #[allow(deprecated)]
         let roles = info.roles.iter().chain(&info.role);
@@ -161,6 +165,7 @@ impl SubscriptionAudit {
         SubscriptionAudit { log: log.clone(), caller: caller.clone(), name: info.name.clone(), paths }
     }
 
+    /// Writes an entry if the event confirms or refuses the subscription, or refuses a launch as unauthorized.
     pub fn observe(&self, event: &SchedulerEvent) {
         let begin = |action, names: &[&str]| {
             let verb = if action == "LAUNCH" { "launch a task at" } else { "register a framework at" };
@@ -171,6 +176,7 @@ impl SubscriptionAudit {
                 if self.name.starts_with(RUN_FRAMEWORK_PREFIX) {
                     self.log.open_session(&self.caller, framework.as_str());
                 }
+                // Dropping a draft writes its entry.
                 drop(begin("SUBSCRIBE", &[framework.as_str(), &self.name]));
             }
             SchedulerEvent::Error(SubscriptionError::Unauthorized(_)) => {

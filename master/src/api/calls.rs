@@ -162,7 +162,7 @@ fn kill(kill: call::Kill) -> Result<SchedulerAction, String> {
     Ok(SchedulerAction::Kill { task: checked_id(&kill.task_id.value, "kill.task_id")?, agent, grace })
 }
 
-/// Mesos: same message.
+/// Checks only the length. The error message is the same as in Mesos.
 fn check_uuid(uuid: &[u8]) -> Result<(), String> {
     if uuid.len() == 16 { Ok(()) } else { Err("Not a valid UUID".to_owned()) }
 }

@@ -44,7 +44,7 @@ fn may_view(view: &ClientView<'_>, path: &Path) -> bool {
     view.rights.may(Action::ViewApp, &Object::at(path.clone()))
 }
 
-/// The rows, and the names that stacks keep without an app.
+/// Lists the claims that the client may view, including the names that a stack keeps although none of its apps uses them.
 fn list(view: &ClientView<'_>) -> Response<Body> {
     let rows: Vec<&ClaimRow> =
         view.whole.claims.rows().filter(|row| may_view(view, &row.holder.path)).collect();
@@ -54,6 +54,7 @@ fn list(view: &ClientView<'_>) -> Response<Body> {
     let mut claims: Vec<Value> = rows.iter().map(|row| json!(row)).collect();
     for stack in view.whole.stacks.values().filter(|stack| may_view(view, &Path::of(&stack.name))) {
         let is_used = |name: &String| {
+            // The empty path sorts first, so this yields all holders of the name.
             let mut users = used.range((name.clone(), "")..).take_while(|(other, _)| other == name);
             users.any(|(_, app)| stack.has_app(app))
         };
@@ -65,6 +66,7 @@ fn list(view: &ClientView<'_>) -> Response<Body> {
     json_response(&json!({ "claims": claims }))
 }
 
+/// Answers `GET /claims?holders=PATH`: a team's names with those holders that the client may view.
 fn holders(view: &ClientView<'_>, team: &Path) -> Response<Body> {
     let is_wanted = |path: &Path| team.covers(path) && may_view(view, path);
     let mut teams = view.whole.claims.holders(&view.whole.stacks, &is_wanted);

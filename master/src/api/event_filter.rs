@@ -34,8 +34,8 @@ impl EventFilter {
         }
     }
 
-    /// The messages that the client gets for an event. `whole` returns the message of other subscribers.
-    pub fn apply(&mut self, event: &OperatorEvent, whole: impl FnOnce() -> Event) -> Vec<Event> {
+    /// The messages that the client gets for an event. `unfiltered` builds the message that other subscribers get.
+    pub fn apply(&mut self, event: &OperatorEvent, unfiltered: impl FnOnce() -> Event) -> Vec<Event> {
         let rights = self.rights.clone();
         let visible = Visibility(&rights);
         match event {
@@ -43,14 +43,14 @@ impl EventFilter {
             | OperatorEvent::Heartbeat
             | OperatorEvent::AgentRemoved(_)
             | OperatorEvent::AgentLost(_) => {
-                vec![whole()]
+                vec![unfiltered()]
             }
             OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
                 vec![message(&OperatorEvent::AgentAdded(visible.agent_row(agent)), None)]
             }
             OperatorEvent::EndpointRemoved(framework, task) => {
                 let was_shown = self.shown_tasks.remove(&TaskKey::new(framework, task.clone()));
-                if was_shown { vec![whole()] } else { Vec::new() }
+                if was_shown { vec![unfiltered()] } else { Vec::new() }
             }
             OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, ..) => {
                 let key = task.key();
@@ -63,13 +63,13 @@ impl EventFilter {
                 // The first task that is shown reveals its framework.
                 let is_first = self.shown_frameworks.insert(row.id.clone());
                 let first = is_first.then(|| added(visible, row));
-                first.into_iter().chain([whole()]).collect()
+                first.into_iter().chain([unfiltered()]).collect()
             }
             OperatorEvent::TaskUpdated { framework, state, status } => {
                 let key = TaskKey::new(framework, &status.task_id);
                 let shown = &mut self.shown_tasks;
                 let is_shown = if state.is_terminal() { shown.remove(&key) } else { shown.contains(&key) };
-                if is_shown { vec![whole()] } else { Vec::new() }
+                if is_shown { vec![unfiltered()] } else { Vec::new() }
             }
             OperatorEvent::FrameworkAdded(row) | OperatorEvent::FrameworkUpdated(row) => {
                 self.frameworks.insert(row.id.clone(), row.clone());
@@ -81,7 +81,7 @@ impl EventFilter {
                 if is_newly_shown && matches!(event, OperatorEvent::FrameworkUpdated(_)) {
                     return vec![added(visible, row)];
                 }
-                let mut event = whole();
+                let mut event = unfiltered();
                 let added = event.framework_added.iter_mut().map(|added| &mut added.framework);
                 let updated = event.framework_updated.iter_mut().map(|updated| &mut updated.framework);
                 added.chain(updated).for_each(|message| hide_roles(visible, row, message));
@@ -103,6 +103,7 @@ fn added(visible: Visibility<'_>, row: &Framework) -> Event {
     message(&OperatorEvent::FrameworkAdded(visible.framework_row(row).into()), Some(&View::default()))
 }
 
+/// Removes from a framework's message the roles, offers and resources that the client may not see, and all offer constraints.
 fn hide_roles(visible: Visibility<'_>, row: &Framework, message: &mut get_frameworks::Framework) {
     message.framework_info = (*visible.framework_row(row).info).clone();
     message.offers.retain(|offer| offer.resources.iter().all(|resource| visible.wire_resource(resource)));

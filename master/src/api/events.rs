@@ -133,6 +133,8 @@ impl OperatorEventStream {
         !sees_same_rows
     }
 
+    /// Encodes the initial state in the background, once the memory budget and an encoder are free. Also builds the filter for
+    /// later events, if the client may not see everything.
     fn encode(&self, view: Arc<SharedView>) -> JoinHandle<Option<EncodedState>> {
         let encoders = self.encoders.clone();
         let states = self.states.clone();
@@ -164,9 +166,10 @@ impl OperatorEventStream {
         })
     }
 
-    fn send(&self, rest: Bytes, room: BudgetPermit) -> LargeBody {
+    /// Streams the encoded state in chunks, and disconnects a client that stops reading.
+    fn send(&self, state: Bytes, permit: BudgetPermit) -> LargeBody {
         let connection = self.connection.clone();
-        self.states.send(room, rest, move || {
+        self.states.send(permit, state, move || {
             tracing::warn!(peer = %connection.peer(), "disconnected a client of the operator event stream that did not read the initial state");
             connection.force_close();
         })
@@ -194,6 +197,7 @@ impl Stream for OperatorEventStream {
                 },
                 InitialState::Idle => match ready!(Pin::new(&mut this.items).poll_next(cx)) {
                     None => return Poll::Ready(None),
+                    // The client's rights have changed, so it must subscribe again.
                     Some(_) if this.is_outdated() => return Poll::Ready(None),
                     Some(OperatorStreamItem::State(view)) => {
                         this.first = InitialState::Encoding(this.encode(view));

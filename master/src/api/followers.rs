@@ -21,7 +21,7 @@ pub struct Followers {
 }
 
 impl Followers {
-    /// Records a follower. One without credentials counts as long as the result is kept.
+    /// Records a follower by its principal. For one without credentials it returns a guard, which counts it until it is dropped.
     pub fn record(&self, policy: &AccessPolicy, caller: &Caller) -> Option<Arc<()>> {
         let Some(name) = &caller.principal else { return Some(self.anonymous.clone()) };
         let mut names = lock(&self.names);
@@ -38,6 +38,7 @@ impl Followers {
     }
 
     pub fn has_anonymous(&self) -> bool {
+        // One reference is this struct's own.
         Arc::strong_count(&self.anonymous) > 1
     }
 

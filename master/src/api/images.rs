@@ -85,6 +85,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     Ok(json_response(&serde_json::json!(response)))
 }
 
+/// Has one agent look up an image. Failures are reported in the [`Resolution`], which is empty if no agent can do this.
 async fn resolve(api: &Api, request: ResolveRequest) -> Result<Resolution, ErrorResponse> {
     let failed = |message| Resolution { message, ..Resolution::default() };
     let Ok(outcome) = tokio::time::timeout(RESOLVE_TIMEOUT, api.handle.resolve_image(request)).await else {
@@ -104,6 +105,7 @@ async fn resolve(api: &Api, request: ResolveRequest) -> Result<Resolution, Error
     })
 }
 
+/// Validates the sizes and the path in a request, and returns the key that identifies its pull.
 fn key_of(request: &PullRequest) -> Result<PullKey, ErrorResponse> {
     let PullRequest { image, force, secret, path, agents, .. } = request;
     if image.is_empty() {
@@ -128,6 +130,7 @@ fn authorize(policy: &AccessPolicy, caller: &Caller, path: &Path) -> Result<(), 
     if listed_users.any(|user| require(user).is_ok()) {
         Ok(())
     } else {
+        // `Object::user` treats the empty name as root.
         require("").map_err(|denied| denied.attempting("pull images for this path"))
     }
 }

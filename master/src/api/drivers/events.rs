@@ -105,14 +105,15 @@ impl Session {
         for task in
             operations.iter().flat_map(|operation| &operation.launch).flat_map(|launch| &launch.task_infos)
         {
-            let kind = if task.executor.is_some() { &self.has_executors } else { &self.has_command_tasks };
-            kind.store(true, Ordering::Relaxed);
+            let flag = if task.executor.is_some() { &self.has_executors } else { &self.has_command_tasks };
+            flag.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether offers may name this master as the receiver of messages for executors, which spares the driver's log a
-    /// warning for each offer. Mesos names the agent, which can't check the sender. The driver keeps that PID after a
-    /// change of the leader, so with several masters only a framework that runs nothing but commands gets one.
+    /// Whether offers may name this master as the receiver of messages for executors. Without a receiver the driver logs a
+    /// warning for each offer. Mesos names the agent, but that can't check the sender.
+    ///
+    /// The driver keeps this PID after a failover, so with standbys it goes only to frameworks that run just command tasks.
     fn may_name_master(&self, has_standbys: bool) -> bool {
         !has_standbys
             || (self.has_command_tasks.load(Ordering::Relaxed) && !self.has_executors.load(Ordering::Relaxed))
@@ -149,7 +150,7 @@ pub(super) async fn forward(
     peer: Peer,
     session: Arc<Session>,
     mut link: Link,
-    first: Vec<Message>,
+    first_messages: Vec<Message>,
     mut events: StreamReceiver<SchedulerEvent>,
 ) {
     let revocation = session.login.clone().map_or_else(serving::Revocation::default, |login| {
@@ -158,7 +159,7 @@ pub(super) async fn forward(
     });
     events.revocation = revocation.clone();
     let sending = async {
-        let end = send_all(&drivers, &session, &mut link, first, &mut events).await;
+        let end = send_all(&drivers, &session, &mut link, first_messages, &mut events).await;
         if end == End::Broken {
             session.wait_for_last_calls().await;
         }
@@ -199,10 +200,10 @@ async fn send_all(
     drivers: &Drivers,
     session: &Session,
     link: &mut Link,
-    first: Vec<Message>,
+    first_messages: Vec<Message>,
     events: &mut StreamReceiver<SchedulerEvent>,
 ) -> End {
-    for message in first {
+    for message in first_messages {
         if link.send(&message).await.is_err() {
             return End::Broken;
         }
@@ -230,6 +231,7 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
         SchedulerEvent::Error(_) | SchedulerEvent::Offers(_) if session.is_replaced() => return None,
         SchedulerEvent::Offers(offers) => {
             let mut agents = lock(&drivers.agents);
+            // Clearing is safe: an unknown agent gets the master's PID below.
             if agents.len() > MAX_AGENTS {
                 agents.clear();
             }

@@ -113,6 +113,7 @@ impl Drivers {
         empty(StatusCode::ACCEPTED)
     }
 
+    /// Checks a message's receiver and sender, and reads its body. A driver that has yet to authenticate has a lower limit.
     async fn admit(
         &self,
         envelope: &Envelope,
@@ -133,7 +134,8 @@ impl Drivers {
         Ok((peer, bodies.read(request).await?))
     }
 
-    /// Mesos has a flag for each protocol. Here the one for HTTP covers both, or this protocol would be a way around it.
+    /// Whether drivers must authenticate. Unlike in Mesos, the flag for HTTP schedulers applies to them too, since they could
+    /// otherwise bypass it.
     fn is_authentication_required(&self) -> bool {
         self.api.about.config.libmesos.needs_login || self.api.guard.protects(SCHEDULER)
     }
@@ -145,7 +147,7 @@ impl Drivers {
             && lock(&self.authentications).login(Instant::now(), peer).is_none()
     }
 
-    /// Waits if this master was just elected. Mesos: a master that doesn't lead doesn't reply.
+    /// Returns the epoch if this master leads, after waiting if it was just elected. Mesos: other masters don't reply.
     async fn need_leader(&self) -> Result<u64, String> {
         let api = &self.api;
         leader_readiness::wait(&api.about, &api.leading, &api.leader).await;
@@ -159,6 +161,7 @@ impl Drivers {
         self.logins.as_ref().map(|logins| logins.now()).unwrap_or_default()
     }
 
+    /// Handles one CRAM-MD5 message from a driver's `helper` process, and sends the reply on a new connection.
     async fn authenticate(&self, helper: &Peer, name: &str, body: Bytes) -> Result<(), String> {
         self.need_leader().await?;
         let mut nonce = [0; 16];
@@ -180,6 +183,7 @@ impl Drivers {
             .map_err(|why| why.to_string())
     }
 
+    /// Decodes and dispatches a driver's call. The error is for the log; a refused SUBSCRIBE is also reported to the driver.
     async fn on_message(
         self: &Arc<Self>,
         peer: &Peer,
@@ -273,13 +277,13 @@ impl Drivers {
         }
         session.on_call(connection, &action);
         let caller = caller(peer, session.login.as_ref());
-        let done = async {
+        let acting = async {
             if let SchedulerAction::UpdateFramework(Subscription { info, .. }) = &mut action {
                 scheduler::check_principal(caller.principal.clone(), info)?;
             }
             scheduler::act(&self.api, caller, framework, Some(session.token.clone()), action).await
         };
-        let Err(refusal) = done.await.map_err(Response::from) else { return Ok(()) };
+        let Err(refusal) = acting.await.map_err(Response::from) else { return Ok(()) };
         Err(reason(&refusal))
     }
 
@@ -302,7 +306,7 @@ impl Drivers {
 
 const CREDENTIALS_REMOVED: &str = "The secret of this framework's principal is no longer in --credentials";
 
-/// Mesos: same message.
+/// The error message that Mesos sends to an unauthenticated driver.
 fn not_authenticated(peer: &Peer) -> String {
     format!("Framework at {} is not authenticated", peer.pid)
 }

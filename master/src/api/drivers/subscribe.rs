@@ -38,13 +38,14 @@ pub(super) async fn handle(
     takes_over: bool,
 ) -> Result<(), String> {
     let epoch = drivers.need_leader().await?;
+    // Drivers repeat SUBSCRIBE. A repetition is ignored while the first is still being handled.
     if !lock(&drivers.subscribing).insert(peer.clone()) {
         return Ok(());
     }
     let _subscribing = Subscribing(drivers, peer);
     let about = &drivers.api.about;
-    let earlier = lock(&drivers.sessions).get(peer).cloned().filter(|session| session.epoch == epoch);
-    let login = match check_credentials(drivers, peer, earlier.as_deref(), &mut subscription) {
+    let old_session = lock(&drivers.sessions).get(peer).cloned().filter(|session| session.epoch == epoch);
+    let login = match check_credentials(drivers, peer, old_session.as_deref(), &mut subscription) {
         Ok(login) => login,
         Err(why) => {
             drivers.send(peer, &error(&why)).await?;
@@ -53,7 +54,7 @@ pub(super) async fn handle(
         }
     };
     let requested_id = subscription.info.id.as_ref().map(FrameworkId::from);
-    match (&earlier, &requested_id) {
+    match (&old_session, &requested_id) {
         // Mesos: the driver has not got the first reply yet.
         (Some(session), None) => {
             return drivers
@@ -70,13 +71,13 @@ pub(super) async fn handle(
     }
     let Known { is_connected, has_subscribed, rescinds } = known(drivers, requested_id.as_ref()).await?;
     // Mesos: a driver that comes back doesn't get its framework back from a newer one.
-    if is_connected && earlier.is_none() && !takes_over {
+    if is_connected && old_session.is_none() && !takes_over {
         return drivers.send(peer, &error("Framework failed over")).await;
     }
     // Connect before subscribing, so that an unreachable driver changes nothing.
     let link = drivers.connect(peer, &about.pid()).await?;
     let outgoing = ConnectionHandle::outgoing(peer.reply_address());
-    if let Some(session) = &earlier {
+    if let Some(session) = &old_session {
         session.set_replaced(true);
     }
     let audit = SubscriptionAudit::new(&drivers.api.audit, &caller(peer, login.as_ref()), &subscription.info);
@@ -85,12 +86,12 @@ pub(super) async fn handle(
     let (token, framework, events) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
-            earlier.inspect(|session| session.set_replaced(false));
+            old_session.inspect(|session| session.set_replaced(false));
             let why = refusal.ok_or("this master is no longer the leader")?;
             return link.send_last(&error(&why)).await.map_err(|why| why.to_string());
         }
     };
-    let mut first_messages = if earlier.is_some() { rescinds } else { Vec::new() };
+    let mut first_messages = if old_session.is_some() { rescinds } else { Vec::new() };
     first_messages.push(registered(
         &(&framework).into(),
         &about.master_info(),
@@ -103,15 +104,16 @@ pub(super) async fn handle(
     Ok(())
 }
 
-/// Checks the driver's credentials, if it has or needs them. Mesos: same message.
+/// Returns the driver's authentication, from a recent exchange or its earlier session, and checks the framework's principal
+/// against it. `None` if the driver has none and needs none. The errors have Mesos' texts.
 fn check_credentials(
     drivers: &Drivers,
     peer: &Peer,
-    earlier: Option<&Session>,
+    old_session: Option<&Session>,
     subscription: &mut Subscription,
 ) -> Result<Option<AuthenticatedPrincipal>, String> {
     let recent = lock(&drivers.authentications).login(std::time::Instant::now(), peer);
-    let login = recent.or_else(|| earlier?.login.clone()).filter(|login| drivers.logins().accepts(login));
+    let login = recent.or_else(|| old_session?.login.clone()).filter(|login| drivers.logins().accepts(login));
     let Some(AuthenticatedPrincipal { principal, .. }) = &login else {
         return if drivers.is_authentication_required() { Err(not_authenticated(peer)) } else { Ok(None) };
     };
@@ -132,6 +134,7 @@ struct Known {
     rescinds: Vec<Message>,
 }
 
+/// Looks up the state of a framework; the default without an id, or for an unknown one.
 async fn known(drivers: &Drivers, framework: Option<&FrameworkId>) -> Result<Known, String> {
     let Some(framework) = framework else { return Ok(Known::default()) };
     let view = drivers.api.handle.view().await.map_err(|_| "this master is shutting down")?;
