@@ -102,17 +102,17 @@ impl Api {
 
     /// Queries all servers unless the cache is fresh. Concurrent requests share one round of queries.
     async fn answers(&self) -> Vec<ServerAnswer> {
-        let mut last = self.answers.lock().await;
-        if let Some((_, answers)) = last.as_ref().filter(|(time, _)| time.elapsed() < MAX_AGE) {
+        let mut cache = self.answers.lock().await;
+        if let Some((_, answers)) = cache.as_ref().filter(|(time, _)| time.elapsed() < MAX_AGE) {
             return answers.clone();
         }
         let members = self.member().members;
-        let found = self.probe.statuses(members.servers.iter().collect()).await;
-        let answers: Vec<ServerAnswer> = found
+        let statuses = self.probe.statuses(members.servers.iter().collect()).await;
+        let answers: Vec<ServerAnswer> = statuses
             .into_iter()
             .map(|(server, answer)| ServerAnswer { server: server.clone(), answer })
             .collect();
-        *last = Some((Instant::now(), answers.clone()));
+        *cache = Some((Instant::now(), answers.clone()));
         answers
     }
 

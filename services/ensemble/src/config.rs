@@ -114,13 +114,16 @@ fn own_server<'m>(flags: &Flags, members: &'m Membership) -> Result<&'m Server, 
 /// Finds this host among the members. Blocks on DNS lookups.
 pub(crate) fn find_this_host(members: &Membership) -> Result<&Server, String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned();
-    let short = name.split('.').next().unwrap_or_default().to_owned();
+    let short_name = name.split('.').next().unwrap_or_default().to_owned();
     let has_address = |host: &str| addresses(host).into_iter().any(is_own);
-    ThisHost { names: &[name, short], has_address: &has_address }.find_in(members)
+    ThisHost { names: &[name, short_name], has_address: &has_address }.find_in(members)
 }
 
 fn addresses(host: &str) -> Vec<IpAddr> {
-    (host, 0).to_socket_addrs().map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()
+    (host, 0)
+        .to_socket_addrs()
+        .map(|resolved| resolved.map(|address| address.ip()).collect())
+        .unwrap_or_default()
 }
 
 /// Returns the client address, which defaults to the one that peers use, and whether the peer ports listen on
@@ -196,8 +199,8 @@ fn java_options(flags: &Flags) -> Result<Vec<String>, BadFlag> {
 
 fn log_level(flags: &Flags) -> Result<Severity, BadFlag> {
     let name = flags.zookeeper_log_level.text();
-    let known = Severity::named(name).filter(|severity| *severity >= Severity::Info);
-    known.ok_or_else(|| flags.zookeeper_log_level.invalid("expected info, warn or error"))
+    let level = Severity::named(name).filter(|severity| *severity >= Severity::Info);
+    level.ok_or_else(|| flags.zookeeper_log_level.invalid("expected info, warn or error"))
 }
 
 fn backups(flags: &Flags) -> Result<Option<(PathBuf, usize)>, BadFlag> {

@@ -57,6 +57,7 @@ impl DataCopy {
             let entry = entry?;
             fs::copy(entry.path(), copy.path().join(DATA).join(entry.file_name()))?;
         }
+        // Picks a free port. The listener is closed again at once, so that ZooKeeper can bind it.
         let client = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let tls = EnsembleTls::issue(&scratch.join("tls"), ca_key, client.ip())?;
         let settings = Settings {

@@ -44,14 +44,14 @@ pub fn is_installed() -> bool {
 impl Installation {
     /// Searches the usual places, or only the given ones.
     pub fn find(java: Option<&Path>, zookeeper: Option<&Path>) -> Result<Installation, NotInstalled> {
-        let (program, class_path) = match zookeeper {
+        let (jar, class_path) = match zookeeper {
             Some(directory) => {
                 in_dir(directory).ok_or_else(|| NotInstalled::Directory(directory.to_owned()))?
             }
             None => usual().ok_or(NotInstalled::ZooKeeper(remedy()))?,
         };
-        if version(&program).is_some_and(|version| version < OLDEST) {
-            return Err(NotInstalled::Version(program));
+        if version(&jar).is_some_and(|version| version < OLDEST) {
+            return Err(NotInstalled::Version(jar));
         }
         let java = match java {
             Some(java) => Some(java.to_owned()).filter(|java| java.is_file()),
@@ -86,21 +86,22 @@ fn find_java() -> Option<PathBuf> {
 
 /// Finds the ZooKeeper jar and class path in a standard location.
 fn usual() -> Option<(PathBuf, String)> {
-    let program = Path::new(DEBIAN[0]);
-    if program.is_file() {
-        return Some((program.to_owned(), DEBIAN.join(":")));
+    // The first of Debian's jars is ZooKeeper itself.
+    let jar = Path::new(DEBIAN[0]);
+    if jar.is_file() {
+        return Some((jar.to_owned(), DEBIAN.join(":")));
     }
     DIRECTORIES.iter().find_map(|directory| in_dir(Path::new(directory)))
 }
 
 /// Finds the jar and class path of a release. The class path includes `conf`, which sets the log format.
 fn in_dir(directory: &Path) -> Option<(PathBuf, String)> {
-    let program = [directory.join("lib"), directory.to_owned()].iter().find_map(|libraries| {
+    let jar = [directory.join("lib"), directory.to_owned()].iter().find_map(|libraries| {
         let files = fs::read_dir(libraries).ok()?.flatten().map(|entry| entry.path());
         files.filter(|file| is_program(file)).max()
     })?;
-    let libraries = program.parent()?.display();
-    Some((program.clone(), format!("{}:{libraries}/*", directory.join("conf").display())))
+    let libraries = jar.parent()?.display();
+    Some((jar.clone(), format!("{}:{libraries}/*", directory.join("conf").display())))
 }
 
 /// Whether a file is `zookeeper.jar` or `zookeeper-3.9.3.jar`, but not `zookeeper-jute-3.9.3.jar`.
@@ -114,8 +115,8 @@ fn is_program(file: &Path) -> bool {
 }
 
 /// Parses the major and minor version from the jar's name, following symlinks.
-fn version(program: &Path) -> Option<(u32, u32)> {
-    let file = fs::canonicalize(program).ok()?;
+fn version(jar: &Path) -> Option<(u32, u32)> {
+    let file = fs::canonicalize(jar).ok()?;
     let name = file.file_name()?.to_str()?.strip_prefix("zookeeper-")?;
     let mut parts = name.split('.').map(|part| part.parse().ok());
     Some((parts.next()??, parts.next()??))

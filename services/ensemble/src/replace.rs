@@ -92,21 +92,21 @@ async fn connect_as_administrator(address: String, data_dir: &Path) -> Result<Cl
     connected.map_err(|source| ReplaceError::Connect { address, source })
 }
 
-/// Sets the members through `server`, unless the committed list is at least as recent as `wanted`.
+/// Sets the members through `server`, unless the committed list is at least as recent as `target`.
 pub(crate) async fn reconfigure(
     probe: &Probe,
     server: &HostPort,
     data_dir: &Path,
-    wanted: &Membership,
+    target: &Membership,
 ) -> Result<(), ReplaceError> {
     let route = probe.route(server).map_err(ReplaceError::Tunnel)?;
     let client = connect_as_administrator(route.address.clone(), data_dir).await?;
     let change = async {
         let (text, _) = client.get_config().await?;
         let members = Membership::parse_configuration(&String::from_utf8_lossy(&text), Ports::default());
-        if members.last_id() < wanted.last_id() {
+        if members.last_id() < target.last_id() {
             // An incremental change requires a plaintext client port for each new server.
-            let lines = wanted.lines();
+            let lines = target.lines();
             let update = EnsembleUpdate::New { ensemble: lines.lines() };
             client.update_ensemble(update, i64::try_from(members.version).ok()).await?;
         }
@@ -116,6 +116,7 @@ pub(crate) async fn reconfigure(
     changed.map_err(|source| ReplaceError::Refused { source })
 }
 
+/// Replaces the member `old` by the server `new` in one incremental reconfiguration.
 async fn change(
     client: &Client,
     flags: &ReplaceFlags,
@@ -161,9 +162,9 @@ fn plan<'m>(
         return Err(ReplaceError::Member(server.host.clone()));
     }
     let address = flags.client_address.non_empty().map(|_| flags.client_address.get()).transpose()?.flatten();
-    let client = address.map_or_else(|| server.host.clone(), |ip| ip.to_string());
+    let client_host = address.map_or_else(|| server.host.clone(), |ip| ip.to_string());
     let id = members.next_id().ok_or(ReplaceError::NoNumber)?;
-    Ok((leaving, Server::new(id, &server.host, server.ports).listening_on(&client)))
+    Ok((leaving, Server::new(id, &server.host, server.ports).listening_on(&client_host)))
 }
 
 #[cfg(test)]

@@ -86,10 +86,10 @@ impl ServerStatus {
 
 /// Queries all servers.
 pub async fn status(flags: &StatusFlags) -> Result<EnsembleStatus, BadFlag> {
-    let known = known_members(flags)?;
+    let listed = known_members(flags)?;
     let probe = Probe::default();
     // No server has the id 0, so all of them are asked.
-    let members = waiting::agreed_members(&probe, 0, &known).await.unwrap_or(known);
+    let members = waiting::agreed_members(&probe, 0, &listed).await.unwrap_or(listed);
     let mut status = query(&probe, &members).await;
     // A server on a full disk may keep running without a majority, and can't tell why.
     let data_dir = flags.data_dir.get()?;
@@ -154,6 +154,7 @@ pub(crate) fn has_quorum(members: &Membership, answers: &[(&Server, Option<Answe
     has_leader && serving.len() + refusing >= members.majority()
 }
 
+/// Explains why the ensemble has no quorum, and what to do.
 fn describe_problem(members: &Membership, servers: &[ServerStatus]) -> String {
     let problems = servers.iter().filter_map(|server| Some((server, server.problem.as_ref()?)));
     // A server that waits usually waits for the one that has failed.

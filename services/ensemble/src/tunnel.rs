@@ -84,9 +84,9 @@ async fn forward(mut client: TcpStream, tls: EnsembleTls, member: HostPort) {
 fn is_own_connection(from: SocketAddr, to: SocketAddr) -> bool {
     let table = fs::read_to_string("/proc/self/net/tcp").unwrap_or_default();
     let Some(inode) = find_inode(&table, from, to) else { return false };
-    let socket = format!("socket:[{inode}]");
+    let link_target = format!("socket:[{inode}]");
     let mut descriptors = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|link| link == Path::new(&socket)))
+    descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|link| link == Path::new(&link_target)))
 }
 
 /// Finds the inode (tenth column) of an established connection (state `01`) in the text of `/proc/net/tcp`.

@@ -43,13 +43,15 @@ pub(super) fn measure(log: &mut impl Read) -> io::Result<Records> {
 
 /// Reads one record: the transaction's id and the record's length. None at the end of the log.
 fn record(log: &mut impl Read) -> io::Result<Option<(u64, u64)>> {
+    // A record is an Adler-32 checksum (8 bytes), the length (4), the content, and an end marker.
     let mut head = [0; 12];
     if !fill(log, &mut head)? {
         return Ok(None);
     }
-    let (sum, length) = head.split_at(8);
-    let sum = sum.try_into().map_or(0, u64::from_be_bytes);
+    let (checksum, length) = head.split_at(8);
+    let checksum = checksum.try_into().map_or(0, u64::from_be_bytes);
     let length = length.try_into().map_or(0, u32::from_be_bytes) as usize;
+    // The preallocated space after the last record is all zeros.
     if length == 0 {
         return Ok(None);
     }
@@ -62,7 +64,7 @@ fn record(log: &mut impl Read) -> io::Result<Option<(u64, u64)>> {
     }
     let zxid = content.get(ZXID).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
     match zxid {
-        Some(zxid) if u64::from(adler2::adler32_slice(&content)) == sum => {
+        Some(zxid) if u64::from(adler2::adler32_slice(&content)) == checksum => {
             Ok(Some((zxid, (head.len() + length + 1) as u64)))
         }
         _ => Err(io::Error::other("a record is damaged")),

@@ -65,6 +65,7 @@ pub async fn backup(flags: &BackupFlags, file: &Path) -> Result<BackupSummary, B
     save(Path::new(flags.data_dir.text()), file).await
 }
 
+/// Writes a backup to `file`. Read errors are retried, since a running server may change its files meanwhile.
 async fn save(data_dir: &Path, file: &Path) -> Result<BackupSummary, BackupError> {
     let mut attempt = 1;
     loop {
@@ -110,8 +111,8 @@ fn select(data: &Path) -> io::Result<Option<(Vec<Part>, u64)>> {
     let (mut parts, mut last_zxid) = (vec![Part { name, file, length }], snapshot_zxid);
     let logs = numbered(data, "log.")?;
     // The log before the snapshot may contain the transactions that follow it.
-    let first = logs.iter().rposition(|(zxid, _)| *zxid <= snapshot_zxid).unwrap_or(0);
-    for (_, name) in logs.into_iter().skip(first) {
+    let first_log = logs.iter().rposition(|(zxid, _)| *zxid <= snapshot_zxid).unwrap_or(0);
+    for (_, name) in logs.into_iter().skip(first_log) {
         let mut file = File::open(data.join(&name))?;
         let Records { length, last: zxid } = log_file::measure(&mut BufReader::new(&file))?;
         file.rewind()?;
@@ -127,13 +128,13 @@ fn numbered(data: &Path, prefix: &str) -> io::Result<Vec<(u64, String)>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
-    let mut found: Vec<(u64, String)> = Vec::new();
+    let mut files: Vec<(u64, String)> = Vec::new();
     for entry in entries {
         let Ok(name) = entry?.file_name().into_string() else { continue };
-        found.extend(zxid_of(&name, prefix).map(|zxid| (zxid, name)));
+        files.extend(zxid_of(&name, prefix).map(|zxid| (zxid, name)));
     }
-    found.sort_unstable();
-    Ok(found)
+    files.sort_unstable();
+    Ok(files)
 }
 
 /// Parses the transaction id in a file name. Compressed snapshots have an extension.
@@ -143,6 +144,7 @@ fn zxid_of(name: &str, prefix: &str) -> Option<u64> {
     u64::from_str_radix(number, 16).ok()
 }
 
+/// Opens the newest complete one of the sorted `snapshots`, and returns it with its transaction ID and name.
 fn newest_complete(data: &Path, snapshots: Vec<(u64, String)>) -> io::Result<Option<(u64, String, File)>> {
     let count = snapshots.len();
     for (index, (zxid, name)) in snapshots.into_iter().enumerate().rev() {
@@ -157,6 +159,7 @@ fn newest_complete(data: &Path, snapshots: Vec<(u64, String)>) -> io::Result<Opt
     Ok(None)
 }
 
+/// Whether a snapshot ends with `SEAL`, and so was written completely.
 fn is_sealed(snapshot: &mut File) -> io::Result<bool> {
     if snapshot.metadata()?.len() < SEAL.len() as u64 {
         return Ok(false);
@@ -182,11 +185,11 @@ fn write_archive(parts: Vec<Part>, file: &mut File) -> io::Result<u64> {
     Ok(file.metadata()?.len())
 }
 
-/// Makes a backup in `directory` each day, and keeps the last `count`.
-pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, count: usize) {
+/// Makes a backup in `directory` each day, and keeps the last `keep_count`.
+pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, keep_count: usize) {
     loop {
         if daily_backups(&directory).last().and_then(|last| age(last)).is_none_or(|age| age >= DAY) {
-            match save_daily(&data_dir, &directory, count).await {
+            match save_daily(&data_dir, &directory, keep_count).await {
                 Ok(saved) => {
                     tracing::info!(file = %saved.file.display(), bytes = saved.bytes, "made the daily backup");
                 }
@@ -199,12 +202,16 @@ pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, count: usi
     }
 }
 
-async fn save_daily(data_dir: &Path, directory: &Path, count: usize) -> Result<BackupSummary, BackupError> {
+async fn save_daily(
+    data_dir: &Path,
+    directory: &Path,
+    keep_count: usize,
+) -> Result<BackupSummary, BackupError> {
     let failed = |source| BackupError::Write { file: directory.to_owned(), source };
     fs::create_dir_all(directory).map_err(failed)?;
     let saved = save(data_dir, &directory.join(current_name())).await?;
     let backups = daily_backups(directory);
-    for old in backups.iter().take(backups.len().saturating_sub(count)) {
+    for old in backups.iter().take(backups.len().saturating_sub(keep_count)) {
         fs::remove_file(old).map_err(failed)?;
     }
     Ok(saved)
@@ -227,9 +234,9 @@ fn daily_backups(directory: &Path) -> Vec<PathBuf> {
         name.starts_with(PREFIX) && name.ends_with(SUFFIX) && name <= current.as_str()
     };
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut found: Vec<PathBuf> = entries.filter(is_backup).collect();
-    found.sort_unstable();
-    found
+    let mut backups: Vec<PathBuf> = entries.filter(is_backup).collect();
+    backups.sort_unstable();
+    backups
 }
 
 fn age(file: &Path) -> Option<Duration> {

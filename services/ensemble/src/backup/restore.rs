@@ -67,8 +67,8 @@ pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<
         }
     };
     // The upper 32 bits of a transaction id are its leader's epoch.
-    let term = (zxid >> 32) + SKIPPED_TERMS;
-    fs::write(unfinished.join(EPOCH), term.to_string()).map_err(failed)?;
+    let epoch = (zxid >> 32) + SKIPPED_TERMS;
+    fs::write(unfinished.join(EPOCH), epoch.to_string()).map_err(failed)?;
     put_in_place(directory.path(), &unfinished).map_err(failed)?;
     let bytes = opened.metadata().map_or(0, |metadata| metadata.len());
     Ok(BackupSummary { file: file.to_owned(), bytes, zxid: format!("{zxid:#x}") })
@@ -106,12 +106,12 @@ fn unpack(backup: &File, target: &Path) -> io::Result<()> {
 fn last_transaction(data: &Path) -> io::Result<u64> {
     let snapshot =
         numbered(data, "snapshot.")?.pop().ok_or_else(|| io::Error::other("it has no snapshot"))?;
-    let mut last = snapshot.0;
+    let mut last_zxid = snapshot.0;
     for (_, name) in numbered(data, "log.")? {
         let records = log_file::measure(&mut BufReader::new(File::open(data.join(name))?))?;
-        last = last.max(records.last.unwrap_or(0));
+        last_zxid = last_zxid.max(records.last.unwrap_or(0));
     }
-    Ok(last)
+    Ok(last_zxid)
 }
 
 /// Moves the restored data into place, keeping the old data under another name.

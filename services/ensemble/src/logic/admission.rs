@@ -83,10 +83,11 @@ pub fn decide(start_state: StartState, others: &[(&str, Peer)]) -> Admission {
     }
 }
 
+/// Explains to the operator why this server still waits.
 fn reason(start_state: StartState, others: &[(&str, Peer)]) -> String {
     let names = |fits: fn(Peer) -> bool| {
-        let found = others.iter().filter(|(_, peer)| fits(*peer)).map(|(name, _)| *name);
-        found.collect::<Vec<_>>().join(", ")
+        let matching = others.iter().filter(|(_, peer)| fits(*peer)).map(|(name, _)| *name);
+        matching.collect::<Vec<_>>().join(", ")
     };
     let disagreeing = names(|peer| peer == Peer::Disagreeing);
     if !disagreeing.is_empty() {
@@ -95,6 +96,7 @@ fn reason(start_state: StartState, others: &[(&str, Peer)]) -> String {
         );
     }
     let (count, silent) = (others.len() + 1, names(|peer| peer == Peer::Silent));
+    // A silent server may still have its data.
     let with_data = others.iter().filter(|(_, peer)| matches!(peer, Peer::Silent | Peer::Alone)).count();
     let ensemble_has_run = start_state == StartState::Lost
         || others.iter().any(|(_, peer)| matches!(peer, Peer::Alone | Peer::Waiting(StartState::Lost)));

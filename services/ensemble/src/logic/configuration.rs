@@ -53,7 +53,7 @@ pub struct MemberSettings<'a> {
 
 /// Parses additional `name=value` settings, separated by semicolons or newlines.
 pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let mut found = BTreeMap::new();
+    let mut settings = BTreeMap::new();
     for setting in text.split([';', '\n']).map(str::trim).filter(|setting| !setting.is_empty()) {
         let Some((name, value)) = setting.split_once('=').map(|(name, value)| (name.trim(), value.trim()))
         else {
@@ -63,19 +63,19 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
             return Err("dataLogDir is not supported: the loss of only one of two disks could go unnoticed"
                 .to_owned());
         }
-        let is_own = |setting: &&str| {
+        let is_reserved = |setting: &&str| {
             name == *setting || name.strip_prefix(*setting).is_some_and(|rest| rest.starts_with('.'))
         };
-        if OWN.iter().any(is_own) {
+        if OWN.iter().any(is_reserved) {
             return Err(format!("{name} is set by tepui; see the other flags of tepui ensemble"));
         }
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if name.is_empty() || !name.chars().all(is_allowed) {
             return Err(format!("'{name}' is not a valid setting name"));
         }
-        found.insert(name.to_owned(), value.to_owned());
+        settings.insert(name.to_owned(), value.to_owned());
     }
-    Ok(found)
+    Ok(settings)
 }
 
 impl Settings {
@@ -87,6 +87,7 @@ impl Settings {
         // ZooKeeper's admin server would take port 8080.
         entries.insert("admin.enableServer", "false".to_owned());
         entries.insert("autopurge.purgeInterval", "1".to_owned());
+        // The operator's settings override the defaults above, but not the entries below.
         entries.extend(self.others.iter().map(|(name, value)| (name.as_str(), value.clone())));
         entries.insert("tickTime", self.tick.as_millis().to_string());
         entries.insert("autopurge.snapRetainCount", self.snapshots.to_string());

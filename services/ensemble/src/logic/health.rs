@@ -65,6 +65,7 @@ pub struct HealthMonitor {
 }
 
 impl HealthMonitor {
+    /// Records a probe's result, and says whether to restart the server or report a problem.
     pub fn observe(&mut self, observation: &Observation) -> Verdict {
         if observation.answers {
             self.last_answer = Some(observation.uptime);
@@ -81,6 +82,7 @@ impl HealthMonitor {
         Verdict { restart: self.restart(observation), problem: problem(observation) }
     }
 
+    /// The reason for restarting the server, if there is one: it is silent, or its writes hang.
     fn restart(&self, observation: &Observation) -> Option<String> {
         let since = |start: Duration| observation.uptime.saturating_sub(start);
         match self.last_answer {
@@ -95,7 +97,7 @@ impl HealthMonitor {
             }
             _ => {}
         }
-        // ZooKeeper 3.8.0 does this after its leader and a follower were stopped together for a while.
+        // Writes hang in ZooKeeper 3.8.0 after its leader and a follower were stopped together for a while.
         let hanging = since(self.hanging_since?);
         (hanging >= WRITE_TIMEOUT).then(|| {
             format!(

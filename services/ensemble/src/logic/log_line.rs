@@ -33,11 +33,11 @@ pub fn parse(line: &str) -> Option<(Severity, &str)> {
     for _ in 0..MAX_WORDS {
         let word = rest.split_whitespace().next()?;
         let start = rest.find(word)?;
-        let behind = rest.get(start + word.len()..)?;
+        let after_word = rest.get(start + word.len()..)?;
         if let Some((_, severity)) = NAMES.iter().find(|(name, _)| *name == word) {
-            return Some((*severity, behind.trim()));
+            return Some((*severity, after_word.trim()));
         }
-        rest = behind;
+        rest = after_word;
     }
     None
 }

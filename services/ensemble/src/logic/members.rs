@@ -61,16 +61,17 @@ impl Server {
         self.client_host.as_deref().filter(|host| !is_any(host)).unwrap_or(&self.host)
     }
 
-    /// Parses the text after `server.N=`. `usual` supplies the client port if the definition has none.
-    fn parse_definition(id: u8, text: &str, usual: Ports) -> Option<Server> {
+    /// Parses the text after `server.N=`. `default_ports` has the client port if the definition has none.
+    fn parse_definition(id: u8, text: &str, default_ports: Ports) -> Option<Server> {
         let (peers, client) =
             text.split_once(';').map_or((text, None), |(peers, client)| (peers, Some(client)));
         // A server may have several addresses, separated by `|`.
         let (host, rest) = split_host(peers.split('|').next()?)?;
         let mut parts = rest.split(':');
         let (quorum, election) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        // The part after the semicolon is `host:port` (`Ok`), or only a port (`Err`).
         let (client_host, client) = match client.map(|client| client.rsplit_once(':').ok_or(client)) {
-            None => (None, usual.client),
+            None => (None, default_ports.client),
             Some(Ok((host, port))) => (Some(host.trim_matches(['[', ']']).to_owned()), port.parse().ok()?),
             // A bare port means all addresses.
             Some(Err(port)) => (Some("0.0.0.0".to_owned()), port.parse().ok()?),
@@ -126,8 +127,8 @@ impl Membership {
             if servers.iter().any(|other| other.id == server.id) {
                 return Err(format!("two servers have the number {}", server.id));
             }
-            let same = |other: &Server| (&other.host, other.ports) == (&server.host, server.ports);
-            if servers.iter().any(same) {
+            let is_same = |other: &Server| (&other.host, other.ports) == (&server.host, server.ports);
+            if servers.iter().any(is_same) {
                 return Err(format!("{entry} is listed twice"));
             }
             servers.push(server);
@@ -143,15 +144,15 @@ impl Membership {
 
     /// Reads the lines `server.N=…` and `version=…` of a configuration, and ignores all others.
     pub fn parse_configuration(text: &str, default_ports: Ports) -> Membership {
-        let mut found = Membership::default();
+        let mut membership = Membership::default();
         for (key, value) in text.lines().filter_map(|line| line.trim().split_once('=')) {
             if key == "version" {
-                found.version = u64::from_str_radix(value, 16).unwrap_or(0);
+                membership.version = u64::from_str_radix(value, 16).unwrap_or(0);
             } else if let Some(id) = key.strip_prefix("server.").and_then(|id| id.parse().ok()) {
-                found.servers.extend(Server::parse_definition(id, value, default_ports));
+                membership.servers.extend(Server::parse_definition(id, value, default_ports));
             }
         }
-        found
+        membership
     }
 
     /// The lines `server.N=…`.
@@ -202,6 +203,7 @@ impl Membership {
     }
 }
 
+/// Parses one entry of `--servers`. Its ID is `position` unless it begins with `N=`.
 fn parse_entry(position: u8, entry: &str, default_ports: Ports) -> Option<Server> {
     let (id, address) = match entry.split_once('=') {
         Some((id, address)) => (id.parse().ok().filter(|id| *id > 0)?, address),
@@ -218,6 +220,7 @@ fn parse_entry(position: u8, entry: &str, default_ports: Ports) -> Option<Server
         return None;
     }
     let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
+    // `ports` is empty or begins with a colon, so its first part is always empty.
     Some(match ports.split(':').skip(1).collect::<Vec<_>>()[..] {
         [] if ports.is_empty() => Server::new(id, host, default_ports),
         // A custom client port goes into the definition, so that the other servers know it.

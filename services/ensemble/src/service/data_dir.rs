@@ -93,13 +93,13 @@ impl DataDir {
         client: SocketAddr,
     ) -> io::Result<PathBuf> {
         fs::write(self.path.join(ID), format!("{id}\n"))?;
-        let file = if members.servers.len() > 1 { Some(self.write_members(members)?) } else { None };
+        let members_file = if members.servers.len() > 1 { Some(self.write_members(members)?) } else { None };
         let has_own_address =
-            file.is_some() && members.server(id).is_some_and(|server| server.client_host.is_some());
+            members_file.is_some() && members.server(id).is_some_and(|server| server.client_host.is_some());
         let member = MemberSettings {
             data_dir: text(&self.path)?,
             client: (!has_own_address).then_some(client),
-            members: file.as_deref().map(text).transpose()?,
+            members: members_file.as_deref().map(text).transpose()?,
         };
         let path = self.path.join(CONFIGURATION);
         fs::write(&path, settings.text(member))?;

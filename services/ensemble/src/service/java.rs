@@ -56,8 +56,8 @@ pub(crate) fn command(java: &Path, class_path: &str, options: &[String], configu
 }
 
 impl JavaProcess {
-    /// Starts a server. Lines of its log below `lowest` are dropped.
-    pub(crate) async fn start(command: Command, lowest: Severity) -> io::Result<JavaProcess> {
+    /// Starts a server. Lines of its log below `min_severity` are dropped.
+    pub(crate) async fn start(command: Command, min_severity: Severity) -> io::Result<JavaProcess> {
         let (started, start) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         // The parent-death signal fires when the spawning thread exits, so that thread waits for the child.
@@ -74,7 +74,7 @@ impl JavaProcess {
                 // This fails only if the child has just exited.
                 let _ = child.kill();
             }
-            let report = LogReport::forward(log, lowest);
+            let report = LogReport::forward(log, min_severity);
             let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
             let _ = ended.send(report.exit(&status));
         })?;
@@ -122,6 +122,7 @@ impl Drop for JavaProcess {
     }
 }
 
+/// Starts the child with its stdout and stderr on one pipe, and returns that pipe's reading end.
 fn spawn(mut command: Command) -> io::Result<(Child, PipeReader)> {
     let (log, output) = io::pipe()?;
     command.stdout(output.try_clone()?).stderr(output);
@@ -139,7 +140,7 @@ struct LogReport {
 
 impl LogReport {
     /// Forwards log lines until the server exits.
-    fn forward(log: impl io::Read, lowest: Severity) -> LogReport {
+    fn forward(log: impl io::Read, min_severity: Severity) -> LogReport {
         let (mut report, mut severity) = (LogReport::default(), Severity::Info);
         let (mut log, mut line) = (BufReader::new(log), Vec::new());
         loop {
@@ -149,15 +150,16 @@ impl LogReport {
             }
             let text = String::from_utf8_lossy(&line);
             let text = text.trim_end();
+            // A line without a severity, such as a stack frame, keeps that of the line before.
             let message = match log_line::parse(text) {
-                Some((found, message)) => {
-                    severity = found;
+                Some((line_severity, message)) => {
+                    severity = line_severity;
                     message
                 }
                 None => text,
             };
             report.read(text, message, severity);
-            if severity >= lowest && !message.is_empty() && !log_line::is_own_request(message) {
+            if severity >= min_severity && !message.is_empty() && !log_line::is_own_request(message) {
                 log_message(severity, message);
             }
         }

@@ -129,10 +129,10 @@ impl Ensemble {
         state.mode.is_some_and(Mode::leads).then(|| state.members.clone())
     }
 
-    /// Changes the ensemble to `wanted`, unless it has these members or later ones already.
-    pub async fn reconfigure(&self, wanted: &Membership) -> Result<(), ReplaceError> {
+    /// Changes the ensemble to `target`, unless it has these members or later ones already.
+    pub async fn reconfigure(&self, target: &Membership) -> Result<(), ReplaceError> {
         let local_server = HostPort { host: self.client.ip().to_string(), port: self.client.port() };
-        replace::reconfigure(&self.probe, &local_server, &self.data_dir, wanted).await
+        replace::reconfigure(&self.probe, &local_server, &self.data_dir, target).await
     }
 
     /// Waits until a background task fails. Returns the reason.

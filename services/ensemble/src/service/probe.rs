@@ -43,7 +43,7 @@ pub(crate) struct Route {
 impl Probe {
     /// The answer of a server to a four-letter command; none if it doesn't answer in time, and empty if it accepts the
     /// connection and closes it.
-    pub(crate) async fn command(&self, server: &HostPort, word: &str) -> Option<String> {
+    pub(crate) async fn command(&self, server: &HostPort, command: &str) -> Option<String> {
         let ask = async {
             let stream = match TcpStream::connect((server.host.as_str(), server.port)).await {
                 // The reset can arrive before this task learns that the connection was established. If a FIN
@@ -54,7 +54,7 @@ impl Probe {
                 connected => connected.ok()?,
             };
             let mut answer = Vec::new();
-            match self.exchange(stream, &server.host, word, &mut answer).await {
+            match self.exchange(stream, &server.host, command, &mut answer).await {
                 // The handshake failed, so this is not a member of the ensemble.
                 Err(error) if error.kind() == InvalidData => None,
                 _ => Some(String::from_utf8_lossy(&answer).into_owned()),
@@ -63,18 +63,19 @@ impl Probe {
         timeout(ANSWER_TIMEOUT, ask).await.ok()?
     }
 
+    /// Sends a four-letter command and reads the response into `answer`, which keeps what has arrived even after an error.
     async fn exchange(
         &self,
         stream: TcpStream,
         host: &str,
-        word: &str,
+        command: &str,
         answer: &mut Vec<u8>,
     ) -> io::Result<usize> {
         let mut stream = match &self.tls {
             Some(tls) => Box::pin(tls.client.connect(host, stream)).await?,
             None => Stream::Plain(stream),
         };
-        stream.write_all(word.as_bytes()).await?;
+        stream.write_all(command.as_bytes()).await?;
         stream.flush().await?;
         stream.take(MAX_ANSWER).read_to_end(answer).await
     }
@@ -104,6 +105,7 @@ impl Probe {
         answers
     }
 
+    /// The address for a ZooKeeper client: the server's own, or with TLS that of a new loopback tunnel to it.
     pub(crate) fn route(&self, server: &HostPort) -> io::Result<Route> {
         let Some(tls) = self.tls.clone() else {
             return Ok(Route { address: server.to_string(), _tunnel: None });

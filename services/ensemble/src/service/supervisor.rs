@@ -78,6 +78,7 @@ impl Supervisor {
                 _ = &mut stop => return,
                 started = self.start() => started,
             };
+            // Run the server until it fails; the result is the delay before the restart.
             let pause = match started {
                 Ok(mut process) => {
                     let end = tokio::select! {
@@ -193,13 +194,13 @@ impl Supervisor {
     async fn wait_for_others(&self, mut start_state: StartState) -> io::Result<(u8, Membership)> {
         let own_id = self.config.id;
         let listed = &self.config.members;
-        let state = |start_state: StartState, reason: &str| {
+        let answer_text = |start_state: StartState, reason: &str| {
             Waiting { start_state, servers: waiting::describe(listed), reason: reason.to_owned() }.text()
         };
-        let first_answer = state(start_state, "it is querying the other servers");
+        let first_answer = answer_text(start_state, "it is querying the other servers");
         let listener =
             WaitingListener::open(self.config.client, self.config.tls.clone(), first_answer).await?;
-        let start = loop {
+        let admitted = loop {
             let reason = match admission::decide(
                 start_state,
                 &waiting::query_peers(&self.probe, own_id, listed).await,
@@ -216,12 +217,12 @@ impl Supervisor {
                 }
                 Admission::Wait(reason) => reason,
             };
-            listener.publish(state(start_state, &reason));
+            listener.publish(answer_text(start_state, &reason));
             self.report(None, Some(reason));
             sleep(START_INTERVAL).await;
         };
         listener.close().await;
-        Ok(start)
+        Ok(admitted)
     }
 
     async fn mark_ready(&self, is_ready: bool) -> io::Result<()> {
@@ -253,8 +254,8 @@ impl Supervisor {
         }
         // No member has the host and port from `--servers`, so search by this host's names and addresses.
         let copy = members.clone();
-        let found = blocking(move || Ok(find_this_host(&copy).ok().map(|server| server.id))).await;
-        match found.ok().flatten() {
+        let found_id = blocking(move || Ok(find_this_host(&copy).ok().map(|server| server.id))).await;
+        match found_id.ok().flatten() {
             Some(id) => Ok((id, members)),
             None => Err(format!(
                 "this host is not a member of the ensemble, which has {}; to replace a member with it, run \
@@ -287,7 +288,8 @@ impl Supervisor {
         }
     }
 
-    async fn observe(&mut self, start: Instant) -> Observation {
+    /// Probes the local server, and publishes a newer member list from its files. `started` is when its process started.
+    async fn observe(&mut self, started: Instant) -> Observation {
         let address = self.own_address();
         let answer = self.probe.status(&address).await;
         let is_refusing = answer == Some(Answer::Refused);
@@ -323,7 +325,7 @@ impl Supervisor {
         } else {
             observation.has_majority = mode.is_some_and(Mode::leads);
         }
-        Observation { uptime: start.elapsed(), ..observation }
+        Observation { uptime: started.elapsed(), ..observation }
     }
 
     /// Returns the address of the local server. A replacement server has its address in the member list.

@@ -37,10 +37,10 @@ impl WaitingListener {
     pub(crate) async fn open(
         client: SocketAddr,
         tls: Option<EnsembleTls>,
-        first: String,
+        first_answer: String,
     ) -> io::Result<WaitingListener> {
         let listener = TcpListener::bind(client).await?;
-        let (answer, current) = watch::channel(first);
+        let (answer, current) = watch::channel(first_answer);
         let mut tasks = JoinSet::new();
         #[cfg(test)]
         let address = listener.local_addr()?;
@@ -70,6 +70,7 @@ async fn serve(listener: TcpListener, tls: Option<EnsembleTls>, answer: watch::R
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        // Reap finished clients, so that the count below has only open ones.
         while clients.try_join_next().is_some() {}
         if clients.len() < MAX_CLIENTS {
             let text = answer.borrow().clone();
@@ -115,15 +116,16 @@ pub(crate) async fn query_peers<'m>(
     answers.into_iter().map(|(server, answer)| (server.host.as_str(), peer(answer, &list))).collect()
 }
 
-fn peer(answer: Option<Answer>, list: &str) -> Peer {
+/// Classifies a peer's answer. `own_list` is this server's list of members, which a waiting peer must share.
+fn peer(answer: Option<Answer>, own_list: &str) -> Peer {
     match answer {
         None | Some(Answer::Failed(_) | Answer::Refused) => Peer::Silent,
-        Some(Answer::Serving(found))
-            if matches!(found.mode, Mode::Leader | Mode::Follower | Mode::Observer) =>
+        Some(Answer::Serving(statistics))
+            if matches!(statistics.mode, Mode::Leader | Mode::Follower | Mode::Observer) =>
         {
             Peer::Serving
         }
-        Some(Answer::Waiting(waiting)) if waiting.servers == list => Peer::Waiting(waiting.start_state),
+        Some(Answer::Waiting(waiting)) if waiting.servers == own_list => Peer::Waiting(waiting.start_state),
         Some(Answer::Waiting(_)) => Peer::Disagreeing,
         // A single server may have data, but isn't a majority.
         Some(Answer::Serving(_) | Answer::NotServing | Answer::Unknown) => Peer::Alone,
@@ -134,9 +136,9 @@ fn peer(answer: Option<Answer>, list: &str) -> Peer {
 pub(crate) async fn agreed_members(probe: &Probe, own_id: u8, members: &Membership) -> Option<Membership> {
     for server in members.servers.iter().filter(|server| server.id != own_id) {
         let answer = probe.command(&probe::address_of(server), "conf").await.unwrap_or_default();
-        let found = Membership::parse_configuration(&answer, server.ports);
-        if !found.servers.is_empty() && found.version > 0 {
-            return Some(found);
+        let reported = Membership::parse_configuration(&answer, server.ports);
+        if !reported.servers.is_empty() && reported.version > 0 {
+            return Some(reported);
         }
     }
     None
