@@ -23,8 +23,8 @@ pub(crate) enum Compression {
 
 impl Compression {
     /// Detects the format from the first bytes of a stream.
-    pub(crate) fn of(first: &[u8]) -> Self {
-        match first {
+    pub(crate) fn of(first_bytes: &[u8]) -> Self {
+        match first_bytes {
             [0x1f, 0x8b, ..] => Self::Gzip,
             // A frame, or a skippable frame, in which tools store their own data.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
@@ -44,17 +44,17 @@ impl Compression {
     }
 
     /// Decompresses the stream. Concatenated streams count as one.
-    pub(crate) fn decoder<'a>(self, from: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    pub(crate) fn decoder<'a>(self, reader: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
         Ok(match self {
-            Self::Plain => Box::new(from),
-            Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(from)),
+            Self::Plain => Box::new(reader),
+            Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(reader)),
             Self::Zstd => {
-                let mut decoder = zstd::Decoder::with_buffer(from)?;
+                let mut decoder = zstd::Decoder::with_buffer(reader)?;
                 decoder.window_log_max(MAX_ZSTD_WINDOW)?;
                 Box::new(decoder)
             }
-            Self::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(from)),
-            Self::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(from, true, MAX_XZ_KIB)),
+            Self::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),
+            Self::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, MAX_XZ_KIB)),
         })
     }
 }

@@ -151,9 +151,9 @@ impl Downloader {
         Box::pin(download.run(listener)).await
     }
 
-    /// The client whose rules apply to the URL.
-    fn client(&self, first: &Url, url: &Url) -> Result<&Client, DownloadError> {
-        let is_origin = url.host_str() == first.host_str();
+    /// The client whose rules apply to `url`, which is the `original` URL or the target of a redirect from it.
+    fn client(&self, original: &Url, url: &Url) -> Result<&Client, DownloadError> {
+        let is_origin = url.host_str() == original.host_str();
         let resolver = GuardedResolver { loopback_allowed: is_origin, fence: self.fence.clone() };
         let builder = client_builder(&self.limits);
         let (slot, builder) = match (is_local(url), is_origin) {
@@ -208,6 +208,7 @@ impl Download<'_> {
         self.window = RateWindow::default();
         let mut response = self.request().await?;
         let status = response.status();
+        // 200 brings the whole file. A resumed request needs a 206 that continues it; 416 or another range means it has changed.
         if status == StatusCode::OK {
             self.start_file(&response).await?;
         } else if self.got == 0
@@ -245,6 +246,7 @@ impl Download<'_> {
         self.check_size(self.total.unwrap_or(0))
     }
 
+    /// Discards all bytes received so far.
     async fn restart(&mut self) -> Result<(), DownloadError> {
         let empty = async {
             self.into.seek(SeekFrom::Start(0)).await?;
@@ -323,15 +325,15 @@ impl Download<'_> {
 }
 
 /// The target of a redirect. Credentials in the URL are sent to the first server only.
-fn follow(first: &Url, from: &Url, next: Option<Url>) -> Result<Url, DownloadError> {
+fn follow(original: &Url, from: &Url, next: Option<Url>) -> Result<Url, DownloadError> {
     let mut next = next.ok_or_else(|| refused(from, from, "the response has no valid Location header"))?;
     if !is_http(&next) {
         return Err(refused(from, &next, "only http: and https: are allowed"));
     }
-    if is_local(&next) && !is_local(first) {
+    if is_local(&next) && !is_local(original) {
         return Err(refused(from, &next, "a remote server must not redirect to this machine"));
     }
-    if next.origin() != first.origin() {
+    if next.origin() != original.origin() {
         // Neither can fail for a URL with a host.
         let _ = next.set_username("").and_then(|()| next.set_password(None));
     } else if next.origin() == from.origin() && next.username().is_empty() && next.password().is_none() {

@@ -59,8 +59,9 @@ impl Fence {
             return (self.check)((address.to_canonical(), port).into());
         }
         lock(&self.ports).entry(host.to_owned()).or_default().insert(port);
-        let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
-        self.allowed(host, found.into_iter().flatten().flatten().collect()).map(drop)
+        // A failed or slow lookup yields no addresses, which passes.
+        let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
+        self.allowed(host, lookup.into_iter().flatten().flatten().collect()).map(drop)
     }
 
     /// The addresses of a host that are allowed; an error if it has only others.
@@ -94,6 +95,7 @@ pub fn is_host_address(address: IpAddr) -> bool {
     // host. IPv6 chooses the destination as the source if it is one.
     let source = if address.is_ipv4() { address } else { IpAddr::from([0; 16]) };
     let routed = UdpSocket::bind((source, 0)).and_then(|socket| {
+        // Connecting a UDP socket only selects a route, so the port doesn't matter.
         socket.connect((address, 9))?;
         socket.local_addr()
     });

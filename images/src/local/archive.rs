@@ -72,6 +72,7 @@ impl ArchiveSource {
         .map(Some)
     }
 
+    /// Where a blob is in the archive. Fails if it is missing, or has another size than its descriptor.
     fn span(&self, descriptor: &Descriptor) -> Result<Span, LocalError> {
         let refuse = |why| LocalError::Unusable { path: self.path.clone(), why };
         let span = self
@@ -135,9 +136,10 @@ impl<'a> Archive<'a> {
         LocalError::Manifest(self.path.into(), source)
     }
 
-    fn read_small(&self, what: &str, span: Span) -> Result<Vec<u8>, LocalError> {
+    /// Reads a document into memory, within the size limit of manifests. `label` names it in errors.
+    fn read_small(&self, label: &str, span: Span) -> Result<Vec<u8>, LocalError> {
         if span.size > self.limits.manifest_bytes {
-            return Err(self.unusable(format!("its {what} has {} bytes", span.size)));
+            return Err(self.unusable(format!("its {label} has {} bytes", span.size)));
         }
         read(&self.file, self.path, span)
     }
@@ -170,6 +172,7 @@ impl<'a> Archive<'a> {
         Ok(self.source(blobs, top, Some(choice)))
     }
 
+    /// Chooses the image from `manifest.json`, which is at `listing`, and generates an OCI manifest for it.
     fn docker_source(self, listing: Span, reference: &ArchiveRef) -> Result<ArchiveSource, LocalError> {
         let listing = self.read_small("manifest.json", listing)?;
         let entries = docker::entries(&listing).map_err(|why| self.unusable(why))?;
@@ -206,7 +209,8 @@ impl<'a> Archive<'a> {
         Ok(self.source(blobs, top, None))
     }
 
-    /// The blob's digest. Some tools put compressed layers into these archives.
+    /// The digest of a layer's blob: `diff_id` if it is uncompressed. Some tools put compressed layers into these archives;
+    /// their digest comes from the path, or else from hashing them.
     fn layer_digest(&self, path: &str, span: Span, diff_id: &Digest) -> Result<Digest, LocalError> {
         let failed = |source| LocalError::ReadArchive(self.path.into(), source);
         if Compression::at(&self.file, span.at).map_err(failed)? == Compression::Plain {
@@ -292,10 +296,10 @@ impl BlobSource for ArchiveSource {
         })
     }
 
-    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, options: FetchOptions) -> OpeningBlob<'a> {
         Box::pin(async move {
             let span = self.span(descriptor)?;
-            let from = start.from.min(span.size);
+            let from = options.from.min(span.size);
             let path = LocalPath::Archive(self.path.clone());
             let body = FileBody { path, file: self.file.clone(), at: span.at + from, left: span.size - from };
             Ok(Box::new(body) as _)

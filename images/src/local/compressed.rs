@@ -34,9 +34,10 @@ pub(super) fn decompress(
 ) -> io::Result<u64> {
     let max_size =
         file.metadata()?.len().saturating_mul(limits.ratio).max(limits.ratio_floor).min(limits.image_bytes);
-    let from = compression.decoder(BufReader::with_capacity(BUFFER_SIZE, file))?;
+    let decoder = compression.decoder(BufReader::with_capacity(BUFFER_SIZE, file))?;
     let mut into = BufWriter::with_capacity(BUFFER_SIZE, into);
-    let size = io::copy(&mut from.take(max_size.saturating_add(1)), &mut into)?;
+    // One byte more than the limit is read, to tell an oversized archive from one that just fits.
+    let size = io::copy(&mut decoder.take(max_size.saturating_add(1)), &mut into)?;
     if size > max_size {
         let why = "it exceeds the image size limit or the decompression ratio limit";
         return Err(io::Error::other(why));

@@ -39,6 +39,7 @@ impl LayoutSource {
             return Err(LocalError::Outside(LocalPath::Layout(dir)));
         }
         let layout = Layout { dir: &dir, root: &root };
+        // Only checks that the marker file of a layout exists.
         layout.read_whole("oci-layout", 4096)?;
         let index = layout.read_whole("index.json", limits.manifest_bytes)?;
         let choice = layout::choose(&LocalPath::Layout(dir.clone()), &index, tag.as_deref(), limits)?;
@@ -66,11 +67,12 @@ impl Layout<'_> {
     /// without opening them.
     fn file(&self, name: &str) -> Result<(std::fs::File, u64), LocalError> {
         let path = self.dir.join(name);
-        let read = |source| LocalError::ReadLayout(path.clone(), source);
+        let read_error = |source| LocalError::ReadLayout(path.clone(), source);
         let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
         let flags = OFlags::PATH | OFlags::CLOEXEC;
-        let found = rustix::fs::openat2(self.root, name, flags, Mode::empty(), resolve);
-        let file = host_files::open_regular(found.map_err(|errno| read(errno.into()))?).map_err(read)?;
+        let path_fd = rustix::fs::openat2(self.root, name, flags, Mode::empty(), resolve);
+        let file = host_files::open_regular(path_fd.map_err(|errno| read_error(errno.into()))?)
+            .map_err(read_error)?;
         file.ok_or(LocalError::NotAFile(path))
     }
 
@@ -104,7 +106,7 @@ impl BlobSource for LayoutSource {
         Box::pin(async move { Ok(self.document(descriptor).await?) })
     }
 
-    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, options: FetchOptions) -> OpeningBlob<'a> {
         Box::pin(async move {
             let (root, dir, name, expected) =
                 (self.root.clone(), self.dir.clone(), blob_path(&descriptor.digest), descriptor.size);
@@ -114,7 +116,7 @@ impl BlobSource for LayoutSource {
                 if size != expected {
                     return Err(LocalError::WrongLength { path, size, expected });
                 }
-                let (at, left) = (start.from, size.saturating_sub(start.from));
+                let (at, left) = (options.from, size.saturating_sub(options.from));
                 Ok(FileBody { path: LocalPath::Layout(path), file: Arc::new(file), at, left })
             };
             Ok(Box::new(crate::pull::blocking(open).await?) as _)

@@ -15,14 +15,14 @@ pub fn open_path(path: &Path) -> io::Result<OwnedFd> {
 }
 
 /// The real path of the file, with all links resolved. Reads `/proc`.
-pub fn real_path(found: &OwnedFd) -> io::Result<PathBuf> {
-    std::fs::read_link(descriptor_path(found))
+pub fn real_path(fd: &OwnedFd) -> io::Result<PathBuf> {
+    std::fs::read_link(descriptor_path(fd))
 }
 
 /// Whether the file's real path is inside one of the directories; always true if no directories are given.
-pub fn is_below(found: &OwnedFd, directories: Option<&[PathBuf]>) -> io::Result<bool> {
+pub fn is_below(fd: &OwnedFd, directories: Option<&[PathBuf]>) -> io::Result<bool> {
     let Some(directories) = directories else { return Ok(true) };
-    let real = real_path(found)?;
+    let real = real_path(fd)?;
     let below = |directory: &PathBuf| {
         std::fs::canonicalize(directory).is_ok_and(|directory| real.starts_with(directory))
     };
@@ -37,26 +37,27 @@ pub(crate) struct AllowedDirs {
 }
 
 impl AllowedDirs {
-    pub(crate) fn contains(&self, found: &OwnedFd) -> io::Result<bool> {
-        let is_excluded = !self.excluded.is_empty() && is_below(found, Some(&self.excluded))?;
-        Ok(!is_excluded && is_below(found, self.included.as_deref())?)
+    pub(crate) fn contains(&self, fd: &OwnedFd) -> io::Result<bool> {
+        let is_excluded = !self.excluded.is_empty() && is_below(fd, Some(&self.excluded))?;
+        Ok(!is_excluded && is_below(fd, self.included.as_deref())?)
     }
 }
 
 /// Opens the file for reading and returns it with its size in bytes; none if it is not a regular file.
-pub fn open_regular(found: impl AsFd) -> io::Result<Option<(File, u64)>> {
-    let stat = rustix::fs::fstat(&found)?;
+pub fn open_regular(path_fd: impl AsFd) -> io::Result<Option<(File, u64)>> {
+    let stat = rustix::fs::fstat(&path_fd)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
         return Ok(None);
     }
     // NONBLOCK: the file's owner may hold a lease on it.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let file = rustix::fs::open(descriptor_path(&found), flags, Mode::empty())?;
+    let file = rustix::fs::open(descriptor_path(&path_fd), flags, Mode::empty())?;
     Ok(Some((file.into(), u64::try_from(stat.st_size).unwrap_or(0))))
 }
 
-fn descriptor_path(found: impl AsFd) -> PathBuf {
-    Path::new("/proc/self/fd").join(found.as_fd().as_raw_fd().to_string())
+/// The link in `/proc` to exactly the file of a descriptor, even one with `O_PATH`.
+fn descriptor_path(fd: impl AsFd) -> PathBuf {
+    Path::new("/proc/self/fd").join(fd.as_fd().as_raw_fd().to_string())
 }
 
 #[cfg(test)]

@@ -15,12 +15,12 @@ pub(super) struct Choice {
 
 /// The entries with this name. Without a name: the only image, or else `latest`.
 pub(super) fn choose(
-    at: &LocalPath,
+    location: &LocalPath,
     index: &[u8],
     name: Option<&str>,
     limits: &Limits,
 ) -> Result<Choice, LocalError> {
-    let unusable = |source| LocalError::Index(at.clone(), source);
+    let unusable = |source| LocalError::Index(location.clone(), source);
     let malformed = |why: String| unusable(ManifestError::Malformed(why));
     let index = match Document::parse(index, Some(OCI_INDEX), limits).map_err(unusable)? {
         Document::Index(index) => index.manifests,
@@ -33,7 +33,7 @@ pub(super) fn choose(
     };
     let Some(entry) = Platform::host().choose(&matching).or(matching.first()).cloned() else {
         let tags: Vec<&str> = index.iter().filter_map(Descriptor::ref_name).take(20).collect();
-        return Err(LocalError::no_image(at, name, &tags));
+        return Err(LocalError::no_image(location, name, &tags));
     };
     if entry.size > limits.manifest_bytes {
         return Err(malformed(format!(
@@ -50,14 +50,15 @@ fn by_name(index: &[Descriptor], name: &str) -> Vec<Descriptor> {
         index.iter().filter(|entry| fits(entry)).cloned().collect()
     };
     let tag = name.rsplit(':').next();
-    let mut found = fitting(&|entry| entry.ref_name() == Some(name));
-    if found.is_empty() {
-        found = fitting(&|entry| entry.image_name().is_some_and(|entry_name| is_same_name(entry_name, name)));
+    let mut entries = fitting(&|entry| entry.ref_name() == Some(name));
+    if entries.is_empty() {
+        entries =
+            fitting(&|entry| entry.image_name().is_some_and(|entry_name| is_same_name(entry_name, name)));
     }
-    if found.is_empty() {
-        found = fitting(&|entry| entry.ref_name() == tag);
+    if entries.is_empty() {
+        entries = fitting(&|entry| entry.ref_name() == tag);
     }
-    found
+    entries
 }
 
 /// Whether all entries are names of one image, or one image for several platforms.

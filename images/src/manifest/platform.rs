@@ -29,11 +29,13 @@ impl Platform {
         if self.os != host.os {
             return None;
         }
-        let (architecture, wanted) = (go_architecture(&self.architecture), host.architecture.as_str());
-        match (architecture, wanted) {
-            _ if architecture == wanted => {
+        let (architecture, host_architecture) =
+            (go_architecture(&self.architecture), host.architecture.as_str());
+        match (architecture, host_architecture) {
+            _ if architecture == host_architecture => {
                 variant_fit(architecture, self.variant.as_deref(), host.variant.as_deref())
             }
+            // A 32-bit image runs on the 64-bit processor, but is a poor fit.
             ("386", "amd64") | ("arm", "arm64") => Some(100),
             _ => None,
         }
@@ -71,10 +73,12 @@ fn go_architecture(name: &str) -> &str {
     }
 }
 
-/// Images for an older variant of the same processor also run; the nearest variant is preferred.
+/// The penalty of an image's variant: 0 is best, `None` doesn't run. On arm the nearest variant up to the host's wins; on
+/// arm64 and amd64 the baseline does.
 fn variant_fit(architecture: &str, variant: Option<&str>, host: Option<&str>) -> Option<u8> {
-    let number = |v: Option<&str>, absent: u8| match v {
-        None | Some("") => Some(absent),
+    // The number in a variant such as `v7`, or `default` if there is no variant.
+    let number = |v: Option<&str>, default: u8| match v {
+        None | Some("") => Some(default),
         Some(text) => text.strip_prefix('v')?.parse::<u8>().ok(),
     };
     match architecture {

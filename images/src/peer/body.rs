@@ -33,14 +33,14 @@ impl PeerBody {
         transfer: Arc<Transfer>,
         registry: RegistrySource,
         blob: Descriptor,
-        start: FetchOptions,
+        options: FetchOptions,
     ) -> Self {
         Self {
             transfer,
             registry,
             blob,
-            waiting: start.waiting,
-            got: start.from,
+            waiting: options.waiting,
+            got: options.from,
             tried: Vec::new(),
             parent: None,
             response: None,
@@ -98,8 +98,8 @@ impl BlobBody for PeerBody {
             if let Some(piece) = self.next_from_parents().await {
                 return Ok(Some(piece));
             }
-            let start = FetchOptions { from: self.got, waiting: self.waiting.clone() };
-            let body = self.registry.blob(&self.blob, start).await?;
+            let options = FetchOptions { from: self.got, waiting: self.waiting.clone() };
+            let body = self.registry.blob(&self.blob, options).await?;
             self.from_registry.insert(body).next().await
         })
     }

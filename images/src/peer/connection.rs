@@ -129,6 +129,7 @@ pub(super) async fn next_piece(response: &mut Response) -> Result<Option<Bytes>,
     within_silence(response.chunk()).await
 }
 
+/// Fails with [`ParentError::Silent`] if `work` takes longer than [`SILENCE_TIMEOUT`].
 async fn within_silence<T>(work: impl Future<Output = reqwest::Result<T>>) -> Result<T, ParentError> {
     let outcome = tokio::time::timeout(SILENCE_TIMEOUT, work).await;
     Ok(outcome.map_err(|_| ParentError::Silent(SILENCE_TIMEOUT))??)

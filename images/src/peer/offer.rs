@@ -48,6 +48,7 @@ impl Offer {
         self.set(blob, OfferedBlob::Stored { diff_id, size });
     }
 
+    /// Updates a blob's state, unless the offer hasn't been published yet.
     fn set(&self, blob: &Digest, state: OfferedBlob) {
         self.0.send_modify(|blobs| _ = blobs.as_mut().map(|blobs| blobs.insert(blob.clone(), state)));
     }

@@ -32,6 +32,7 @@ pub enum Served {
     },
 }
 
+/// Serves a blob of an image from the offset `from` on: from the store, or else from a pull in progress.
 pub(crate) async fn serve(store: Arc<StoreState>, image: ImageId, blob: Digest, from: u64) -> Served {
     // Subscribe before the store is searched, so that a pull which finishes meanwhile is found in one of the two.
     let transfer = lock(&store.peers.transfers).get(&image).and_then(Weak::upgrade);

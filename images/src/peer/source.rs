@@ -97,6 +97,7 @@ impl<'a> Resolver<'a> {
         .boxed()
     }
 
+    /// The source for a digest that the registry itself has just confirmed. `root` is the document, if it was fetched.
     async fn confirmed(
         &self,
         registry: RegistrySource,
@@ -217,9 +218,10 @@ impl BlobSource for PeerSource {
         })
     }
 
-    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, options: FetchOptions) -> OpeningBlob<'a> {
         Box::pin(async move {
-            let body = PeerBody::new(self.transfer.clone(), self.registry.clone(), descriptor.clone(), start);
+            let body =
+                PeerBody::new(self.transfer.clone(), self.registry.clone(), descriptor.clone(), options);
             Ok(Box::new(body) as _)
         })
     }

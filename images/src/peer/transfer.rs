@@ -73,23 +73,23 @@ impl Transfer {
         }
         let mut assignment = self.assignment.lock().await;
         let failed = lock(&self.failed).clone();
-        let not_from = [tried, failed.as_slice()].concat();
+        let excluded = [tried, failed.as_slice()].concat();
         let is_usable = match &*assignment {
             Assignment::Registry => return None,
-            Assignment::Parent(current) if !not_from.contains(&current.parent.address) => {
+            Assignment::Parent(current) if !excluded.contains(&current.parent.address) => {
                 return Some(current.clone());
             }
             // A parent that only lacks this blob may have the others.
             Assignment::Parent(current) => !failed.contains(&current.parent.address),
             Assignment::NotAsked => false,
         };
-        let found = if failed.len() < MAX_PARENTS { self.ask_tracker(not_from).await } else { None };
-        match &found {
+        let assigned = if failed.len() < MAX_PARENTS { self.ask_tracker(excluded).await } else { None };
+        match &assigned {
             Some(connection) => *assignment = Assignment::Parent(connection.clone()),
             None if is_usable => {}
             None => *assignment = Assignment::Registry,
         }
-        found
+        assigned
     }
 
     async fn ask_tracker(&self, not_from: Vec<SocketAddr>) -> Option<Arc<Connection>> {
@@ -117,6 +117,7 @@ impl Transfer {
         }
     }
 
+    /// Remembers that a parent has sent part of a layer, for [`Transfer::blame_senders`].
     pub(super) fn record_sender(&self, connection: &Arc<Connection>, blob: &Digest) {
         let mut senders = lock(&self.senders);
         let senders = senders.entry(blob.clone()).or_default();
