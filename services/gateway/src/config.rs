@@ -188,11 +188,11 @@ fn master(flags: &Flags) -> Result<MasterLocator, BadFlag> {
     text.parse().map_err(refused)
 }
 
-/// Reads the address of a server. Without `http://` or `https://`, it is encrypted by `default`.
+/// Reads the address of a server. Without `http://` or `https://`, `is_encrypted_by_default` decides.
 fn server(
     flag: &Setting<Option<String>>,
     has_tls: bool,
-    default: bool,
+    is_encrypted_by_default: bool,
 ) -> Result<Option<ServerAddress>, BadFlag> {
     let Some(text) = flag.trimmed() else {
         return Ok(None);
@@ -200,7 +200,7 @@ fn server(
     let refused = |why: &str| flag.invalid_value(&without_login(text), why);
     let expected = "expected host:port or http(s)://host:port, without credentials";
     let (address, is_encrypted) = match text.trim_end_matches('/').split_once("://") {
-        None => (text, default),
+        None => (text, is_encrypted_by_default),
         Some(("http", address)) => (address, false),
         Some(("https", address)) if has_tls => (address, true),
         Some(("https", _)) => return Err(refused("this needs --ssl_enabled and --ssl_ca_file")),

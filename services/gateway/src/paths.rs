@@ -58,7 +58,7 @@ fn dots(segment: &str) -> usize {
     if is_one_of(&["..", ".%2e", "%2e.", "%2e%2e"]) { 2 } else { is_one_of(&[".", "%2e"]).into() }
 }
 
-/// RFC 3986, 5.2.4.
+/// Resolves `.` and `..` as in RFC 3986, 5.2.4. If the last segment is one of them, the result ends with a slash.
 fn without_dot_segments(path: &str) -> String {
     let mut kept: Vec<&str> = Vec::new();
     let mut segments = path.strip_prefix('/').unwrap_or(path).split('/').peekable();
@@ -76,6 +76,7 @@ fn without_dot_segments(path: &str) -> String {
     format!("/{}", kept.join("/"))
 }
 
+/// Collapses each run of slashes into one.
 fn without_empty_segments(path: &str) -> String {
     let mut previous = None;
     path.chars().filter(|character| previous.replace(*character) != Some('/') || *character != '/').collect()

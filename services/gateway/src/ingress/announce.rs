@@ -84,7 +84,7 @@ impl Listeners {
         }
     }
 
-    /// None if no container could connect.
+    /// The addresses and open ports to announce. `None` on a loopback or IPv6 address, where no container could connect.
     fn describe(&mut self) -> Option<IngressPorts> {
         let ports = &self.fixed | &self.app_ports.borrow_and_update();
         let ip = if self.ip.is_unspecified() { Ipv4Addr::UNSPECIFIED.into() } else { self.ip };

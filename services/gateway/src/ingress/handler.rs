@@ -46,19 +46,19 @@ pub(super) struct Handler {
 }
 
 impl Handler {
-    /// Answers a request. `own_port` is the port of its connection if that belongs to one app.
+    /// Answers a request. `app_port` is the port of its connection if that belongs to one app.
     pub(super) async fn answer(
         &self,
         mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
-        own_port: Option<u16>,
+        app_port: Option<u16>,
     ) -> Response<Body> {
         let client = self.proxy.client(connection, request.headers());
         if let Some(response) = self.challenges.response(request.uri().path()) {
             return text(StatusCode::OK, &response);
         }
         paths::resolve(request.uri_mut());
-        let route = match self.find_route(&request, &client, own_port) {
+        let route = match self.find_route(&request, &client, app_port) {
             Ok(route) => route,
             Err(refusal) => return *refusal,
         };
@@ -100,7 +100,7 @@ impl Handler {
             return redirect(request.method(), target);
         }
         let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);
-        if own_port.is_none() && self.may_leave_route(&route, stripped, &request, &client) {
+        if app_port.is_none() && self.may_leave_route(&route, stripped, &request, &client) {
             let why = "This path is ambiguous: the app may interpret it as a different route. Write it \
                        without encoded or doubled slashes, backslashes and semicolons";
             return text(StatusCode::BAD_REQUEST, why);
@@ -126,19 +126,22 @@ impl Handler {
         let may_ascend = paths::may_ascend(path);
         paths::readings(path).iter().any(|reading| {
             match find_by_path(&table, client, host, &format!("{}{reading}", stripped.unwrap_or_default())) {
-                Some(other) if other.app == route.app && other.options == route.options => false,
-                Some(other) => may_ascend || other.options.is_restricted(client.is_encrypted),
+                Some(other_route) if other_route.app == route.app && other_route.options == route.options => {
+                    false
+                }
+                Some(other_route) => may_ascend || other_route.options.is_restricted(client.is_encrypted),
                 // Paths without a route are private, too.
                 None => may_ascend,
             }
         })
     }
 
+    /// The route of a request: the app that owns `app_port`, or else by host and path. The error is the response to send.
     fn find_route<B>(
         &self,
         request: &Request<B>,
         client: &ClientInfo,
-        own_port: Option<u16>,
+        app_port: Option<u16>,
     ) -> Result<Arc<Route>, Box<Response<Body>>> {
         let Some(host) = host(request) else {
             return Err(text(StatusCode::BAD_REQUEST, "The request needs exactly one Host header").into());
@@ -146,11 +149,11 @@ impl Handler {
         // `OPTIONS *` is about the whole host.
         let path = paths::normalized(if request.uri().path() == "*" { "/" } else { request.uri().path() });
         let table = self.routes.borrow();
-        let found = match own_port {
+        let matched = match app_port {
             Some(port) => table.tcp.get(&port).filter(|route| !route.options.is_tcp),
             None => find_by_path(&table, client, host, &path),
         };
-        if let Some(route) = found {
+        if let Some(route) = matched {
             return Ok(route.clone());
         }
         if !table.is_known {
@@ -161,6 +164,7 @@ impl Handler {
         Err(text(StatusCode::NOT_FOUND, "No route matches this address").into())
     }
 
+    /// Picks instances, preferring pinned and sticky ones, and proxies the request with the route's header edits.
     async fn forward(
         &self,
         route: &Route,
@@ -171,10 +175,11 @@ impl Handler {
         cookies::remove_sessions(request.headers_mut());
         edit_request(request.headers_mut(), &route.options.request_headers);
         let is_sticky = route.options.is_sticky;
-        let sticky = if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
+        let sticky_cookies =
+            if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
         let pinned = self.proxy.pinned(request.headers(), connection, client);
         let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
-        let instances = route.instances.choose(pinned.chain(sticky.iter().map(String::as_str)));
+        let instances = route.instances.choose(pinned.chain(sticky_cookies.iter().map(String::as_str)));
         if instances.is_empty() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return unavailable("No healthy instance is available; try again in a few seconds");
@@ -190,8 +195,10 @@ impl Handler {
         edit_headers(response.headers_mut(), &route.options.response_headers);
         cookies::protect_sessions(response.headers_mut());
         if is_sticky && response.extensions().get::<FailureCause>().is_none() {
+            // Without the extension, the first upstream has answered.
             let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
-            if let Some(instance) = instances.get(used).filter(|instance| !sticky.contains(&instance.cookie))
+            if let Some(instance) =
+                instances.get(used).filter(|instance| !sticky_cookies.contains(&instance.cookie))
             {
                 sticky::remember(&route.app, &instance.cookie, response.headers_mut());
             }
@@ -200,6 +207,7 @@ impl Handler {
     }
 }
 
+/// Applies a route's edits to a request, after removing everything with which the client could undo them.
 fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     if edits.is_empty() {
         return;
@@ -219,6 +227,7 @@ fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     edit_headers(headers, edits);
 }
 
+/// Sets each header, or removes it if its value is empty or invalid.
 fn edit_headers(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     for edit in edits {
         let Ok(name) = HeaderName::try_from(&edit.name) else { continue };
@@ -246,10 +255,10 @@ fn host<B>(request: &Request<B>) -> Option<&str> {
     let mut headers = request.headers().get_all(HOST).iter();
     let header = headers.next().map(HeaderValue::to_str).transpose().ok()?;
     let authority = request.uri().authority().map(|authority| authority.as_str());
-    let usual_port = if request.uri().scheme_str() == Some("https") { ":443" } else { ":80" };
+    let default_port = if request.uri().scheme_str() == Some("https") { ":443" } else { ":80" };
     let is_consistent = header.zip(authority).is_none_or(|(header, authority)| {
         let [header, authority] =
-            [header, authority].map(|host| host.strip_suffix(usual_port).unwrap_or(host));
+            [header, authority].map(|host| host.strip_suffix(default_port).unwrap_or(host));
         header.eq_ignore_ascii_case(authority)
     });
     // HTTP/1.0 needs no host. Only routes for all hosts match then.

@@ -63,12 +63,13 @@ impl Instances {
                 break;
             }
         }
+        // Each request starts its search at another instance, so those with equal load take turns.
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.all.len().max(1);
-        let (before, after) = self.all.split_at(turn);
+        let (head, tail) = self.all.split_at(turn);
         while chosen.len() < MAX_ATTEMPTS.min(self.all.len()) {
             let is_new = |instance: &&Arc<Instance>| !chosen.iter().any(|other| Arc::ptr_eq(other, instance));
-            let others = after.iter().chain(before).filter(is_new);
-            let best = others.min_by_key(|other| (other.load.has_failed(), other.load.open_requests()));
+            let candidates = tail.iter().chain(head).filter(is_new);
+            let best = candidates.min_by_key(|other| (other.load.has_failed(), other.load.open_requests()));
             chosen.extend(best);
         }
         chosen

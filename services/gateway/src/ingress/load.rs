@@ -11,7 +11,7 @@ const FAILURE_PAUSE: u64 = 5;
 /// Origin of the clock in [`seconds`].
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Seconds since the first call, and at least 1.
+/// Seconds since the first call, plus 1, so that 0 can stand for "never".
 fn seconds() -> u64 {
     START.elapsed().as_secs() + 1
 }

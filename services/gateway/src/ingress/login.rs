@@ -37,13 +37,13 @@ impl BasicAuthChecker {
     /// Whether a request has the route's credentials.
     pub(super) async fn is_accepted(&self, login: &BasicAuth, headers: &HeaderMap) -> bool {
         let Some(header) = headers.get(AUTHORIZATION) else { return false };
-        let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
+        let mut cache_key = ring::digest::Context::new(&ring::digest::SHA256);
         for part in [login.user.as_bytes(), login.password_hash.as_bytes(), header.as_bytes()] {
-            hash.update(part);
-            hash.update(&[0]);
+            cache_key.update(part);
+            cache_key.update(&[0]);
         }
-        let Ok(hash) = <[u8; 32]>::try_from(hash.finish().as_ref()) else { return false };
-        if lock(&self.accepted).contains(&hash) {
+        let Ok(cache_key) = <[u8; 32]>::try_from(cache_key.finish().as_ref()) else { return false };
+        if lock(&self.accepted).contains(&cache_key) {
             return true;
         }
         let Some(password) = password(header.as_bytes(), &login.user) else { return false };
@@ -57,7 +57,7 @@ impl BasicAuthChecker {
             if accepted.len() >= MAX_ACCEPTED {
                 accepted.clear();
             }
-            accepted.insert(hash);
+            accepted.insert(cache_key);
         }
         is_right
     }

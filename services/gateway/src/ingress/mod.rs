@@ -195,6 +195,7 @@ impl Ingress {
         let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
         let mut listeners = Listeners { ip: settings.ip, fixed, app_ports: tcp.open_ports() };
         servers.spawn(tcp.run(stopped.clone()));
+        // Containers can't reach a loopback address, so HTTP and the apps' ports are also opened at a second one.
         let mut second_http = None;
         if let Some(ip) = settings.second_ip {
             second_http =
@@ -335,6 +336,7 @@ async fn follow_directory(
                 serving::problems::set("ingress routes", builder.problems.clone());
                 tables.send_replace(Arc::new(table));
             }
+            // Pause in proportion to the build time, which limits the share of a CPU that rebuilding takes.
             tokio::time::sleep(started.elapsed() * (BUILD_SHARE - 1)).await;
         }
         tokio::select! {

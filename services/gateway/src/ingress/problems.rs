@@ -24,13 +24,13 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_PROBES: usize = 100;
 
 pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
-    let mut connected = Instant::now();
+    let mut last_connected = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         if directory.is_connected() {
-            connected = Instant::now();
+            last_connected = Instant::now();
         }
-        let problem = (connected.elapsed() > MASTER_TIMEOUT).then(|| {
+        let problem = (last_connected.elapsed() > MASTER_TIMEOUT).then(|| {
             let cause = "its ingress has no connection to a master, and serves the last known routes";
             let remedy = "check that a master leads, and that the firewall allows its port";
             Problem::critical(ProblemKind::RoutesOutdated, Subject::this_host(), cause, remedy)
@@ -55,6 +55,7 @@ pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingT
     }
 }
 
+/// The addresses to probe: instances with a recent connection failure, or whose last probe has failed.
 fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BTreeSet<SocketAddr> {
     let instances = table.upstreams.iter().flat_map(|(_, instances)| instances);
     let suspects =
@@ -62,6 +63,7 @@ fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BT
     suspects.map(|instance| instance.address).collect()
 }
 
+/// Tries to connect. Returns the address with the cause of the failure, or `None` if it works.
 async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(connected) => Some((address, connected.err()?.kind().to_string())),
@@ -69,6 +71,7 @@ async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
     }
 }
 
+/// Advice for an instance that accepts no connections, with firewall commands if it is on another host.
 fn unreachable_remedy(instance: SocketAddr) -> String {
     let listens = "check that it listens on its port on all addresses";
     // Connecting a UDP socket selects the source address, and sends nothing.

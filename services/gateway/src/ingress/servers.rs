@@ -35,24 +35,24 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Serves a port until the sender of `stop` is dropped, then drains it. `own_port` is its number if it
+    /// Serves a port until the sender of `stop` is dropped, then drains it. `app_port` is its number if it
     /// belongs to a single app.
     pub(super) async fn serve(
         mut self,
         socket: Arc<TcpListener>,
         tls: Option<ServerTls>,
-        own_port: Option<u16>,
+        app_port: Option<u16>,
         mut stop: watch::Receiver<()>,
     ) {
         if self.is_restart {
             let mut routes = self.handler.routes.clone();
-            let known = async { _ = routes.wait_for(|table| table.is_known).await };
-            let _ = tokio::time::timeout(ROUTES_TIMEOUT, known).await;
+            let routes_known = async { _ = routes.wait_for(|table| table.is_known).await };
+            let _ = tokio::time::timeout(ROUTES_TIMEOUT, routes_known).await;
         }
         let mut generations = JoinSet::new();
         loop {
             let generation = self.generation.borrow_and_update().clone();
-            let serving = self.clone().serve_generation(socket.clone(), tls.clone(), own_port, stop.clone());
+            let serving = self.clone().serve_generation(socket.clone(), tls.clone(), app_port, stop.clone());
             generations.spawn(async move {
                 serving.await;
                 drop(generation);
@@ -67,11 +67,12 @@ impl Servers {
         while generations.join_next().await.is_some() {}
     }
 
+    /// Accepts connections until a stop or the next generation, then lets the open ones finish.
     async fn serve_generation(
         self,
         socket: Arc<TcpListener>,
         tls: Option<ServerTls>,
-        own_port: Option<u16>,
+        app_port: Option<u16>,
         mut stop: watch::Receiver<()>,
     ) {
         let Servers { handler, proxy_protocol, drain_timeout, mut generation, .. } = self;
@@ -87,7 +88,7 @@ impl Servers {
             let handler = handler.clone();
             let finish = crate::omit_body_for_head(&request);
             Box::pin(async move {
-                let response = handler.answer(request, &connection, own_port).await;
+                let response = handler.answer(request, &connection, app_port).await;
                 if response.status().is_server_error() {
                     handler.counters.server_errors.fetch_add(1, Ordering::Relaxed);
                 }

@@ -63,6 +63,7 @@ pub fn check(address: SocketAddr) -> io::Result<()> {
     std::net::TcpListener::bind(address).map(drop)
 }
 
+/// Reuses the previous process's socket for this address, or else opens one and gives systemd a copy.
 pub(super) fn open(ip: IpAddr, port: u16) -> io::Result<TcpListener> {
     let address = resolve(ip, port);
     let inherited = lock(&INHERITED).remove(&address);

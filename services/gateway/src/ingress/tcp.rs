@@ -99,6 +99,7 @@ impl TcpPorts {
                 Some(_) = connections.join_next() => continue,
                 Some(_) = self.listeners.join_next() => continue,
             }
+            // Reached only after a change of the routes, or for a retry of the refused ports.
             let table = routes.borrow_and_update().clone();
             self.update(&table, &sender);
             problems::set(&format!("ingress ports on {}", self.ip), self.refused.values().cloned());

@@ -102,6 +102,7 @@ pub(super) async fn accept(
     response
 }
 
+/// Exchanges an invitation for a login at the cluster service. The same `attempt` may repeat the exchange.
 async fn redeem(
     logins: &Logins,
     token: JoinToken,

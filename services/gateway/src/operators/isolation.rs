@@ -40,6 +40,7 @@ pub(super) struct Ticket {
     pub authorization: Option<HeaderValue>,
 }
 
+/// The encryption context of a ticket, which binds it to the client's address.
 fn context(client: IpAddr) -> String {
     format!("ticket of {}", client.to_canonical())
 }
@@ -93,6 +94,7 @@ pub(super) fn refusal<B>(request: &Request<B>) -> ErrorResponse {
     ErrorResponse::new(StatusCode::FORBIDDEN, why)
 }
 
+/// The path and query of a URI.
 fn target(uri: &Uri) -> &str {
     uri.path_and_query().map_or("/", |target| target.as_str())
 }

@@ -56,8 +56,8 @@ struct PageBody {
 
 impl PageBody {
     /// Rewrites the links in a chunk. A tail that may be the start of a link is held back for the next chunk.
-    fn replace(&mut self, part: &[u8]) -> Bytes {
-        let input = [&self.held, part].concat();
+    fn replace(&mut self, chunk: &[u8]) -> Bytes {
+        let input = [&self.held, chunk].concat();
         let mut rest = input.as_slice();
         let mut output = Vec::with_capacity(input.len());
         while let Some((first, after)) = rest.split_first() {

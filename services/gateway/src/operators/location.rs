@@ -27,7 +27,8 @@ fn adapted(location: &str, prefix: &Prefix<'_>) -> Option<String> {
     let path = match location.split_once("//") {
         Some(("" | "http:" | "https:", rest)) => {
             let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-            let is_own = |hosts: &[String]| hosts.iter().any(|known| known.eq_ignore_ascii_case(host));
+            let is_own =
+                |hosts: &[String]| hosts.iter().any(|server_host| server_host.eq_ignore_ascii_case(host));
             prefix.hosts.is_none_or(is_own).then_some(path)?
         }
         _ if location.starts_with('/') => location,
@@ -36,6 +37,7 @@ fn adapted(location: &str, prefix: &Prefix<'_>) -> Option<String> {
     let is_below = |prefix: &str| {
         path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']))
     };
+    // The server already knows its prefix at this gateway.
     if is_below(prefix.outside) {
         return Some(path.to_owned());
     }

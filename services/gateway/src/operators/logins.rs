@@ -114,6 +114,7 @@ impl Logins {
             login.set_sensitive(true);
             Some(User { subject, has_own_login: true, login: Some(login), has_used_header })
         };
+        // The credentials inside the gateway's own token, or else the header itself. A JWT of the cluster is tried first.
         let presented = login.as_ref().map(|login| login.header.as_str()).or(header);
         if let Some(bearer) = presented.and_then(token_in).map(|token| format!("Bearer {token}"))
             && let Some(subject) = self.subject_of_token(&bearer)
@@ -236,17 +237,17 @@ impl Logins {
             self.guard.authenticator().token_expiry(&HeaderMap::from_iter([(AUTHORIZATION, header)]))
         });
         let expiry = expiry.and_then(|expiry| Duration::try_from_secs_f64(expiry).ok());
-        let end = (now() + self.token_lifetime).min(expiry.unwrap_or(Duration::MAX));
+        let expires_at = (now() + self.token_lifetime).min(expiry.unwrap_or(Duration::MAX));
         let token = |client| {
             let login = TokenLogin { name: name.clone(), header: header.clone(), client };
             let failed =
                 |why: SecretError| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &error_chain(&why));
-            self.tokens.issue(&login, end).map_err(failed)
+            self.tokens.issue(&login, expires_at).map_err(failed)
         };
         Ok([token(None)?, token(Some(client))?])
     }
 
-    /// Returns the `Authorization` header with valid credentials.
+    /// Checks a password against the credentials file or the master, and returns it as an `Authorization` header.
     async fn verify_password(&self, name: &str, secret: &str) -> Result<String, ErrorResponse> {
         audit::set_sign_in(Some(name), false);
         if name.is_empty() && secret.trim().starts_with("tepui-") {
@@ -285,6 +286,7 @@ impl Logins {
         self.master_accepts(None).await
     }
 
+    /// Whether the leading master answers this `Authorization` header, or none at all, with anything but 401.
     pub(super) async fn master_accepts(&self, header: Option<&str>) -> Result<bool, ErrorResponse> {
         let mut request = HttpRequest { timeout: LOGIN_TIMEOUT, ..HttpRequest::get(PROTECTED_PATH) };
         if let Some(header) = header {

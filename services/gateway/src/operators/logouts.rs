@@ -35,6 +35,7 @@ impl Logouts {
         is_known || self.stored(user).contains(&id)
     }
 
+    /// Records a logout, merged with those that other gateways have stored, and keeps the newest `MAX_PER_USER`.
     pub(super) fn add(&self, user: &str, token: &str) {
         let mut by_user = lock(&self.by_user);
         let ids = by_user.entry(user.to_owned()).or_default();

@@ -112,7 +112,7 @@ pub(crate) struct Operators {
 }
 
 impl Operators {
-    /// Keeps the table of services up to date in a task of its own.
+    /// Also spawns a task that keeps the table of services up to date.
     pub(crate) fn new(config: Config, parts: Parts) -> Operators {
         let is_encrypted = config.tls.is_some();
         let (sender, services) = watch::channel(Arc::default());
@@ -190,6 +190,7 @@ impl Operators {
         responses::finish(response, accepts_gzip, &self.budget, connection).await
     }
 
+    /// Redeems a sandbox ticket, authenticates and authorizes the user, and dispatches the request until it is revoked.
     async fn respond(
         &self,
         mut request: Request<RequestBody>,

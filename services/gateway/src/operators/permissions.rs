@@ -73,7 +73,7 @@ impl Operators {
         allowed.map_err(|denied| refusal(denied, exchange))
     }
 
-    /// A gateway that requires no authentication works even before it has first reached a master.
+    /// The policy, or 503 if it is unknown. A gateway without authentication uses the default one until a master answers.
     fn or_open(&self, policy: Result<AccessPolicy, UnknownGrants>) -> Result<AccessPolicy, ErrorResponse> {
         match policy {
             Err(UnknownGrants::NoAnswer(_)) if !self.logins.is_required => Ok(AccessPolicy::default()),

@@ -17,6 +17,7 @@ pub(super) fn use_password_as_token(headers: &mut HeaderMap) {
     }
 }
 
+/// A 401 in the registry's format, with a Basic challenge that makes clients send their password.
 pub(super) fn challenge() -> Response<Body> {
     let message = "log in with any user name, and the output of `tepui context token` as the password";
     let json = json!({"errors": [{"code": "UNAUTHORIZED", "message": message}]});

@@ -44,6 +44,7 @@ impl Logins {
     /// Only accepted ones are cached, so that strangers can't fill the cache.
     pub(super) async fn verify_basic(&self, headers: &HeaderMap) -> Result<(), ErrorResponse> {
         let Some(header) = self.basic_for_master(headers) else { return Ok(()) };
+        // For cached credentials, the call only refreshes the verdict, which `identify` reads afterwards.
         if self.is_verified(header) {
             self.is_accepted(Some(header)).await;
         } else if self.is_known_to_master(header).await? {
@@ -52,6 +53,7 @@ impl Logins {
         Ok(())
     }
 
+    /// The request's basic credentials, if this gateway requires authentication and has no credentials file to check them.
     fn basic_for_master<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         let header = headers.get(AUTHORIZATION)?.to_str().ok()?.trim();
         (self.is_required && !self.has_file() && basic_name(header).is_some()).then_some(header)
@@ -62,7 +64,7 @@ impl Logins {
         lock(&self.answers.0).get(header).is_some_and(|answer| answer.is_known)
     }
 
-    /// Asks the master whether it still knows a user.
+    /// Refreshes the cached verdict on whether the master still knows a user. `is_removed` reads it.
     pub(super) async fn ask_master(&self, user: &User) {
         if !self.has_file()
             && let Some(header) = user.login_for_master()
@@ -74,6 +76,7 @@ impl Logins {
     /// Whether the master accepts these credentials, or anonymous requests. Verdicts are cached, and the last
     /// one stands if the master doesn't respond.
     pub(super) async fn is_accepted(&self, header: Option<&str>) -> bool {
+        // The empty key stands for anonymous requests.
         let key = header.unwrap_or_default();
         let was_known = {
             let mut answers = lock(&self.answers.0);
@@ -82,6 +85,7 @@ impl Logins {
                 return last.is_known;
             }
             answers.retain(|_, answer| answer.asked.elapsed() < RETENTION);
+            // Renew the entry before asking, so that concurrent requests use it instead of asking too.
             let is_known = last.map_or(header.is_some(), |last| last.is_known);
             answers.insert(key.to_owned(), Answer { asked: Instant::now(), is_known });
             is_known

@@ -129,11 +129,12 @@ fn below<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
 
 /// Finds the route of a path.
 pub(super) fn find(path: &str) -> Route<'_> {
-    if let Some((_, route)) = PATHS.iter().find(|(known, _)| *known == path) {
+    if let Some((_, route)) = PATHS.iter().find(|(exact, _)| *exact == path) {
         return *route;
     }
     if let Some(file) = path.strip_prefix("/ui/") {
-        let is_file = !file.contains('/') && [".css", ".js", ".svg"].iter().any(|end| file.ends_with(end));
+        let is_file =
+            !file.contains('/') && [".css", ".js", ".svg"].iter().any(|extension| file.ends_with(extension));
         return if is_file { Route::ConsoleFile } else { Route::Console };
     }
     if let Some((server, rest)) =

@@ -92,26 +92,27 @@ impl Server {
 
     /// The server's addresses; 502 if its name is unknown.
     pub(super) async fn upstreams(&self) -> Result<Arc<[Upstream]>, ErrorResponse> {
-        let known = lock(&self.known).clone();
-        if let Some(lookup) = known.as_ref().filter(|lookup| lookup.is_current()) {
+        let cached = lock(&self.known).clone();
+        if let Some(lookup) = cached.as_ref().filter(|lookup| lookup.is_current()) {
             return Ok(lookup.upstreams.clone());
         }
         let HostPort { host, port } = &self.name.address;
-        let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), *port))).await;
-        let found = match found.ok().and_then(Result::ok).map(|found| upstreams(&self.name, found)) {
-            Some(found) if !found.is_empty() => found,
-            // Keep the last known addresses while DNS is unavailable.
-            _ => match known {
-                Some(lookup) => lookup.upstreams,
-                None => {
-                    let why = format!("This gateway can't resolve the host name '{host}'");
-                    return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, &why));
-                }
-            },
-        };
-        let lookup = Lookup { upstreams: found.clone(), expires: Some(Instant::now() + LOOKUP_INTERVAL) };
+        let resolved = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), *port))).await;
+        let resolved =
+            match resolved.ok().and_then(Result::ok).map(|resolved| upstreams(&self.name, resolved)) {
+                Some(resolved) if !resolved.is_empty() => resolved,
+                // Keep the last known addresses while DNS is unavailable.
+                _ => match cached {
+                    Some(lookup) => lookup.upstreams,
+                    None => {
+                        let why = format!("This gateway can't resolve the host name '{host}'");
+                        return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, &why));
+                    }
+                },
+            };
+        let lookup = Lookup { upstreams: resolved.clone(), expires: Some(Instant::now() + LOOKUP_INTERVAL) };
         *lock(&self.known) = Some(lookup);
-        Ok(found)
+        Ok(resolved)
     }
 }
 

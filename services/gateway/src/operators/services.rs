@@ -75,8 +75,8 @@ impl Services {
     /// Adds a task to a service, which keeps only its tasks with the best status.
     fn add_task(&mut self, name: &str, task: &Task, directory: &Directory, former: &Services) {
         let status = directory.endpoint(task).status;
-        let known = self.by_name.get(name).and_then(|service| service.status);
-        if serving_status(known.into_iter().chain([status])) != Some(status) {
+        let current_status = self.by_name.get(name).and_then(|service| service.status);
+        if serving_status(current_status.into_iter().chain([status])) != Some(status) {
             return;
         }
         let label = |name: &str| task.labels.get(name).map(|text| text.trim());
@@ -115,8 +115,8 @@ impl Services {
             }
             Some(url) => {
                 let Some((address, base)) = parse_url(url) else { return };
-                let known = self.pages.get(url).or_else(|| former.pages.get(url)).cloned();
-                let page = known.unwrap_or_else(|| Arc::new(Server::new(address)));
+                let existing = self.pages.get(url).or_else(|| former.pages.get(url)).cloned();
+                let page = existing.unwrap_or_else(|| Arc::new(Server::new(address)));
                 self.pages.insert(url.to_owned(), page.clone());
                 let service =
                     Service { page: Some(page), base, paths: [Path::root()].into(), ..Service::default() };
@@ -127,6 +127,7 @@ impl Services {
 
     /// Finds the service of a path after `/service/`, and its name. DC/OS: the shortest name wins.
     pub(super) fn find<'a>(&self, path: &'a str) -> Option<(&Service, &'a str)> {
+        // A name may have slashes, so try each prefix that ends at a segment.
         let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
         let mut names = ends.take(MAX_SEGMENTS).map(|end| &path[..end]);
         names.find_map(|name| Some((self.by_name.get(name)?, name)))
@@ -148,9 +149,9 @@ impl Service {
     pub(super) async fn upstreams(&self, leader: Option<SocketAddr>) -> Result<Vec<Upstream>, ErrorResponse> {
         let Some(page) = &self.page else { return Ok(self.tasks.clone()) };
         let is_local = leader.is_some_and(|leader| leader.ip().is_loopback());
-        let found = page.upstreams().await?;
+        let resolved = page.upstreams().await?;
         let allowed: Vec<Upstream> =
-            found.iter().filter(|upstream| is_public(upstream.address.ip(), is_local)).cloned().collect();
+            resolved.iter().filter(|upstream| is_public(upstream.address.ip(), is_local)).cloned().collect();
         if allowed.is_empty() {
             let why = "This framework has registered a web page that only its own host can reach";
             return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, why));
@@ -174,13 +175,13 @@ fn is_public(address: IpAddr, is_local_cluster: bool) -> bool {
 /// Splits the URL of a web page into its server and path.
 fn parse_url(url: &str) -> Option<(ServerAddress, String)> {
     let url: Uri = url.trim().parse().ok()?;
-    let (is_encrypted, usual_port) = match url.scheme_str()? {
+    let (is_encrypted, default_port) = match url.scheme_str()? {
         "http" => (false, 80),
         "https" => (true, 443),
         _ => return None,
     };
     let host = url.host()?.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let address = HostPort { host, port: url.port_u16().unwrap_or(usual_port) };
+    let address = HostPort { host, port: url.port_u16().unwrap_or(default_port) };
     Some((ServerAddress { address, is_encrypted }, url.path().trim_end_matches('/').to_owned()))
 }
 

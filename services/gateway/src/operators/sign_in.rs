@@ -83,6 +83,7 @@ async fn page_with_provider(
     page(status, parameters, error, provider.as_deref())
 }
 
+/// The sign-in form, with `error` unless that is empty, and a link to the identity `provider` if there is one.
 fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&str>) -> Response<Body> {
     let mut above_form = alert(error);
     // The console calls it `next`.

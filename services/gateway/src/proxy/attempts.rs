@@ -98,7 +98,7 @@ impl ReverseProxy {
         &self,
         request: Request<OutgoingBody>,
         upstreams: &[Upstream],
-        private: Option<&PrivatePool>,
+        private_pool: Option<&PrivatePool>,
     ) -> Result<Answer, ProxyError> {
         let started = Instant::now();
         let (head, body) = request.into_parts();
@@ -107,21 +107,22 @@ impl ReverseProxy {
         let indexed = || upstreams.iter().enumerate();
         let first = indexed().find(|(_, upstream)| !has_failed(upstream)).or_else(|| indexed().next());
         let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
+        // Giving up on a lost host only helps if another server can take the request.
         let spare = if upstreams.len() > 1 { repeatable.as_ref() } else { None };
-        let sending = self.send(first, upstream, request, repeatable.as_ref(), private);
+        let sending = self.send(first, upstream, request, repeatable.as_ref(), private_pool);
         let sent = self.unless_host_is_lost(pin!(sending), upstream, spare).await;
         let mut failure = match sent {
             Ok(answer) => return Ok(answer),
             Err(failure) => failure,
         };
-        let mut others: Vec<_> = indexed().filter(|(index, _)| *index != first).collect();
-        others.sort_by_key(|(_, upstream)| has_failed(upstream));
-        for (index, upstream) in others {
+        let mut fallbacks: Vec<_> = indexed().filter(|(index, _)| *index != first).collect();
+        fallbacks.sort_by_key(|(_, upstream)| has_failed(upstream));
+        for (index, upstream) in fallbacks {
             let Some(request) = failure.request else { break };
             if started.elapsed() >= MAX_SEARCH {
                 break;
             }
-            let sending = pin!(self.send(index, upstream, *request, repeatable.as_ref(), private));
+            let sending = pin!(self.send(index, upstream, *request, repeatable.as_ref(), private_pool));
             failure = match self.unless_host_is_lost(sending, upstream, spare).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
@@ -149,7 +150,7 @@ impl ReverseProxy {
         }
     }
 
-    /// Sends a request to one upstream server, first over idle connections.
+    /// Sends a request to one upstream server, first over idle connections. `index` is its position, for the answer.
     pub(super) async fn send(
         &self,
         index: usize,

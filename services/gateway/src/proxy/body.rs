@@ -116,6 +116,7 @@ impl UpstreamBody {
         UpstreamBody { incoming, connection: connection.keep_if_idle(), open }
     }
 
+    /// Returns the connection to the pool if possible, and stops counting the request as open.
     fn finish(&mut self) {
         // A connection that isn't idle now can't be used again.
         drop(self.connection.take().and_then(Connection::keep_if_idle));

@@ -70,7 +70,7 @@ impl TrustedProxies {
     }
 }
 
-/// Some load balancers add the client's port.
+/// Parses an entry of `X-Forwarded-For`. Some load balancers add the client's port.
 fn parse_address(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry).ok()?.trim();
     text.parse().ok().or_else(|| Some(text.parse::<std::net::SocketAddr>().ok()?.ip()))

@@ -168,6 +168,7 @@ impl Connection {
         }
     }
 
+    /// Does the connection's I/O on behalf of the current task. Ready once the connection has closed or was upgraded.
     fn poll_driver(&mut self, cx: &Context<'_>) -> Poll<()> {
         let Some(driver) = &mut self.driver else { return Poll::Ready(()) };
         self.task.0.register(cx.waker());

@@ -69,6 +69,7 @@ impl ReverseProxy {
                 () = failover.moved_from(upstream.address.ip()), if repeatable.is_some() => None,
             };
             let has_time = Instant::now() < deadline;
+            // `sent` is `None` if another host has become the leader meanwhile.
             request = match (sent, &repeatable) {
                 (None, Some(repeatable)) => repeatable.request(),
                 (Some(Ok(answer)), Some(repeatable)) if has_time && failover.is_retried(&answer) => {

@@ -72,6 +72,7 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
     add_client(headers, client);
 }
 
+/// The host and port of an authority, without any `user:password@`.
 fn without_login(authority: &Authority) -> &str {
     authority.as_str().rsplit('@').next().unwrap_or_default()
 }
@@ -110,12 +111,13 @@ fn remove_named(headers: &mut HeaderMap) {
 /// Whether a header describes the client. CGI makes no difference between `-` and `_`.
 fn describes_client(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
-    let starts_with = |known: &str| {
-        let is_same = |(actual, known): (&u8, u8)| *actual == known || (*actual, known) == (b'_', b'-');
-        name.len() >= known.len() && name.iter().zip(known.bytes()).all(is_same)
+    let starts_with = |expected: &str| {
+        let is_same =
+            |(actual, expected): (&u8, u8)| *actual == expected || (*actual, expected) == (b'_', b'-');
+        name.len() >= expected.len() && name.iter().zip(expected.bytes()).all(is_same)
     };
     starts_with("x-forwarded")
-        || CLIENT_HEADERS.iter().any(|known| known.len() == name.len() && starts_with(known))
+        || CLIENT_HEADERS.iter().any(|expected| expected.len() == name.len() && starts_with(expected))
 }
 
 /// Adds the `X-Forwarded-*` headers. The request's own values are kept only if it comes from a trusted proxy.
@@ -128,10 +130,10 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
             headers.remove(name);
         }
     }
-    let (scheme, usual_port) = if client.is_encrypted { ("https", "443") } else { ("http", "80") };
+    let (scheme, default_port) = if client.is_encrypted { ("https", "443") } else { ("http", "80") };
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
     let host = headers.get(HOST).cloned();
-    let port = host.as_ref().and_then(port_of).unwrap_or_else(|| HeaderValue::from_static(usual_port));
+    let port = host.as_ref().and_then(port_of).unwrap_or_else(|| HeaderValue::from_static(default_port));
     headers.entry(FORWARDED_PORT).or_insert(port);
     if let Some(host) = host {
         headers.entry(FORWARDED_HOST).or_insert(host);
@@ -142,8 +144,8 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
             entry.insert(address);
         }
         Entry::Occupied(mut entry) => {
-            let known = entry.iter().map(HeaderValue::as_bytes);
-            let addresses: Vec<&[u8]> = known.chain([address.as_bytes()]).collect();
+            let earlier = entry.iter().map(HeaderValue::as_bytes);
+            let addresses: Vec<&[u8]> = earlier.chain([address.as_bytes()]).collect();
             // Valid values, joined with a comma, are a valid value.
             let joined = HeaderValue::from_bytes(&addresses.join(&b", "[..])).unwrap_or(address);
             entry.insert(joined);

@@ -156,6 +156,7 @@ impl ReverseProxy {
         }
     }
 
+    /// Rewrites the request's head, sends it by HTTP/2, to the leader or to any upstream, and converts the response.
     async fn exchange(
         &self,
         mut request: Request<RequestBody>,

@@ -116,8 +116,8 @@ impl Pool {
 }
 
 impl Shard {
-    /// Takes the most recently used connection to a server. It may have been closed; without `takes_any` that
-    /// is unlikely.
+    /// Takes the most recently used connection to a server. Unless `takes_any`, only if it has been idle so briefly that the
+    /// server is unlikely to have closed it.
     pub(super) fn take(&self, upstream: &Upstream, takes_any: bool) -> Option<Box<Connection>> {
         let mut idle = lock(&self.idle);
         let connections = idle.get_mut(&upstream.address)?;

@@ -59,12 +59,12 @@ impl PrivatePools {
         }
         let mut pools = lock(&self.pools);
         self.has_pools.store(true, Ordering::Relaxed);
-        let new = || PrivatePool {
+        let new_pool = || PrivatePool {
             http1: Arc::default(),
             http2: Http2Pool::default(),
             connection: connection.clone(),
         };
-        Some(pools.entry(owner).or_insert_with(|| Arc::new(new())).clone())
+        Some(pools.entry(owner).or_insert_with(|| Arc::new(new_pool())).clone())
     }
 
     /// Closes the connections of clients that have left, and those that are idle for long.
@@ -79,6 +79,7 @@ impl PrivatePools {
     }
 }
 
+/// Whether a request uses one of the `SCHEMES`, which authenticate the whole connection.
 fn authenticates_connection(headers: &HeaderMap) -> bool {
     let mut values = headers.get_all(AUTHORIZATION).iter().chain(headers.get_all(PROXY_AUTHORIZATION));
     values.any(|value| {

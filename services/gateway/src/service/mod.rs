@@ -88,11 +88,12 @@ impl Gateway {
             None => Masters::detected(&config.master),
         };
         let grants = GrantsCopy::default();
-        let copy = grants.clone();
+        let grants_copy = grants.clone();
         let stored = config.cluster_server.as_ref().and_then(|server| server.stored_grants.clone());
-        let record =
-            move || copy.current_access_policy().ok().map(|policy| policy.grants).or_else(|| stored.clone());
-        guard.authenticator().follow_record(record);
+        let access_record = move || {
+            grants_copy.current_access_policy().ok().map(|policy| policy.grants).or_else(|| stored.clone())
+        };
+        guard.authenticator().follow_record(access_record);
         let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {
             relay = Some(ChallengeRelay { client: config.client.clone(), leader: leader.clone() });

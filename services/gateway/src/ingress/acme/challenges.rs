@@ -38,11 +38,12 @@ impl Drop for PublishedAnswer {
 }
 
 impl Challenges {
-    /// No code can panic while it is locked.
+    /// Locks the answers. Poisoning is ignored, since no code can panic while holding the lock.
     fn write(&self) -> RwLockWriteGuard<'_, Answers> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The response of the first matching challenge: this gateway's own, then the relayed ones, newest first.
     fn find(&self, is_wanted: impl Fn(&Challenge) -> bool) -> Option<String> {
         let answers = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let mut challenges = answers.local.iter().chain(answers.relayed.iter().rev());

@@ -211,12 +211,13 @@ impl AcmeClient {
     /// Ends the backoff of refused names whose app has been restarted.
     fn retry_restarted(&mut self, table: &RoutingTable) {
         for (name, failure) in &mut self.failures {
-            let Some(known_instances) = &mut failure.instances else { continue };
+            let Some(baseline) = &mut failure.instances else { continue };
             let current = table.instances_of(name);
-            let is_replaced = !known_instances.is_subset(&current) && !current.is_subset(known_instances);
+            // Some instance is gone and some is new, so scaling alone doesn't count.
+            let is_replaced = !baseline.is_subset(&current) && !current.is_subset(baseline);
             // The first instances after the failure are only recorded, as the baseline.
-            if known_instances.is_empty() || (is_replaced && self.schedule.skip_backoff(now(), name)) {
-                *known_instances = current;
+            if baseline.is_empty() || (is_replaced && self.schedule.skip_backoff(now(), name)) {
+                *baseline = current;
             }
         }
     }
@@ -228,6 +229,7 @@ impl AcmeClient {
         Ok(self.http.insert(http).clone())
     }
 
+    /// Asks the server when to renew a certificate, and tells the schedule, also if there is no answer.
     async fn fetch_window(
         &mut self,
         name: &str,
@@ -246,7 +248,8 @@ impl AcmeClient {
         self.schedule.set_window(now(), name, validity, window);
     }
 
-    /// Orders a certificate, stores it, and records the result.
+    /// Orders a certificate, stores it, and records the result. Returns the failure, or `None` after a success or if another
+    /// gateway holds the name's lock. `validity` is that of the name's current certificate.
     async fn obtain(&mut self, wanted: &Wanted<'_>, validity: Option<Validity>) -> Option<Failure> {
         let name = wanted.name;
         let loaded_until = SystemTime::now() - LOAD_TIME;
@@ -260,6 +263,7 @@ impl AcmeClient {
         let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted, loaded_until)));
         let result =
             ordering.await.unwrap_or_else(|_| Err(OrderError::Server("the order timed out".to_owned())));
+        // 0 means that the server has sent no `Retry-After`.
         let retry_at = self.http.as_ref().map_or(0, AcmeHttp::take_retry_time);
         // The lock of a refused name is kept, or the other gateways would use up the server's limit of failures.
         let is_refused = matches!(result, Err(OrderError::Refused(_) | OrderError::Limited(_)));
@@ -307,6 +311,7 @@ impl AcmeClient {
         })
     }
 
+    /// Orders and stores a certificate under the directory's lock, unless its file was written after `loaded_until`.
     async fn order(&mut self, wanted: &Wanted<'_>, loaded_until: SystemTime) -> Result<(), OrderError> {
         let _lock = loop {
             match self.storage.try_lock().map_err(|error| self.unwritable(&error))? {
@@ -341,12 +346,12 @@ impl AcmeClient {
         }
         let contact = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-        let wanted =
+        let new_account =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
         let key = self.settings.external_account.as_ref().map(ExternalAccount::read_key).transpose();
         let key = key.map_err(|error| OrderError::Server(format!("--acme_eab_key_file: {error}")))?;
         let (account, credentials) =
-            builder.create(&wanted, self.settings.directory.clone(), key.as_ref()).await?;
+            builder.create(&new_account, self.settings.directory.clone(), key.as_ref()).await?;
         let credentials = serde_json::to_vec(&credentials).map_err(instant_acme::Error::from)?;
         self.credentials.clone_from(&credentials);
         self.write(move |storage| storage.put_account(&credentials)).await?;

@@ -97,6 +97,7 @@ pub(super) async fn order_certificate(
     Ok(format!("{}\n{chain}", key.trim_end()))
 }
 
+/// Publishes a response for each pending authorization, and asks the server to check it. Dropping the result withdraws them.
 async fn answer_challenges(
     order: &mut Order,
     wanted: &Wanted<'_>,
@@ -130,7 +131,7 @@ async fn answer_challenges(
     Ok(answers)
 }
 
-/// Finds the reason in the order's challenges.
+/// Finds out from the order's challenges why the server has refused it.
 async fn refusal(order: &mut Order) -> Result<String, OrderError> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

@@ -38,6 +38,7 @@ impl ChallengeRelay {
     pub(super) async fn share(&self, challenge: &Challenge) {
         let body = serde_json::json!(challenge).to_string();
         let request = HttpRequest::post(CHALLENGES_PATH, wire::media::JSON, body.into());
+        // Only a conflict is retried: another gateway is validating the same name.
         let mut cause = String::new();
         for _ in 0..MAX_ATTEMPTS {
             match self.send(&request).await {
@@ -64,11 +65,11 @@ impl ChallengeRelay {
 
     /// Receives the challenges of all gateways; never returns.
     pub(in crate::ingress) async fn follow(mut self, challenges: Challenges) {
-        let mut newest = String::new();
+        let mut newest_token = String::new();
         loop {
             let request = HttpRequest {
                 timeout: POLL_TIMEOUT,
-                ..HttpRequest::get(format!("{CHALLENGES_PATH}?after={newest}"))
+                ..HttpRequest::get(format!("{CHALLENGES_PATH}?after={newest_token}"))
             };
             self.leader.mark_unchanged();
             let mut leader = self.leader.clone();
@@ -78,7 +79,7 @@ impl ChallengeRelay {
             };
             match answer.and_then(|answer| serde_json::from_slice::<Vec<Challenge>>(&answer.body).ok()) {
                 Some(pending) => {
-                    newest = pending.last().map(Challenge::token).unwrap_or_default().to_owned();
+                    newest_token = pending.last().map(Challenge::token).unwrap_or_default().to_owned();
                     challenges.set_relayed(pending);
                 }
                 // `share` logs the cause when it matters.

@@ -49,8 +49,8 @@ pub(super) struct HostName<'a> {
 impl HostName<'_> {
     fn is_due(&self, now: u64) -> bool {
         self.validity.is_none_or(|validity| {
-            let needed = if self.is_own { (validity.until - validity.from) / RENEWAL_FRACTION } else { 0 };
-            validity.until.saturating_sub(now) <= needed
+            let margin = if self.is_own { (validity.until - validity.from) / RENEWAL_FRACTION } else { 0 };
+            validity.until.saturating_sub(now) <= margin
         })
     }
 }
@@ -82,8 +82,9 @@ struct NextAttempt {
 
 impl NextAttempt {
     /// Records a failure, and returns the delay until the next attempt.
-    fn postpone(&mut self, now: u64, first: u64, longest: u64) -> Duration {
-        let pause = Backoff::new(Duration::from_secs(first), Duration::from_secs(longest)).nth(self.failures);
+    fn postpone(&mut self, now: u64, first_pause: u64, max_pause: u64) -> Duration {
+        let pause =
+            Backoff::new(Duration::from_secs(first_pause), Duration::from_secs(max_pause)).nth(self.failures);
         *self = NextAttempt { failures: self.failures + 1, until: now + pause.as_secs() };
         pause
     }
@@ -130,6 +131,7 @@ impl Schedule {
             let pause = self.pauses.get(name.name).copied().unwrap_or_default();
             (pause.until.max(earliest_order), pause.failures, name.name)
         });
+        // Order the name that is due first. If none may be ordered yet, fetch an outdated renewal window, or else wait.
         match times.min() {
             Some((time, failures, name)) if time <= now => {
                 self.orders.push_back(now);
@@ -156,10 +158,12 @@ impl Schedule {
         self.advice.retain(|_, advice| advice.validity.until > now || advice.fetch_at > now);
         // The expiry time serves as jitter: it spreads renewals over the window, and stays the same across restarts.
         let renew_at = window.map(|window| window.start + validity.until % (window.end - window.start));
-        let known = self.advice.get(name).filter(|old| old.validity == validity).and_then(|old| old.renew_at);
+        let previous_renew_at =
+            self.advice.get(name).filter(|old| old.validity == validity).and_then(|old| old.renew_at);
         let fetch_at = window.and_then(|window| window.retry_at).unwrap_or(now + WINDOW_INTERVAL);
         let fetch_at = fetch_at.clamp(now + MIN_WINDOW_INTERVAL, now + MAX_PAUSE);
-        self.advice.insert(name.to_owned(), Advice { validity, renew_at: renew_at.or(known), fetch_at });
+        self.advice
+            .insert(name.to_owned(), Advice { validity, renew_at: renew_at.or(previous_renew_at), fetch_at });
     }
 
     /// Replaces the pause of a name, or else of all orders, by the time in the server's `Retry-After`. Returns the pause.
@@ -189,6 +193,7 @@ impl Schedule {
         self.pauses.entry(name.to_owned()).or_default().until = now + LOCK_PAUSE;
     }
 
+    /// Ends all backoff of the server and the name, but leaves time to load the new certificate before the name is due again.
     pub(super) fn succeeded(&mut self, now: u64, name: &str) {
         self.server_pause = NextAttempt::default();
         self.pauses.retain(|_, pause| pause.until + MAX_PAUSE > now);
@@ -197,9 +202,9 @@ impl Schedule {
 
     /// Records that the server refused the name, perhaps because of a limit. Returns the pause until the next order for it.
     pub(super) fn name_failed(&mut self, now: u64, name: &str, is_limited: bool) -> Duration {
-        let first = if is_limited { LIMIT_PAUSE } else { FIRST_PAUSE };
+        let first_pause = if is_limited { LIMIT_PAUSE } else { FIRST_PAUSE };
         let pause = self.pauses.entry(name.to_owned()).or_default();
-        pause.postpone(now, first, MAX_PAUSE)
+        pause.postpone(now, first_pause, MAX_PAUSE)
     }
 
     /// Records that the server can't be used. Returns the pause until the next order.

@@ -24,6 +24,7 @@ impl SealingKey {
         Ok(SealingKey { id: hex::encode(&hmac::sign(&secret, b"tepui acme id").as_ref()[..4]), key })
     }
 
+    /// Encrypts a file, bound to its name. The result is the nonce and the ciphertext in base64.
     pub(super) fn seal(&self, name: &str, mut content: Vec<u8>) -> Option<String> {
         let nonce: [u8; NONCE_LEN] = generate(&SystemRandom::new()).ok()?.expose();
         self.key
@@ -32,6 +33,7 @@ impl SealingKey {
         Some(BASE64_STANDARD.encode([&nonce[..], &content[..]].concat()))
     }
 
+    /// Decrypts the result of `seal`; `None` if it is damaged, or was sealed with another name or key.
     pub(super) fn open(&self, name: &str, sealed: &str) -> Option<Vec<u8>> {
         let mut bytes = BASE64_STANDARD.decode(sealed).ok()?;
         let (nonce, content) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;

@@ -98,7 +98,7 @@ impl SharedFiles {
         SharedFiles { cluster, storage, compared: Mutex::default(), last_success: Instant::now().into() }
     }
 
-    /// Never returns.
+    /// Keeps synchronizing the directory with the cluster's store, and reports a lasting failure. Never returns.
     pub(in crate::ingress) async fn follow(self: Arc<Self>) {
         loop {
             let problem = match self.synchronize(false).await {
@@ -133,6 +133,7 @@ impl SharedFiles {
         *self.compared.lock().await = None;
     }
 
+    /// Whether no synchronization has succeeded for `OUTAGE_TIME`.
     fn is_cut_off(&self) -> bool {
         locking::lock(&self.last_success).elapsed() > OUTAGE_TIME
     }
@@ -144,10 +145,10 @@ impl SharedFiles {
     /// Copies newer files in both directions, unless neither side has changed. `may_have_changed` refers to the local files.
     async fn synchronize(&self, may_have_changed: bool) -> io::Result<()> {
         let mut compared = self.compared.lock().await;
-        let before = compared.take();
+        let last_compared = compared.take();
         let key = SealingKey::read(&self.cluster.secret_file)?;
         let stored = of_key(self.send(AcmeAction::List).await?.versions, &key);
-        if may_have_changed || before.as_ref() != Some(&stored) {
+        if may_have_changed || last_compared.as_ref() != Some(&stored) {
             let local = self.storage.on_thread(Storage::versions).await?;
             for name in newer(&stored, &local, now()) {
                 self.download(&key, name).await?;
@@ -172,8 +173,8 @@ impl SharedFiles {
 
     async fn upload(&self, key: &SealingKey, name: String) -> io::Result<()> {
         let file_name = name.clone();
-        let found = self.storage.on_thread(move |storage| Ok(storage.read(&file_name))).await?;
-        let Some((version, content)) = found else { return Ok(()) };
+        let local_file = self.storage.on_thread(move |storage| Ok(storage.read(&file_name))).await?;
+        let Some((version, content)) = local_file else { return Ok(()) };
         let sealed =
             key.seal(&name, content).ok_or_else(|| io::Error::other(format!("failed to encrypt {name}")))?;
         self.send(AcmeAction::Put(format!("{}/{name}", key.id), AcmeFile { version, sealed })).await.map(drop)
@@ -189,13 +190,13 @@ fn of_key(versions: Versions, key: &SealingKey) -> Versions {
         .collect()
 }
 
-/// The files to copy from one side to the other.
+/// The unexpired files in `from` that `to` lacks, or has in an older version with other content.
 fn newer(from: &Versions, to: &Versions, now: u64) -> Vec<String> {
-    let wanted = from.iter().filter(|&(name, version)| {
+    let to_copy = from.iter().filter(|&(name, version)| {
         version.expires > now
             && to.get(name).is_none_or(|other| other.digest != version.digest && other < version)
     });
-    wanted.map(|(name, _)| name.clone()).collect()
+    to_copy.map(|(name, _)| name.clone()).collect()
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl Storage {
         Ok(files.filter_map(|file| self.read(&file).map(|(version, _)| (file, version))).collect())
     }
 
-    /// None if the file is missing or damaged.
+    /// A file's version and content; `None` if it is missing or damaged. The account's version is its modification time.
     pub(super) fn read(&self, file: &str) -> Option<(AcmeVersion, Vec<u8>)> {
         let path = self.path_of(file);
         let content = fs::read(&path).ok()?;

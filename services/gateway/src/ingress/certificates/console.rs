@@ -24,12 +24,16 @@ impl ResolvesServerCert for ConsoleCertificates {
         if is_tepui(&client) || !(self.names.contains(&name) || self.names.contains(&wildcard)) {
             return None;
         }
-        self.store.now().of_name(&name).filter(|found| found.is_valid(now())).map(|found| found.key.clone())
+        self.store
+            .now()
+            .of_name(&name)
+            .filter(|certificate| certificate.is_valid(now()))
+            .map(|certificate| certificate.key.clone())
     }
 }
 
-/// The CLI trusts only the cluster's CA, under any name, and released versions don't identify themselves. But unlike
-/// browsers it sends no ALPN, and unlike other TLS libraries it offers only the cipher suites of rustls.
+/// Whether the client is tepui's CLI, which trusts only the cluster's CA. Released versions don't identify themselves, but
+/// unlike browsers they send no ALPN, and unlike other TLS libraries they offer only the cipher suites of rustls.
 fn is_tepui(client: &ClientHello<'_>) -> bool {
     let is_rustls_suite = |suite: &CipherSuite| {
         *suite == CipherSuite::TLS_EMPTY_RENEGOTIATION_INFO_SCSV

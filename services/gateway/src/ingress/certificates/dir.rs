@@ -45,12 +45,12 @@ struct PemFile {
 
 /// All files below a directory in the order of their names, without hidden ones.
 pub(super) fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    collect(dir, MAX_DEPTH, &mut found)?;
-    Ok(found)
+    let mut files = Vec::new();
+    collect(dir, MAX_DEPTH, &mut files)?;
+    Ok(files)
 }
 
-fn collect(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> io::Result<()> {
+fn collect(dir: &Path, depth: usize, files: &mut Vec<PathBuf>) -> io::Result<()> {
     let mut paths: Vec<PathBuf> =
         fs::read_dir(dir)?.take(MAX_FILES).flatten().map(|entry| entry.path()).collect();
     paths.sort();
@@ -59,10 +59,10 @@ fn collect(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> io::Result<()>
     paths.retain(|path| !is_hidden(path));
     for path in paths {
         if !path.is_dir() {
-            found.push(path);
-        } else if depth > 0 && found.len() < MAX_FILES {
+            files.push(path);
+        } else if depth > 0 && files.len() < MAX_FILES {
             // A directory that can't be read hides only its own certificates.
-            if let Err(error) = collect(&path, depth - 1, found) {
+            if let Err(error) = collect(&path, depth - 1, files) {
                 tracing::warn!(%error, "failed to read certificates in {}", path.display());
             }
         }
@@ -76,14 +76,14 @@ pub(super) fn read(files: &[PathBuf]) -> (Vec<Certificate>, Vec<String>) {
     for file in files {
         dirs.entry(file.parent().unwrap_or(Path::new(""))).or_default().push(file);
     }
-    let mut found = Vec::new();
+    let mut certificates = Vec::new();
     let mut problems = Vec::new();
-    dirs.values().for_each(|files| read_dir(files, &mut found, &mut problems));
-    (found, problems)
+    dirs.values().for_each(|files| read_dir(files, &mut certificates, &mut problems));
+    (certificates, problems)
 }
 
 /// Loads all keys and chains in the files of one directory, then pairs each chain with its key.
-fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec<String>) {
+fn read_dir(files: &[&PathBuf], certificates: &mut Vec<Certificate>, problems: &mut Vec<String>) {
     let provider = rustls::crypto::ring::default_provider();
     let mut chains = Vec::new();
     let mut keys = BTreeMap::new();
@@ -107,12 +107,12 @@ fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec
     }
     // certbot: `cert.pem` has the same certificate as `fullchain.pem`, without the ones that clients need to verify it.
     chains.sort_by_key(|(_, chain)| std::cmp::Reverse(chain.len()));
-    let mut known = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for (file, chain) in chains {
-        let Some(leaf) = chain.first().filter(|leaf| !known.contains(&leaf[..])).cloned() else { continue };
-        known.extend(chain.iter().map(|certificate| certificate.to_vec()));
+        let Some(leaf) = chain.first().filter(|leaf| !seen.contains(&leaf[..])).cloned() else { continue };
+        seen.extend(chain.iter().map(|certificate| certificate.to_vec()));
         match certificate(file, &leaf, chain, &keys) {
-            Ok(certificate) => found.extend(certificate),
+            Ok(certificate) => certificates.extend(certificate),
             Err(why) => problems.push(format!("{}: {why}", file.display())),
         }
     }
@@ -164,7 +164,7 @@ impl PemFile {
         let keys = keys.map_err(damage)?;
         let has_pem_extension = path
             .extension()
-            .is_some_and(|end| ["pem", "crt", "cer", "key"].iter().any(|known| end == *known));
+            .is_some_and(|extension| ["pem", "crt", "cer", "key"].iter().any(|known| extension == *known));
         if has_pem_extension && !has(b"-----BEGIN ") {
             return Err("this file is not in PEM".to_owned());
         }

@@ -44,6 +44,7 @@ impl Issuer {
         ca_key: &Path,
         routes: watch::Receiver<Arc<RoutingTable>>,
     ) -> Result<Issuer, CaError> {
+        // Only checks that the key is usable; it is read again for each certificate.
         Signer::from_pem(&authority::files::read(ca_key)?)?;
         Ok(Issuer { ca_key: ca_key.to_owned(), routes, cache: Mutex::default() })
     }

@@ -58,6 +58,7 @@ impl CertificateTable {
         let now = now();
         // A `*` stands for one label.
         let domain = name.find('.').and_then(|dot| name.get(dot..));
+        // `max_by_key` returns the last of equals, so reversing makes the first one loaded win.
         let best = |name: &str| {
             self.by_name
                 .get(name)?
@@ -71,9 +72,10 @@ impl CertificateTable {
         }
     }
 
+    /// The key for a host name, or else that of the first certificate.
     fn key(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
-        let found = name.and_then(|name| self.of_name(name)).or(self.first.as_ref());
-        found.map(|certificate| certificate.key.clone())
+        let chosen = name.and_then(|name| self.of_name(name)).or(self.first.as_ref());
+        chosen.map(|certificate| certificate.key.clone())
     }
 }
 

@@ -52,7 +52,7 @@ pub(in crate::ingress) fn server_config(
 }
 
 fn self_signed(provider: &CryptoProvider) -> Option<CertifiedKey> {
-    let made = rcgen::generate_simple_self_signed(["tepui.invalid".to_owned()]).ok()?;
-    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    CertifiedKey::from_der(vec![made.cert.der().clone()], key, provider).ok()
+    let generated = rcgen::generate_simple_self_signed(["tepui.invalid".to_owned()]).ok()?;
+    let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
+    CertifiedKey::from_der(vec![generated.cert.der().clone()], key, provider).ok()
 }

@@ -90,6 +90,7 @@ impl TableBuilder {
             }
             now.duration_since(app.last_seen) < ABSENCE
         });
+        // Nothing has changed if the tasks hash the same and no absent app has expired.
         if self.last_hash.replace(hash) == Some(hash) && self.apps.len() == apps {
             return None;
         }
@@ -116,19 +117,19 @@ impl TableBuilder {
         apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
         let mut problems = Vec::new();
         let mut upstreams = Vec::new();
-        let mut used = BTreeMap::<&str, usize>::new();
+        let mut used_routes = BTreeMap::<&str, usize>::new();
         for (id, app) in apps {
             let tasks = tasks.get(id).map(Vec::as_slice).unwrap_or_default();
             if let Some(team) = &id.team {
-                let used = used.entry(team).or_default();
+                let used_routes = used_routes.entry(team).or_default();
                 let routes: usize = app.versions.iter().map(|version| version.exposures.routes()).sum();
-                if *used + routes > MAX_TEAM_ROUTES {
+                if *used_routes + routes > MAX_TEAM_ROUTES {
                     let cause =
                         format!("it has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all");
                     problems.push(app.workload.problem(ProblemKind::RouteClosed, cause, "remove some"));
                     continue;
                 }
-                *used += routes;
+                *used_routes += routes;
             }
             let app_claims = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
             claims.add(&app.workload, app.number, app_claims);
@@ -136,7 +137,7 @@ impl TableBuilder {
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
         }
-        for (team, routes) in used {
+        for (team, routes) in used_routes {
             problems.extend(
                 Usage::count("ingress routes", routes, MAX_TEAM_ROUTES).problem_at(team, "remove some"),
             );
@@ -254,8 +255,8 @@ impl InstanceTable {
     /// Gets or creates an instance. An existing one keeps its load counters.
     fn get(&mut self, task: &TaskKey, address: SocketAddr) -> Arc<Instance> {
         let key = (task.clone(), address);
-        let known = self.former.remove(&key);
-        let make = || known.unwrap_or_else(|| Arc::new(Instance::new(task, address)));
+        let existing = self.former.remove(&key);
+        let make = || existing.unwrap_or_else(|| Arc::new(Instance::new(task, address)));
         self.present.entry(key).or_insert_with(make).clone()
     }
 }
@@ -282,7 +283,8 @@ impl App {
                 let available =
                     version_tasks.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
                 let instance = |(key, task): &(&TaskKey, &Task)| {
-                    let fixed = fixed_address(directory, task, port).filter(|at| !own_listeners.contains(at));
+                    let fixed = fixed_address(directory, task, port)
+                        .filter(|address| !own_listeners.contains(address));
                     let address = fixed.or_else(|| directory.address(task, port_index(task, port)?));
                     if address.is_none() {
                         let cause = "a route leads to a port that its instances don't have";
@@ -367,20 +369,20 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
             PortChoice::Name(_) => None,
         };
     }
-    let first = first_protocols(ports);
+    let positions = first_protocols(ports);
     match port {
-        PortChoice::Index(index) => first.get(*index).copied(),
+        PortChoice::Index(index) => positions.get(*index).copied(),
         PortChoice::Name(name) => ports.iter().position(|other| other.name == *name),
         // Only Marathon names the container's ports. For other tasks the only port must be the one.
         PortChoice::Number(number) => {
-            let only = if let [index] = first[..] { Some(index) } else { None };
+            let only_port = if let [index] = positions[..] { Some(index) } else { None };
             let is_mapped =
                 |other: &DiscoveryPort| other.labels.get("container-port") == Some(&number.to_string());
             ports
                 .iter()
                 .position(is_mapped)
                 .or_else(|| ports.iter().position(|other| other.number == *number))
-                .or(only)
+                .or(only_port)
         }
     }
 }
@@ -388,13 +390,13 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
 /// Positions of the ports in the app's definition. A port with both TCP and UDP is listed twice, and counts
 /// once.
 fn first_protocols(ports: &[DiscoveryPort]) -> Vec<usize> {
-    let is_other_protocol = |at: usize| {
-        let (Some(port), Some(before)) =
-            (ports.get(at), at.checked_sub(1).and_then(|before| ports.get(before)))
+    let is_other_protocol = |index: usize| {
+        let (Some(port), Some(previous)) =
+            (ports.get(index), index.checked_sub(1).and_then(|previous| ports.get(previous)))
         else {
             return false;
         };
-        (port.number, &port.name) == (before.number, &before.name) && port.protocol != before.protocol
+        (port.number, &port.name) == (previous.number, &previous.name) && port.protocol != previous.protocol
     };
-    (0..ports.len()).filter(|at| !is_other_protocol(*at)).collect()
+    (0..ports.len()).filter(|index| !is_other_protocol(*index)).collect()
 }

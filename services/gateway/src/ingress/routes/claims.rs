@@ -50,20 +50,22 @@ impl AppClaims {
     /// old and new instances share the requests, with the new options. Of duplicate claims within one
     /// version, the first wins.
     pub(super) fn add(&mut self, place: Place, version: usize, claim: &Claim) {
-        let Some((known_version, known)) = self.0.get_mut(&place) else {
+        let Some((current_version, current)) = self.0.get_mut(&place) else {
             self.0.insert(place, (version, claim.clone()));
             return;
         };
-        if known.is_fallback != claim.is_fallback {
-            if known.is_fallback {
-                (*known_version, *known) = (version, claim.clone());
+        // A real claim replaces a fallback. Two claims of the same kind are merged if their versions differ.
+        if current.is_fallback != claim.is_fallback {
+            if current.is_fallback {
+                (*current_version, *current) = (version, claim.clone());
             }
-        } else if *known_version != version {
-            let (newer, older) = if *known_version < version { (claim, &*known) } else { (&*known, claim) };
+        } else if *current_version != version {
+            let (newer, older) =
+                if *current_version < version { (claim, &*current) } else { (&*current, claim) };
             let instances = newer.instances.iter().chain(&older.instances).cloned().collect();
             let has_tasks = newer.has_tasks || older.has_tasks;
-            (*known_version, *known) =
-                ((*known_version).max(version), Claim { instances, has_tasks, ..newer.clone() });
+            (*current_version, *current) =
+                ((*current_version).max(version), Claim { instances, has_tasks, ..newer.clone() });
         }
     }
 }
@@ -89,16 +91,17 @@ impl Claims {
     pub(super) fn add(&mut self, app: &Workload, number: u64, claims: AppClaims) {
         for (place, (_, claim)) in claims.0 {
             let mut owner = Owner { app: app.clone(), number, claim };
-            if let Some(known) = self.owners.get_mut(&place) {
+            if let Some(current) = self.owners.get_mut(&place) {
                 let rank = |owner: &Owner| (owner.claim.has_tasks, owner.claim.weight, Reverse(owner.number));
-                if rank(&owner) > rank(known) {
-                    std::mem::swap(&mut owner, known);
+                if rank(&owner) > rank(current) {
+                    std::mem::swap(&mut owner, current);
                 }
+                // After the swap, `owner` is the loser.
                 if owner.claim.has_tasks {
                     let cause = format!(
                         "{place} belongs to app '{}', which is older or has a larger weight, so app '{}' gets no \
                          requests for it",
-                        known.app.name, owner.app.name
+                        current.app.name, owner.app.name
                     );
                     self.conflicts.push(owner.app.problem(
                         ProblemKind::RouteConflict,

@@ -106,6 +106,7 @@ impl RoutingTable {
         routes.flat_map(|(_, route)| route.instances.cookies()).map(str::to_owned).collect()
     }
 
+    /// The number of routes on the HTTPS port.
     pub(super) fn len(&self) -> usize {
         let HostTable { exact, below, any } = &self.https;
         exact.values().chain(below.values()).map(Vec::len).sum::<usize>() + any.len()
@@ -127,11 +128,12 @@ impl HostTable {
             HostPattern::Below(domain) => self.below.entry(domain).or_default(),
             HostPattern::Any => &mut self.any,
         };
-        let at = routes.partition_point(|(other, _)| *other <= path);
-        routes.insert(at, (path, route));
+        let index = routes.partition_point(|(other, _)| *other <= path);
+        routes.insert(index, (path, route));
     }
 }
 
+/// The first of a host's routes whose pattern matches `path`.
 fn of_path<'a>(routes: &'a PathTable, path: &str) -> Option<&'a Arc<Route>> {
     routes.iter().find(|(pattern, _)| pattern.matches(path)).map(|(_, route)| route)
 }
