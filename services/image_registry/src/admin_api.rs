@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Router<Arc<Registry>> {
         .route(PRUNE_PATH, post(prune))
 }
 
-/// With `?path=/shop`, that quota is included even if nothing is stored there.
+/// Lists the images and quotas that the caller may view. With `?path=/shop`, that quota is included even if it is unused.
 async fn list(
     State(registry): State<Arc<Registry>>,
     Extension(caller): Extension<Caller>,
@@ -71,6 +71,7 @@ async fn list(
     Ok(Json(list))
 }
 
+/// Lists the tagged or used images that this server lacks, as far as the caller may view them.
 async fn missing(
     State(registry): State<Arc<Registry>>,
     Extension(caller): Extension<Caller>,

@@ -72,7 +72,7 @@ struct Backups {
 }
 
 impl Registry {
-    /// Never returns.
+    /// Keeps backing up the images to the current target, and restoring lost blobs from it. Never returns.
     pub async fn keep_backups(
         self: Arc<Self>,
         cluster_id: String,
@@ -124,6 +124,7 @@ fn describe(error: &io::Error) -> Problem {
 }
 
 impl Backups {
+    /// Whether the pause is over. A changed catalog cuts it short, unless the last round has failed.
     fn is_due(&self) -> bool {
         self.paused_until <= Instant::now()
             || (!self.has_failed && self.registry.catalog().repositories != self.saved.repositories)
@@ -184,6 +185,7 @@ impl Backups {
             self.run_on(ROOT_REPOSITORY, &["cat", "config", "--no-lock"]).await?;
             return self.run(&["init"]).await.map(drop);
         };
+        // A null first element means that there is no snapshot yet.
         if !is_restored || serde_json::from_str::<serde_json::Value>(&list)?[0].is_null() {
             return Ok(());
         }
@@ -198,6 +200,7 @@ impl Backups {
         self.registry.merge(saved).await.map_err(io::Error::other)
     }
 
+    /// Backs up the blobs and the catalog if the images have changed, and records the newest stamp that the backup covers.
     async fn save(&mut self) -> io::Result<()> {
         let catalog = self.registry.catalog();
         if catalog.repositories == self.saved.repositories {
@@ -274,6 +277,7 @@ impl Backups {
         arguments.extend(paths.iter().copied());
         let found: Vec<Found> = serde_json::from_str(&self.run(&arguments).await?)?;
         let mut uncovered = paths.clone();
+        // Unlike `any`, `count` visits every file, so that all of them are marked as covered.
         let useful = found.into_iter().filter(|found| {
             found.matches.iter().filter(|file| uncovered.remove(file.path.as_str())).count() > 0
         });

@@ -99,11 +99,13 @@ fn is_partial(file: &Path) -> bool {
     file.file_name().unwrap_or_default().to_string_lossy().starts_with(PARTIAL_PREFIX)
 }
 
+/// A file's modification time in microseconds since 1970; `i64::MAX`, which never expires, if it is unknown.
 pub(crate) fn modified(metadata: &Metadata) -> i64 {
     metadata.modified().map_or(i64::MAX, micros)
 }
 
 impl Blobs {
+    /// Opens the directory, and deletes the partial files of interrupted uploads.
     pub fn open(root: PathBuf) -> io::Result<Blobs> {
         let blobs =
             Blobs { root, ages: Mutex::default(), awaited: Mutex::default(), has_refused: false.into() };
@@ -111,6 +113,7 @@ impl Blobs {
         Ok(blobs)
     }
 
+    /// The directory of a repository's blobs. It is named after the repository's path, with `+` for each slash.
     fn directory(&self, repository: &Repository) -> PathBuf {
         self.root.join(repository.directory().replace('/', "+"))
     }
@@ -128,6 +131,7 @@ impl Blobs {
         for directory in fs::read_dir(&self.root)? {
             let directory = directory?;
             let name = directory.file_name().to_string_lossy().into_owned();
+            // A directory's name is its path with `+` for slashes, so the part after the first `+` is the top level.
             if name.starts_with('+')
                 && top_level.is_none_or(|path| name.split('+').nth(1) == path.strip_prefix('/'))
             {
@@ -137,7 +141,7 @@ impl Blobs {
         Ok(files)
     }
 
-    /// The bytes of a top-level path, in the files whose time `counts`.
+    /// The bytes that a top-level path uses, in the files whose modification time `counts` accepts.
     pub fn used(&self, top_level: &str, counts: impl Fn(i64) -> bool) -> io::Result<u64> {
         let files = self.files(Some(top_level))?.into_iter().filter_map(|file| file.metadata().ok());
         Ok(files.filter(|file| counts(modified(file))).map(|file| file.len().max(MIN_FILE_BYTES)).sum())
@@ -152,6 +156,7 @@ impl Blobs {
         })
     }
 
+    /// Fails if writing `bytes` would use up the disk's reserve, or the disk is full already. A refusal is remembered.
     pub fn require_room(&self, bytes: u64) -> Result<()> {
         if self.space()?.shortage(bytes) > 0 || serving::full_disk::is_full() {
             self.has_refused.store(true, Ordering::Relaxed);
@@ -164,12 +169,13 @@ impl Blobs {
         self.has_refused.load(Ordering::Relaxed)
     }
 
+    /// Creates the temporary file for a new blob.
     pub fn begin(&self, repository: Repository) -> io::Result<Partial> {
         let directory = self.directory(&repository);
         if !directory.exists() {
             create_private(&directory)?;
             // The first push also creates the directories above.
-            self.root.ancestors().take(4).try_for_each(|above| File::open(above)?.sync_all())?;
+            self.root.ancestors().take(4).try_for_each(|ancestor| File::open(ancestor)?.sync_all())?;
         }
         let file = tempfile::Builder::new().prefix(PARTIAL_PREFIX).rand_bytes(24).tempfile_in(directory)?;
         Ok(Partial { repository, file, hasher: Hasher::new(Algorithm::Sha256) })
@@ -208,6 +214,7 @@ impl Blobs {
         lock(&self.awaited).contains_key(&self.path(repository, digest))
     }
 
+    /// Stops keeping these blobs for a push.
     pub fn release<'a>(&self, repository: &Repository, digests: impl Iterator<Item = &'a Digest>) {
         let mut awaited = lock(&self.awaited);
         for digest in digests {
@@ -254,12 +261,12 @@ impl Blobs {
     }
 
     /// Opens a blob at an offset. It is verified if that is 0.
-    pub fn read(&self, repository: &Repository, digest: Digest, from: u64) -> Result<Reader> {
+    pub fn read(&self, repository: &Repository, digest: Digest, offset: u64) -> Result<Reader> {
         let path = self.path(repository, &digest);
         let Ok(mut file) = File::open(&path) else { return Err(Error::NoBlob(digest)) };
-        let left = file.metadata()?.len().saturating_sub(from);
-        file.seek(SeekFrom::Start(from))?;
-        Ok(Reader { path, file, left, digest, hasher: (from == 0).then(|| Hasher::new(Algorithm::Sha256)) })
+        let left = file.metadata()?.len().saturating_sub(offset);
+        file.seek(SeekFrom::Start(offset))?;
+        Ok(Reader { path, file, left, digest, hasher: (offset == 0).then(|| Hasher::new(Algorithm::Sha256)) })
     }
 }
 
@@ -272,7 +279,8 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// A damaged blob is deleted before its last piece is sent, so the next request fetches it from another server.
+    /// Reads the next piece; `None` at the end. A damaged blob is deleted before its last piece is sent, so the next request
+    /// fetches it from another server.
     fn advance(mut self) -> io::Result<Option<(Bytes, Reader)>> {
         let length = self.left.min(READ_BYTES);
         let mut buffer = FOR_READS.take();

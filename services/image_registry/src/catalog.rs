@@ -24,8 +24,9 @@ pub(crate) struct Entry<T> {
 }
 
 impl<T: Clone> Entry<T> {
-    pub fn after(before: Option<&Entry<T>>, value: T, now: i64) -> Entry<T> {
-        Entry { stamp: before.map_or(now, |before| now.max(before.stamp + 1)), removed: None, value }
+    /// A live entry that wins over `previous`, even if the clock is behind its stamp.
+    pub fn after(previous: Option<&Entry<T>>, value: T, now: i64) -> Entry<T> {
+        Entry { stamp: previous.map_or(now, |previous| now.max(previous.stamp + 1)), removed: None, value }
     }
 
     /// The tombstone of this entry. It keeps the stamp, so a concurrent push wins.
@@ -108,13 +109,14 @@ pub struct Catalog {
 
 fn merge<K: Ord, T: Ord>(entries: &mut BTreeMap<K, Entry<T>>, other: BTreeMap<K, Entry<T>>) {
     for (key, entry) in other {
-        if entries.get(&key).is_none_or(|known| *known < entry) {
+        if entries.get(&key).is_none_or(|current| *current < entry) {
             entries.insert(key, entry);
         }
     }
 }
 
 impl Catalog {
+    /// A change with only these entries of one repository.
     pub(crate) fn of(repository: &Repository, records: Records) -> Catalog {
         Catalog { repositories: [(repository.clone(), records)].into(), ..Catalog::default() }
     }
@@ -124,6 +126,7 @@ impl Catalog {
         self.repositories.get(repository).unwrap_or(&NONE)
     }
 
+    /// Merges another catalog entry by entry, and forgets the removals that are older than `REMOVAL_MEMORY`.
     pub(crate) fn merge(&mut self, other: Catalog, now: i64) {
         self.restored = self.restored.max(other.restored);
         self.backed_up = self.backed_up.max(other.backed_up);
@@ -131,9 +134,9 @@ impl Catalog {
         self.pause = self.pause.max(other.pause);
         merge(&mut self.quotas, other.quotas);
         for (repository, records) in other.repositories {
-            let known = self.repositories.entry(repository).or_default();
-            merge(&mut known.images, records.images);
-            merge(&mut known.tags, records.tags);
+            let current = self.repositories.entry(repository).or_default();
+            merge(&mut current.images, records.images);
+            merge(&mut current.tags, records.tags);
         }
         let is_kept = |removed: Option<i64>| removed.is_none_or(|time| now - time < REMOVAL_MEMORY);
         self.repositories.retain(|_, records| {
@@ -145,6 +148,7 @@ impl Catalog {
 
     /// The size of the blobs of the live images that `counts` selects.
     pub(crate) fn bytes(&self, counts: impl Fn(&Repository, &Entry<Image>) -> bool) -> u64 {
+        // The repositories of a directory share their blobs, so each counts once per directory.
         let mut directories: BTreeMap<String, BTreeMap<&Digest, &u64>> = BTreeMap::new();
         for (repository, records) in &self.repositories {
             let images = records.live().filter(|(_, entry)| counts(repository, entry));

@@ -41,6 +41,7 @@ async fn ping() -> Response {
     ([("docker-distribution-api-version", "registry/2.0")], Json(json!({}))).into_response()
 }
 
+/// Handles a user's request below `/v2/`, after checking the role at the repository's directory.
 async fn of_user(
     State(registry): State<Arc<Registry>>,
     Extension(caller): Extension<Caller>,
@@ -63,6 +64,7 @@ async fn of_user(
     Box::pin(call.answer(body)).await
 }
 
+/// Handles a download below `/hosts/v2/`, for which a host certificate is enough.
 async fn of_host(
     State(registry): State<Arc<Registry>>,
     client: ConnectionHandle,
@@ -73,6 +75,7 @@ async fn of_host(
     if !matches!(client.tls_peer(), TlsPeer::Certified(_)) || call.kind == Kind::Upload {
         return Err(Error::Denied("only hosts of the cluster may download here".to_owned()));
     }
+    // Any name will do: `None` means that the deleted teams, whose images must stay hidden, are unknown.
     if call.registry.cluster.team_deleted_at("").is_none() {
         return Err(Error::Unavailable("no master has sent the teams".to_owned()));
     }
@@ -125,9 +128,9 @@ impl Call {
             ("/manifests", Kind::Manifest),
             ("/tags", Kind::Tags),
         ];
-        let found = kinds.into_iter().find_map(|(suffix, kind)| Some((rest.strip_suffix(suffix)?, kind)));
+        let matched = kinds.into_iter().find_map(|(suffix, kind)| Some((rest.strip_suffix(suffix)?, kind)));
         // The referrers API is unsupported too: after a 404, clients keep their list under a tag.
-        let (name, kind) = found.ok_or(Error::Unsupported)?;
+        let (name, kind) = matched.ok_or(Error::Unsupported)?;
         let repository = name.parse::<Repository>().map_err(invalid)?;
         let query = Query::parse(head.uri.query().unwrap_or_default());
         Ok(Call { registry, head, query, repository, kind, item: item.to_owned() })
@@ -149,6 +152,7 @@ impl Call {
             }
             (Kind::Upload, "PATCH" | "PUT") => self.upload(registry.resume(repository, item)?, body).await,
             (Kind::Upload, "GET") => self.suspend(registry.resume(repository, item)?, StatusCode::NO_CONTENT),
+            // Resuming takes the upload out of the waiting ones, and dropping it deletes its file.
             (Kind::Upload, "DELETE") => {
                 registry.resume(repository, item)?;
                 empty(status(StatusCode::NO_CONTENT))
@@ -182,6 +186,7 @@ impl Call {
         )
     }
 
+    /// Keeps an upload for its next request, and responds with its location and the range received so far.
     fn suspend(&self, partial: Partial, code: StatusCode) -> Result<Response> {
         let response = status(code)
             .header(LOCATION, format!("/v2/{}/blobs/uploads/{}", self.repository, partial.id()))
@@ -191,6 +196,7 @@ impl Call {
         empty(response)
     }
 
+    /// Appends the body to an upload. A PUT, or a `digest` in the query, completes it; otherwise it is suspended.
     async fn upload(&self, partial: Partial, body: Body) -> Result<Response> {
         let start =
             self.header(CONTENT_RANGE).split_once('-').and_then(|(start, _)| start.parse::<u64>().ok());
@@ -206,19 +212,20 @@ impl Call {
         self.created("blobs", &digest)
     }
 
+    /// Answers HEAD for a blob. One that exists is kept for the push, since the client won't upload it.
     async fn find_blob(&self) -> Result<Response> {
         let digest = self.item.parse::<Digest>().map_err(invalid)?;
-        let (repository, wanted) = (self.repository.clone(), digest.clone());
+        let (repository, blob_digest) = (self.repository.clone(), digest.clone());
         let claim = move |registry: &Registry| {
             // A truncated file must be uploaded again.
-            let listed = registry.listed_size(&repository, &wanted);
+            let listed = registry.listed_size(&repository, &blob_digest);
             let size = registry
-                .claim(&repository, &wanted)
+                .claim(&repository, &blob_digest)
                 .filter(|size| listed.is_none_or(|listed| listed == *size));
             if size.is_some() {
-                registry.blobs.mark_awaited(&repository, &wanted);
+                registry.blobs.mark_awaited(&repository, &blob_digest);
             }
-            size.ok_or(Error::NoBlob(wanted))
+            size.ok_or(Error::NoBlob(blob_digest))
         };
         let size = self.registry.blocking(claim).await?;
         empty(content(&digest, BLOB_TYPE, size))
@@ -240,20 +247,22 @@ impl Call {
         self.send(digest, &image.media_type, size).await
     }
 
-    /// Of the ranges, only the form that resumes a download is honoured.
+    /// Streams a blob or manifest, fetching it from another server if needed. Only ranges like `bytes=N-` are honoured.
     async fn send(&self, digest: Digest, media_type: &str, size: u64) -> Result<Response> {
         let range = self.header(RANGE).strip_prefix("bytes=").and_then(|range| range.strip_suffix('-'));
-        let from: u64 = range.and_then(|from| from.parse().ok()).unwrap_or(0);
-        if from >= size.max(1) {
+        let offset: u64 = range.and_then(|offset| offset.parse().ok()).unwrap_or(0);
+        if offset >= size.max(1) {
             return Err(Error::Range(size));
         }
         self.registry.ensure(&self.repository, &digest, size).await?;
-        let (repository, wanted) = (self.repository.clone(), digest.clone());
-        let reader =
-            self.registry.blocking(move |registry| registry.blobs.read(&repository, wanted, from)).await?;
-        let mut response = content(&digest, media_type, size - from);
-        if from > 0 {
-            let range = format!("bytes {from}-{}/{size}", size - 1);
+        let (repository, blob_digest) = (self.repository.clone(), digest.clone());
+        let reader = self
+            .registry
+            .blocking(move |registry| registry.blobs.read(&repository, blob_digest, offset))
+            .await?;
+        let mut response = content(&digest, media_type, size - offset);
+        if offset > 0 {
+            let range = format!("bytes {offset}-{}/{size}", size - 1);
             response = response.status(StatusCode::PARTIAL_CONTENT).header(CONTENT_RANGE, range);
         }
         response.body(reader.into_body()).map_err(invalid)
@@ -271,6 +280,7 @@ impl Call {
         let count = query.get("n").and_then(|count| count.parse().ok()).unwrap_or(usize::MAX);
         let tags: Vec<&String> = rest.by_ref().take(count).map(|(name, _)| name).collect();
         let mut response = status(StatusCode::OK).header(CONTENT_TYPE, wire::media::JSON);
+        // If more tags follow, link to the next page.
         if let Some(last) = rest.next().and(tags.last()) {
             response = response
                 .header(LINK, format!("</v2/{repository}/tags/list?n={count}&last={last}>; rel=\"next\""));

@@ -176,6 +176,7 @@ impl Registry {
         background::spawn_blocking(move || work(&registry)).await.map_err(io::Error::other)?
     }
 
+    /// Requires that the caller may do `action` at `path`, waiting briefly for the grants. A refusal names `attempt`.
     async fn require(
         &self,
         caller: &Caller,
@@ -197,10 +198,11 @@ impl Registry {
     }
 
     /// Whether something was stored by a deleted team. A new team of that name must not get it.
-    fn is_orphan(&self, path: &str, stored: i64) -> bool {
-        stored < self.owned_since(path)
+    fn is_orphan(&self, path: &str, stored_at: i64) -> bool {
+        stored_at < self.owned_since(path)
     }
 
+    /// When the team at the top of `path` was last deleted; 0 if never, or if that is unknown.
     fn owned_since(&self, path: &str) -> i64 {
         self.cluster.team_deleted_at(path.split('/').nth(1).unwrap_or_default()).unwrap_or_default()
     }
@@ -217,7 +219,7 @@ impl Registry {
     }
 }
 
-/// The catalog in a registry's directory. Blocks.
+/// The catalog in a registry's directory. A damaged one counts as empty and restored, which pauses the collection. Blocks.
 pub fn read_catalog(dir: &Path) -> io::Result<Catalog> {
     let file = dir.join(CATALOG_FILE);
     let json = match fs::read(&file) {

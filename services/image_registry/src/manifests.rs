@@ -120,7 +120,7 @@ impl Registry {
         let mut image = parse(&bytes, content_type, &visible)?;
         // An unchanged image can be pushed again with a full quota.
         let path = repository.top_level();
-        if visible.find(target).is_none_or(|(known, _)| *known != digest)
+        if visible.find(target).is_none_or(|(existing, _)| *existing != digest)
             && check_counts(self, &catalog, &path).is_err()
         {
             Box::pin(self.make_room(&path, Room { bytes: 0, images: 1 })).await?;
@@ -128,6 +128,7 @@ impl Registry {
         }
         let size = bytes.len() as u64;
         self.claim_all(repository.clone(), image.blobs.clone()).await?;
+        // The manifest is stored as a blob too, unless it is there already.
         if self.claim_all(repository.clone(), [(digest.clone(), size)].into()).await.is_err() {
             let partial = self.begin_upload(repository.clone(), size).await?;
             let partial = self.receive(partial, Body::from(bytes)).await?;
@@ -162,8 +163,8 @@ impl Registry {
                 change.images.insert(part.clone(), Entry::after(Some(entry), renewed, now()));
             }
         }
-        let before = catalog.records(repository).images.get(digest);
-        let entry = Entry::after(before, Image { uptime, ..image.clone() }, now());
+        let previous = catalog.records(repository).images.get(digest);
+        let entry = Entry::after(previous, Image { uptime, ..image.clone() }, now());
         let is_new = change.images.insert(digest.clone(), entry.clone()).is_none();
         self.commit(Catalog { uptime, ..Catalog::of(repository, change) }).await?;
         let checked = self.check_entry(repository, image, is_new).await;
@@ -175,6 +176,7 @@ impl Registry {
         checked
     }
 
+    /// Checks a listed image: makes room if a new one exceeds the quota, and confirms that a majority has its blobs.
     async fn check_entry(
         self: &Arc<Self>,
         repository: &Repository,
@@ -194,6 +196,7 @@ impl Registry {
         self.replicate(repository, image).await
     }
 
+    /// Resets the age of each blob. Fails if one is missing here, or has another size.
     async fn claim_all(self: &Arc<Self>, repository: Repository, blobs: BTreeMap<Digest, u64>) -> Result<()> {
         self.blocking(move |registry| {
             let missing =
@@ -210,7 +213,7 @@ impl Registry {
             .map(|(digest, entry)| (digest.clone(), entry.value.clone()))
     }
 
-    /// A tag needs a majority, since this server may have missed its last push.
+    /// Finds an image by tag or digest. A tag needs a majority, since this server may have missed its last push.
     pub(crate) async fn find_image(
         self: &Arc<Self>,
         repository: &Repository,

@@ -82,6 +82,7 @@ async fn merge(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> 
     registry.merge(read(body).await?).await
 }
 
+/// Fetches an image's missing blobs at another server's request, making room if needed, and resets the age of all.
 async fn copy(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
     let (repository, image): (Repository, Image) = read(body).await?;
     for attempt in 0.. {
@@ -150,6 +151,7 @@ impl Registry {
         for peer in self.cluster.peers() {
             calls.spawn(call(self.clone(), peer, request.clone()));
         }
+        // Half of the others, rounded up, are a majority together with this server.
         let mut needed = calls.len().div_ceil(2);
         let mut failures = Vec::new();
         while needed > 0 {
@@ -171,8 +173,8 @@ impl Registry {
 
     /// Learns all acknowledged changes.
     pub(crate) async fn refresh(self: &Arc<Self>) -> Result<()> {
-        let known = lock(&self.stored).1.clone();
-        let get = HttpRequest::get(format!("{CATALOG_PATH}?{}", known.hex()));
+        let local_digest = lock(&self.stored).1.clone();
+        let get = HttpRequest::get(format!("{CATALOG_PATH}?{}", local_digest.hex()));
         self.call_majority(HttpRequest { timeout: CALL_TIMEOUT, limit: MAX_MESSAGE_BYTES, ..get }).await
     }
 
@@ -218,6 +220,7 @@ impl Registry {
         fetching.await.map_err(std::io::Error::other)?
     }
 
+    /// The lock that concurrent fetches of one blob share. It is forgotten once nobody uses it.
     fn fetch_lock(&self, file: PathBuf) -> Arc<tokio::sync::Mutex<()>> {
         let mut fetches = lock(&self.fetches);
         fetches.retain(|_, turn| turn.strong_count() > 0);
@@ -226,6 +229,7 @@ impl Registry {
         turn
     }
 
+    /// Downloads a blob from the first other server that has an intact copy.
     async fn fetch(self: Arc<Self>, repository: Repository, digest: Digest, size: u64) -> Result<()> {
         let turn = self.fetch_lock(self.blobs.path(&repository, &digest));
         let _turn = turn.lock().await;
@@ -250,7 +254,7 @@ impl Registry {
         Err(Error::NoBlob(digest))
     }
 
-    /// A copy keeps the time of its push, so that it stays closed to a later team of the same name.
+    /// Stores a fetched or restored blob with the time of its push, so that it stays hidden from a later team of that name.
     pub(crate) async fn finish_copy(self: &Arc<Self>, partial: Partial, digest: Digest) -> Result<()> {
         let catalog = self.catalog();
         let users = catalog
@@ -267,7 +271,7 @@ impl Registry {
         .await
     }
 
-    /// None if the other server stops sending.
+    /// Writes `size` bytes of a response into a partial blob. `None` if the other server stops sending.
     async fn download(
         self: &Arc<Self>,
         repository: Repository,

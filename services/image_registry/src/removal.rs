@@ -12,8 +12,14 @@ use crate::error::{Error, Result, invalid};
 use crate::manifests::full_name;
 use crate::{HOUR, Registry, Scope, Uses, now};
 
-/// The change that removes a repository's unused images; with `all`, the tagged ones too.
-fn unused(repository: &Repository, records: &Records, uses: &Uses, uptime: i64, all: bool) -> Records {
+/// The change that removes a repository's unused images; with `includes_tagged`, the tagged ones too.
+fn unused(
+    repository: &Repository,
+    records: &Records,
+    uses: &Uses,
+    uptime: i64,
+    includes_tagged: bool,
+) -> Records {
     let is_used = |digest: &Digest| {
         let mut targets = records.tags_of(digest).into_iter().chain([digest.to_string()]);
         targets.any(|target| uses.user(repository, &target).is_some())
@@ -28,7 +34,8 @@ fn unused(repository: &Repository, records: &Records, uses: &Uses, uptime: i64, 
         let tags = records.tags_of(digest);
         // The `tepui apply` that pushed the newest image may be about to deploy it.
         let is_pending = Some(entry.push_order()) == newest && uptime - entry.value.uptime < HOUR;
-        is_used(digest) || if all { tags.iter().any(signs_used) } else { is_pending || !tags.is_empty() }
+        is_used(digest)
+            || if includes_tagged { tags.iter().any(signs_used) } else { is_pending || !tags.is_empty() }
     });
     let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect();
     let images = records.live().filter(|&(digest, _)| !kept.contains(digest));
@@ -45,6 +52,7 @@ impl Registry {
         uses.ok_or_else(|| Error::Unavailable("it is unknown which images are in use".to_owned()))
     }
 
+    /// Removes the unused images below a path, unless it is a dry run. Returns their names and the bytes that this frees.
     pub(crate) async fn prune(self: &Arc<Self>, request: Prune) -> Result<Pruned> {
         self.refresh().await?;
         let catalog = self.catalog();
@@ -73,17 +81,17 @@ impl Registry {
         self.refresh().await?;
         let name = full_name(repository, target);
         let catalog = self.catalog();
-        let known = self.visible(&catalog, repository);
-        let (digest, entry) = known.find(target).ok_or_else(|| Error::NoManifest(name.clone()))?;
+        let visible = self.visible(&catalog, repository);
+        let (digest, entry) = visible.find(target).ok_or_else(|| Error::NoManifest(name.clone()))?;
         let mut change = Records::default();
-        let tags = known.tags_of(digest);
+        let tags = visible.tags_of(digest);
         for tag in &tags {
             if tag == target || !is_valid_tag(target) {
-                change.tags.insert(tag.clone(), known.tags[tag].removal(now()));
+                change.tags.insert(tag.clone(), visible.tags[tag].removal(now()));
             }
         }
         let is_in_index =
-            known.live().any(|(other, index)| other != digest && index.value.blobs.contains_key(digest));
+            visible.live().any(|(other, index)| other != digest && index.value.blobs.contains_key(digest));
         if is_in_index && !is_valid_tag(target) {
             return Err(invalid(format!("{name} is a part of an index; delete that first")));
         }

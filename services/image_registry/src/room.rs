@@ -38,13 +38,13 @@ impl Registry {
         tokio::time::timeout(USES_TIMEOUT, self.cluster.uses(Scope::Stored)).await.ok()?
     }
 
-    /// What must be freed before `wanted` fits the path's quota, the disk and the limit of images. Blocks.
-    fn shortage(&self, path: &str, wanted: Room, images: usize) -> Result<Room> {
+    /// What must be freed before `needed` fits the path's quota, the disk and the limit of images. Blocks.
+    fn shortage(&self, path: &str, needed: Room, image_count: usize) -> Result<Room> {
         let quota = self.quota(path)?;
-        let used = quota.used.saturating_add(wanted.bytes).max(self.listed_bytes(path));
+        let used = quota.used.saturating_add(needed.bytes).max(self.listed_bytes(path));
         Ok(Room {
-            bytes: used.saturating_sub(quota.limit).max(self.blobs.space()?.shortage(wanted.bytes)),
-            images: (images + wanted.images).saturating_sub(MAX_IMAGES),
+            bytes: used.saturating_sub(quota.limit).max(self.blobs.space()?.shortage(needed.bytes)),
+            images: (image_count + needed.images).saturating_sub(MAX_IMAGES),
         })
     }
 
@@ -60,17 +60,17 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns whether there is room now. No image is evicted unless that is enough.
-    pub(crate) async fn make_room(self: &Arc<Self>, path: &str, wanted: Room) -> Result<bool> {
+    /// Frees the room `needed` at a top-level path, and returns whether there is room now. Evicts nothing unless that is enough.
+    pub(crate) async fn make_room(self: &Arc<Self>, path: &str, needed: Room) -> Result<bool> {
         let _evicting = self.evicting.lock().await;
         self.refresh().await?;
         // The images are read before their uses, so those that are pushed and deployed meanwhile are no candidates.
         let inventory = self.inventory(&self.catalog(), path);
-        let images = inventory.count();
+        let image_count = inventory.count();
         let top_level = path.to_owned();
         let measure = move |registry: &Registry| {
             registry.delete_leftovers(&top_level)?;
-            registry.shortage(&top_level, wanted, images)
+            registry.shortage(&top_level, needed, image_count)
         };
         let shortage = self.blocking(measure).await?;
         if shortage == Room::default() {

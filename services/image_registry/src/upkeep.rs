@@ -76,7 +76,7 @@ impl Registry {
         }
     }
 
-    /// The disk doesn't matter to a cluster that pushes no images.
+    /// Reports low disk space, but only once there are images or a blob was refused.
     async fn check_disk(self: &Arc<Self>) -> Option<Problem> {
         if !self.has_images() && !self.blobs.has_refused() {
             return None;
@@ -84,6 +84,7 @@ impl Registry {
         disk_problem(self.blocking(|registry| Ok(registry.blobs.space()?)).await.ok()?)
     }
 
+    /// The images of which this server lacks a blob, except those of deleted teams.
     pub(crate) async fn gaps(self: &Arc<Self>) -> Vec<Gap> {
         let find = |registry: &Registry| {
             let mut gaps = Vec::new();
@@ -136,6 +137,7 @@ impl Registry {
     pub(crate) async fn collect(self: &Arc<Self>, now: i64) -> bool {
         let garbage =
             |uses: &Uses| self.catalog().garbage(uses, now, |path, time| self.is_orphan(path, time));
+        // Skip reading the uses if there is no garbage even with no image in use.
         if garbage(&Uses::default()) == Catalog::default() {
             return true;
         }
@@ -160,6 +162,7 @@ impl Registry {
             // Block catalog writes: the blobs of an image listed during the sweep would look unlisted and not awaited.
             let _writing = lock(&registry.writing);
             let catalog = registry.catalog();
+            // For each blob's file, the latest removal of an image that had it.
             let mut removals: BTreeMap<PathBuf, Option<i64>> = BTreeMap::new();
             for (repository, records) in &catalog.repositories {
                 for entry in records.images.values().filter(|entry| !entry.is_live()) {

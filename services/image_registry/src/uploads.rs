@@ -29,13 +29,14 @@ pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 pub(crate) type Sessions = Mutex<BTreeMap<String, (Instant, Partial)>>;
 
 impl Registry {
+    /// The quota of a top-level path in bytes. One that was set for a deleted team doesn't count.
     pub(crate) fn limit(&self, path: &str) -> u64 {
         let catalog = self.catalog();
         let quota = catalog.quotas.get(path).filter(|entry| !self.is_orphan(path, entry.stamp));
         quota.map_or(DEFAULT_QUOTA, |entry| entry.value)
     }
 
-    /// Blocks.
+    /// The used and allowed bytes of a top-level path, without the files of a deleted team. Blocks.
     pub(crate) fn quota(&self, path: &str) -> Result<QuotaUse> {
         let since = self.owned_since(path);
         Ok(QuotaUse { used: self.blobs.used(path, |time| time >= since)?, limit: self.limit(path) })
@@ -46,8 +47,9 @@ impl Registry {
         let path = repository.top_level();
         let QuotaUse { mut used, limit } = self.quota(&path)?;
         if used.saturating_add(bytes) > limit {
-            lock(&self.uploads)
-                .retain(|_, (time, other)| time.elapsed() < MAX_IDLE || other.repository.top_level() != path);
+            lock(&self.uploads).retain(|_, (time, upload)| {
+                time.elapsed() < MAX_IDLE || upload.repository.top_level() != path
+            });
             used = self.quota(&path)?.used;
         }
         if used.saturating_add(bytes) > limit {
@@ -58,15 +60,15 @@ impl Registry {
 
     /// The size of a blob that a push may use. This resets its age. Blocks.
     pub(crate) fn claim(&self, repository: &Repository, digest: &Digest) -> Option<u64> {
-        let stored = modified(&self.blobs.path(repository, digest).metadata().ok()?);
-        if self.is_orphan(&repository.directory(), stored) {
+        let stored_at = modified(&self.blobs.path(repository, digest).metadata().ok()?);
+        if self.is_orphan(&repository.directory(), stored_at) {
             None
         } else {
             self.blobs.renew(repository, digest)
         }
     }
 
-    /// `expected` is the number of bytes that the client has announced.
+    /// Starts an upload, making room if needed for the `expected` bytes that the client has announced.
     pub(crate) async fn begin_upload(
         self: &Arc<Self>,
         repository: Repository,
@@ -95,7 +97,7 @@ impl Registry {
         if buffer.bytes.is_empty() { Ok(partial) } else { self.append(partial, buffer).await }
     }
 
-    /// Blocks.
+    /// Checks the quota and reserves the bytes under one lock, then writes them without it. Blocks.
     fn write_piece(&self, partial: &mut Partial, bytes: &[u8]) -> Result<()> {
         let admitting = lock(&self.admitting);
         self.admit(&partial.repository, bytes.len() as u64)?;
@@ -104,6 +106,7 @@ impl Registry {
         Ok(partial.write(bytes)?)
     }
 
+    /// Writes a buffer to an upload. If the quota or the disk is full, it makes room and retries.
     async fn append(self: &Arc<Self>, mut partial: Partial, mut buffer: Buffer) -> Result<Partial> {
         for attempt in 0.. {
             let write = move |registry: &Registry| {
@@ -130,7 +133,7 @@ impl Registry {
     pub(crate) fn suspend(&self, partial: Partial) {
         let path = partial.repository.top_level();
         let mut uploads = lock(&self.uploads);
-        let waiting = uploads.iter().filter(|(_, (_, other))| other.repository.top_level() == path);
+        let waiting = uploads.iter().filter(|(_, (_, upload))| upload.repository.top_level() == path);
         let waiting: Vec<(Instant, String)> = waiting.map(|(id, (time, _))| (*time, id.clone())).collect();
         if waiting.len() >= MAX_WAITING
             && let Some((_, oldest)) = waiting.iter().min()
@@ -140,6 +143,7 @@ impl Registry {
         uploads.insert(partial.id(), (Instant::now(), partial));
     }
 
+    /// Takes a waiting upload of this repository out of the list.
     pub(crate) fn resume(&self, repository: &Repository, id: &str) -> Result<Partial> {
         let mut uploads = lock(&self.uploads);
         if uploads.get(id).is_some_and(|(_, partial)| partial.repository != *repository) {

@@ -24,13 +24,13 @@ impl Stopwatch {
         Stopwatch { base, since: Instant::now() }
     }
 
-    /// Catches up with `known` if another server is ahead.
-    fn read(&mut self, known: i64) -> i64 {
+    /// The counter's current value. It first catches up with `stored` if another server is ahead.
+    fn read(&mut self, stored: i64) -> i64 {
         let counted = self.base.saturating_add(self.since.elapsed().as_micros().try_into().unwrap_or(0));
-        if known > counted {
-            *self = Stopwatch::starting_at(known);
+        if stored > counted {
+            *self = Stopwatch::starting_at(stored);
         }
-        counted.max(known)
+        counted.max(stored)
     }
 }
 
@@ -39,8 +39,8 @@ pub(crate) type PauseWatch = Option<(i64, Stopwatch)>;
 
 impl Registry {
     pub(crate) fn uptime(&self) -> i64 {
-        let known = self.catalog().uptime;
-        lock(&self.stopwatch).read(known)
+        let stored = self.catalog().uptime;
+        lock(&self.stopwatch).read(stored)
     }
 
     /// Stores the counters once an hour. A registry that was never used writes nothing.
@@ -54,6 +54,7 @@ impl Registry {
         if let Some(Pause { restored, elapsed }) = catalog.pause
             && catalog.is_paused(now())
         {
+            // Another restore starts a new stopwatch.
             watch.take_if(|(watched, _)| *watched != restored);
             let (_, stopwatch) = watch.get_or_insert_with(|| (restored, Stopwatch::starting_at(elapsed)));
             let counted = stopwatch.read(elapsed);

@@ -53,6 +53,7 @@ impl Uses {
             }
             self.digests.extend(hex_digest(word));
         }
+        // It is unknown which digest belongs to which name, so each name is paired with all of them.
         for (repository, target) in names {
             for target in pins.iter().copied().chain([target]) {
                 self.names
@@ -84,6 +85,7 @@ impl Uses {
         self.applies.iter().any(|stack| Path::new(stack).starts_with(path))
     }
 
+    /// Describes a workload that uses this tag or digest of the repository, if there is one.
     pub(crate) fn user(&self, repository: &Repository, target: &str) -> Option<&str> {
         self.names.get(&(repository.to_string(), target.to_owned())).map(String::as_str)
     }
@@ -96,6 +98,7 @@ impl Uses {
         self.history.get(digest.hex()).copied()
     }
 
+    /// Whether a workload needs the digest, or an earlier version has it.
     pub(crate) fn has_digest(&self, digest: &Digest) -> bool {
         self.needs(digest) || self.last_version(digest).is_some()
     }

@@ -24,6 +24,7 @@ pub(crate) fn disk_problem(space: Space) -> Option<Problem> {
     if space.free >= space.reserve + space.reserve / 2 {
         return None;
     }
+    // Rounds down to whole MiB.
     let megabytes = |bytes: u64| format_bytes(bytes >> 20 << 20);
     let cause = format!(
         "the disk of its pushed images has {} free, and it refuses pushes that would leave less than {}",
@@ -34,7 +35,7 @@ pub(crate) fn disk_problem(space: Space) -> Option<Problem> {
     Some(Problem::warning(ProblemKind::ImageDiskLow, Subject::this_host(), cause, remedy))
 }
 
-/// `uses` is none to count all images, whether or not they may be evicted.
+/// A warning if the images that can't be evicted nearly fill a path's quota or count limit. Without `uses`, all count.
 fn quota_problem(path: &str, inventory: &Inventory, limit: u64, uses: Option<&Uses>) -> Option<Problem> {
     let kept = uses.map_or_else(|| inventory.total(), |uses| inventory.kept(uses));
     let tags = inventory.repositories.values().flat_map(|records| records.tags.values());
@@ -77,17 +78,17 @@ impl QuotaWatch {
             return;
         }
         let paths: BTreeSet<String> = catalog.repositories.keys().map(Repository::top_level).collect();
-        let mut full = BTreeMap::new();
+        let mut nearly_full = BTreeMap::new();
         for path in paths {
             let inventory = registry.inventory(&catalog, &path);
             if quota_problem(&path, &inventory, registry.limit(&path), None).is_some() {
-                full.insert(path, inventory);
+                nearly_full.insert(path, inventory);
             }
         }
-        self.problems.retain(|path, _| full.contains_key(path));
-        let uses = if full.is_empty() { None } else { registry.stored_uses().await };
+        self.problems.retain(|path, _| nearly_full.contains_key(path));
+        let uses = if nearly_full.is_empty() { None } else { registry.stored_uses().await };
         let mut is_undecided = false;
-        for (path, inventory) in full {
+        for (path, inventory) in nearly_full {
             // An apply needs the room of one more image until it has finished.
             let Some(uses) = uses.as_ref().filter(|uses| !uses.is_applying_below(&path)) else {
                 is_undecided = true;
