@@ -65,6 +65,7 @@ impl Fanout {
         lock(&self.listeners).push(listener);
     }
 
+    /// Copies the list, so that the lock is not held while the listeners are called.
     fn all(&self) -> Vec<Arc<dyn Progress>> {
         lock(&self.listeners).clone()
     }

@@ -111,11 +111,12 @@ impl Push<'_> {
     async fn run(&self, source: &dyn BlobSource) -> Result<Pushed, PushError> {
         let Plan { mut documents, blobs } = self.plan(source).await?;
         let root = documents.remove(0);
-        if self.destination.digest.as_ref().is_some_and(|wanted| *wanted != root.digest) {
+        if self.destination.digest.as_ref().is_some_and(|expected| *expected != root.digest) {
             return Err(PushError::OtherDigest(root.digest));
         }
         let uploads = stream::iter(blobs.values()).map(|blob| self.push_blob(source, blob));
         let outcomes: Vec<bool> = uploads.buffer_unordered(self.limits.parallel_layers).try_collect().await?;
+        // In reverse, the entries of an index are uploaded before the index.
         for child in documents.into_iter().rev() {
             self.repository
                 .upload_manifest(&child.digest.to_string(), &child.media_type, child.bytes)
@@ -130,6 +131,7 @@ impl Push<'_> {
     /// Reads and verifies all manifests, level by level.
     async fn plan(&self, source: &dyn BlobSource) -> Result<Plan, PushError> {
         let mut plan = Plan::default();
+        // The documents at the current depth, each with its expected digest, if known.
         let mut level = vec![match index_of_platforms(source.root_entries()) {
             Some(index) => (index, None),
             None => (source.root_document().await?, source.expected_digest().cloned()),
@@ -183,6 +185,7 @@ impl Push<'_> {
         }
     }
 
+    /// One attempt to upload a blob; `false` if the registry has it already.
     async fn push_blob_once(
         &self,
         source: &dyn BlobSource,
@@ -224,11 +227,14 @@ impl Push<'_> {
     ) -> Result<(), PushError> {
         let mut body = source.blob(blob, source.start()).await?;
         let mut hasher = Hasher::new(blob.digest.algorithm());
-        let mut held = Bytes::new();
+        let mut held_back = Bytes::new();
         while let Some(piece) = body.next().await? {
             let done = hasher.bytes();
             hasher.update(&piece);
-            match sender.send_timeout(std::mem::replace(&mut held, piece), self.repository.timeout()).await {
+            match sender
+                .send_timeout(std::mem::replace(&mut held_back, piece), self.repository.timeout())
+                .await
+            {
                 Ok(()) => progress.layer(&blob.digest, LayerEvent::Fetching { done, total: blob.size }),
                 Err(SendTimeoutError::Timeout(_)) => return Err(self.timed_out(blob)),
                 // The upload has failed, and reports why.
@@ -240,7 +246,7 @@ impl Push<'_> {
             return Err(PushError::Damaged { expected: blob.digest.clone(), actual });
         }
         // If this fails, so does the upload.
-        let _ = sender.send_timeout(held, self.repository.timeout()).await;
+        let _ = sender.send_timeout(held_back, self.repository.timeout()).await;
         Ok(())
     }
 

@@ -176,9 +176,9 @@ pub(crate) trait BlobBody: Send + 'static {
 /// Reads a small blob as a whole. The source limits it to the descriptor's size, which the caller has checked.
 async fn read_whole(blob: OpeningBlob<'_>) -> Result<Bytes, SourceError> {
     let mut body = blob.await?;
-    let mut whole = Vec::new();
+    let mut bytes = Vec::new();
     while let Some(piece) = body.next().await? {
-        whole.extend_from_slice(&piece);
+        bytes.extend_from_slice(&piece);
     }
-    Ok(whole.into())
+    Ok(bytes.into())
 }

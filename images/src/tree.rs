@@ -30,6 +30,7 @@ pub(crate) fn remove_at(parent: impl AsFd, name: impl rustix::path::Arg + Copy) 
     let parent = parent.as_fd();
     match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => return Ok(()),
+        // `unlink` of a directory gives `EISDIR` on Linux and `EPERM` in POSIX.
         Err(Errno::ISDIR | Errno::PERM) => {}
         Err(error) => return Err(error),
     }
@@ -55,18 +56,21 @@ const MAX_RECURSION: usize = 64;
 
 /// Removes everything in a directory, with one handle for each level up to [`MAX_RECURSION`].
 pub(crate) fn empty(dir: OwnedFd) -> Result<(), Errno> {
+    // A pass that has moved deep directories to the top is followed by another one, which removes them.
     let mut moved = 0;
     loop {
-        let before = moved;
-        let copy = rustix::io::fcntl_dupfd_cloexec(&dir, 0)?;
-        rustix::fs::seek(&copy, rustix::fs::SeekFrom::Start(0))?;
-        empty_level(copy, dir.as_fd(), 0, &mut moved)?;
-        if moved == before {
+        let moved_before = moved;
+        let duplicate = rustix::io::fcntl_dupfd_cloexec(&dir, 0)?;
+        // A duplicate shares its position, which the previous pass has left at the end.
+        rustix::fs::seek(&duplicate, rustix::fs::SeekFrom::Start(0))?;
+        empty_level(duplicate, dir.as_fd(), 0, &mut moved)?;
+        if moved == moved_before {
             return Ok(());
         }
     }
 }
 
+/// Empties `dir`, which is `depth` levels below `top`. Directories that are too deep are moved to `top`, increasing `moved`.
 fn empty_level(dir: OwnedFd, top: BorrowedFd<'_>, depth: usize, moved: &mut u64) -> Result<(), Errno> {
     let mut entries = Dir::new(dir)?;
     while let Some(entry) = entries.read() {

@@ -129,6 +129,7 @@ impl PullError {
         matches!(**error, RegistryError::Unauthorized { .. })
     }
 
+    /// The registry's error if it is an outage. Failures of a single layer don't count.
     pub(super) fn outage(&self) -> Option<&RegistryError> {
         let PullFailure::Source(SourceError::Registry(error)) = &*self.source else { return None };
         error.is_outage().then_some(&**error)

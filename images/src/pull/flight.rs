@@ -68,6 +68,7 @@ impl<K: Eq + Hash, T: Clone> SingleFlight<K, T> {
     ) -> Shared<Work<T>> {
         use futures_util::FutureExt as _;
         let mut flights = lock(&self.flights);
+        // `peek` gives the result of finished work, which is started again rather than joined.
         if let Some(flight) = flights.get(&key)
             && let Some(work) = flight.work.upgrade()
             && work.peek().is_none()

@@ -77,15 +77,16 @@ impl Inflater {
         if delivered { Ok(digest) } else { Err(LayerError::Aborted) }
     }
 
-    fn check_limits(&mut self, length: u64, consumed: u64) -> Result<(), LayerError> {
+    /// Counts `length` more uncompressed bytes against the layer's limit, the compression ratio and the image's budget.
+    fn check_limits(&mut self, length: u64, compressed_bytes: u64) -> Result<(), LayerError> {
         let limits = &self.job.store.limits;
         self.out += length;
         if self.out > limits.layer_bytes {
             return Err(LayerError::TooLarge { limit: limits.layer_bytes, why: "" });
         }
-        if self.out > limits.ratio_floor && self.out > consumed.saturating_mul(limits.ratio) {
+        if self.out > limits.ratio_floor && self.out > compressed_bytes.saturating_mul(limits.ratio) {
             return Err(LayerError::TooLarge {
-                limit: consumed.saturating_mul(limits.ratio),
+                limit: compressed_bytes.saturating_mul(limits.ratio),
                 why: ", which exceeds the decompression ratio limit; if that is intended, compress it with \
                      gzip",
             });
@@ -103,14 +104,15 @@ impl Inflater {
     }
 }
 
-/// Fills the buffer as far as the stream goes.
-fn fill(from: &mut dyn Read, buffer: &mut [u8]) -> Result<usize, LayerError> {
+/// Fills the buffer as far as the stream goes, and returns the number of bytes read.
+fn fill(reader: &mut dyn Read, buffer: &mut [u8]) -> Result<usize, LayerError> {
     let mut length = 0;
     while length < buffer.len() {
-        match from.read(&mut buffer[length..]) {
+        match reader.read(&mut buffer[length..]) {
             Ok(0) => break,
             Ok(count) => length += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // `BlobReader` reports a failure of the previous stage as a broken pipe.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(LayerError::Aborted),
             Err(error) => return Err(LayerError::Decompress(error)),
         }

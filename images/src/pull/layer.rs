@@ -48,6 +48,7 @@ pub(super) struct LayerPull {
 }
 
 impl LayerPull {
+    /// Lets other agents read the blob from `file` during the download; `None` withdraws it.
     fn offer_download(&self, file: Option<BlobFile>) {
         if let Some(offer) = &self.offer {
             offer.set_download(&self.layer.blob.digest, file);
@@ -85,6 +86,7 @@ async fn lease_stored(
     let pull = job.clone();
     match blocking(move || pull.store.layer_access(&pull.layer.diff_id, &pull.origin)).await? {
         LayerAccess::Granted => {}
+        // The source confirms that its repository has the blob, which proves access without a download.
         LayerAccess::Confirm if source.has_blob(&job.layer.blob).await => {
             let origin = source.is_private().then(|| job.origin.clone());
             let pull = job.clone();
@@ -160,6 +162,7 @@ impl Attempt {
         }
     }
 
+    /// Downloads and unpacks the layer, then deletes the saved part unless a later pull can resume it.
     async fn run(
         &self,
         source: &dyn BlobSource,
@@ -191,6 +194,7 @@ impl Attempt {
         outcome
     }
 
+    /// Runs the stages in parallel, resuming after `partial`, and commits the layer if all of them succeed.
     async fn unpack(
         &self,
         source: &dyn BlobSource,
@@ -239,14 +243,16 @@ impl Attempt {
     /// Compares both digests and moves the layer into the store.
     async fn commit(
         &self,
-        digest: Digest,
-        hashed: Option<Hasher>,
+        blob_digest: Digest,
+        tar_hasher: Option<Hasher>,
         staged: (StagedLayer, Unpacked),
         is_private: bool,
     ) -> Result<Arc<LayerLease>, LayerError> {
         let (job, expected) = (self.job.clone(), self.job.layer.diff_id.clone());
-        let mismatch = match hashed.map(Hasher::finish) {
-            _ if digest != job.layer.blob.digest => Some(LayerError::WrongDigest { actual: digest }),
+        let mismatch = match tar_hasher.map(Hasher::finish) {
+            _ if blob_digest != job.layer.blob.digest => {
+                Some(LayerError::WrongDigest { actual: blob_digest })
+            }
             Some(actual) if actual == expected => None,
             Some(actual) => Some(LayerError::WrongDiffId { expected: expected.clone(), actual }),
             None => Some(LayerError::Aborted),
@@ -272,12 +278,12 @@ impl Attempt {
     async fn send(
         &self,
         body: Option<Box<dyn BlobBody>>,
-        from: u64,
-        to: mpsc::Sender<Flow<Bytes>>,
+        offset: u64,
+        inflater: mpsc::Sender<Flow<Bytes>>,
     ) -> Result<(), LayerError> {
         let job = &self.job;
         let (digest, total) = (&job.layer.blob.digest, job.layer.blob.size);
-        let (mut done, mut reported) = (from, from);
+        let (mut done, mut reported) = (offset, offset);
         job.fanout.layer(digest, LayerEvent::Fetching { done, total });
         if let Some(mut body) = body {
             loop {
@@ -288,7 +294,7 @@ impl Attempt {
                 if job.origin.origin.registry.is_some() {
                     job.store.peers.count_received(piece.len() as u64, body.agent().is_some());
                 }
-                if to.send(Flow::Data(piece)).await.is_err() {
+                if inflater.send(Flow::Data(piece)).await.is_err() {
                     return Err(LayerError::Aborted);
                 }
                 if done - reported >= PROGRESS_STEP || done == total {
@@ -301,7 +307,7 @@ impl Attempt {
             }
         }
         job.fanout.layer(digest, LayerEvent::Unpacking);
-        to.send(Flow::End).await.map_err(|_| LayerError::Aborted)
+        inflater.send(Flow::End).await.map_err(|_| LayerError::Aborted)
     }
 }
 
@@ -316,6 +322,7 @@ fn unpack(job: &LayerPull, mut tar: TarReader) -> Result<(StagedLayer, Unpacked)
     let limits = UnpackLimits { entries: job.store.limits.entries, bytes: job.store.limits.layer_bytes };
     let mut guarded = GuardedTar::new(&mut tar, &job.store);
     let unpacked = unpack_below(&mut guarded, fs, limits);
+    // A lack of disk space takes precedence over the read error that it caused in the unpacker.
     guarded.refusal.map_or(Ok(()), Err)?;
     let (unpacked, inherited) = unpacked.map_err(|error| error.unpacking_to(&staged.fs()))?;
     if unpacked.inherits {

@@ -64,6 +64,7 @@ pub struct PullOptions {
 }
 
 impl PullOptions {
+    /// Identifies the credentials of this pull, if any. For the cluster's registry, the repository's owner takes their place.
     fn grant(&self, store: &StoreState, name: &ImageName) -> Option<CredentialFingerprint> {
         match name {
             ImageName::Registry(reference) if reference.registry == crate::CLUSTER_REGISTRY => {
@@ -86,6 +87,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     }
 }
 
+/// Pulls an image, or joins a running pull with the same name and options.
 pub(crate) async fn pull(
     store: Arc<StoreState>,
     name: ImageName,
@@ -109,7 +111,7 @@ pub(crate) async fn pull(
     store.flights.images.join(key, progress, start).await
 }
 
-/// Applies the current policy to the name.
+/// The keys of which one must have signed the image under the current policy; `None` if it needs no signature.
 async fn required_keys(store: &StoreState, name: &ImageName) -> Result<Option<TrustedKeys>, Refusal> {
     let Some(policy) = store.policy.clone() else { return Ok(None) };
     let name = name.clone();
@@ -154,6 +156,7 @@ async fn run_with_timeout(pull: Pull) -> Result<Image, PullError> {
     outcome.map_err(|failure| PullError::new(&pull.name, failure))
 }
 
+/// Returns the stored image if this pull may use it, and otherwise fetches it from its registry, layout or archive.
 async fn run(pull: &Pull) -> Result<Image, PullFailure> {
     let Pull { store, name, options, .. } = pull;
     match name {
@@ -176,13 +179,14 @@ async fn run(pull: &Pull) -> Result<Image, PullFailure> {
             fetch(pull, Arc::new(source.map_err(SourceError::from)?)).await
         }
         ImageName::Archive(archive) => {
-            let mut known = if options.force {
+            let mut known_identity = if options.force {
                 None
             } else {
                 lock(&store.known_archives).get(&name.to_string()).copied()
             };
             loop {
-                let opened = open_archive(pull, archive, known.take()).await;
+                // `None` means that the archive is unchanged since it was last stored.
+                let opened = open_archive(pull, archive, known_identity.take()).await;
                 if let Some(source) = opened.map_err(SourceError::from)? {
                     return fetch_archive(pull, source).await;
                 }
@@ -203,6 +207,7 @@ fn check_stored(pull: &Pull, image: &Image) -> Result<(), Refusal> {
     if is_accepted { Ok(()) } else { Err(verifier.refusal()) }
 }
 
+/// Fetches an image from its registry, or through other agents if peer downloads are set up.
 async fn fetch_remote(pull: &Pull, mut source: RegistrySource) -> Result<Image, PullFailure> {
     Box::pin(source.confirm_tag()).await;
     let pinned =
@@ -218,6 +223,7 @@ async fn fetch_remote(pull: &Pull, mut source: RegistrySource) -> Result<Image, 
     Ok(image)
 }
 
+/// Returns `None`, without decompressing, if the file still has the identity `known`.
 async fn open_archive(
     pull: &Pull,
     archive: &ArchiveRef,
@@ -250,13 +256,14 @@ async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, Pull
 async fn cached(pull: &Pull) -> Result<Option<Image>, PullFailure> {
     let name = pull.name.clone();
     let grant = pull.grant.clone();
-    let found = pull.store.blocking(move |store| store.load(&name, grant.as_ref())).await?;
-    for layer in found.iter().flat_map(|image| &image.layers) {
+    let stored = pull.store.blocking(move |store| store.load(&name, grant.as_ref())).await?;
+    for layer in stored.iter().flat_map(|image| &image.layers) {
         pull.fanout.layer(&layer.digest, LayerEvent::Cached);
     }
-    Ok(found)
+    Ok(stored)
 }
 
+/// Resolves the name, pulls the missing layers, and only then records the image in the store.
 async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFailure> {
     let Pull { store, name, fanout, .. } = pull;
     let plan = plan::resolve(&*source, &name.to_string(), store, pull.trusted.as_ref()).await?;
@@ -351,6 +358,7 @@ async fn fetch_layers(
 }
 
 impl Plan {
+    /// Offers the image's documents and its list of layers to other agents.
     fn publish(&self, offer: &Offer) {
         let mut documents = vec![
             (self.manifest.clone(), self.manifest_bytes.clone()),

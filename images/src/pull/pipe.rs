@@ -160,6 +160,7 @@ impl TarReader {
 impl BufRead for TarReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while !self.ended && self.current.as_ref().is_none_or(|chunk| self.at >= chunk.bytes().len()) {
+            // Returns the buffer to the pool before the wait for the next chunk.
             self.current = None;
             match self.incoming.recv() {
                 Ok(Flow::Data(chunk)) => (self.current, self.at) = (Some(chunk), 0),
@@ -181,9 +182,9 @@ impl Read for TarReader {
     }
 }
 
-fn read_buffered(from: &mut impl BufRead, into: &mut [u8]) -> io::Result<usize> {
-    let count = from.fill_buf()?.read(into)?;
-    from.consume(count);
+fn read_buffered(reader: &mut impl BufRead, buffer: &mut [u8]) -> io::Result<usize> {
+    let count = reader.fill_buf()?.read(buffer)?;
+    reader.consume(count);
     Ok(count)
 }
 
@@ -199,6 +200,6 @@ pub(super) fn hash_all(incoming: &Receiver<Flow<Arc<Chunk>>>, mut hasher: Hasher
 }
 
 /// Sends a chunk to every stage; `false` if one has stopped.
-pub(super) fn send_all(to: &[SyncSender<Flow<Arc<Chunk>>>], chunk: &Arc<Chunk>) -> bool {
-    to.iter().all(|stage| stage.send(Flow::Data(chunk.clone())).is_ok())
+pub(super) fn send_all(stages: &[SyncSender<Flow<Arc<Chunk>>>], chunk: &Arc<Chunk>) -> bool {
+    stages.iter().all(|stage| stage.send(Flow::Data(chunk.clone())).is_ok())
 }

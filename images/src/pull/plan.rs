@@ -109,10 +109,11 @@ async fn require_signature(
     {
         return Ok(stored);
     }
-    let found = source.find_signature(&mut verifier).await?;
-    found.ok_or_else(|| verifier.refusal().into())
+    let signature = source.find_signature(&mut verifier).await?;
+    signature.ok_or_else(|| verifier.refusal().into())
 }
 
+/// Follows the indexes from the root document down to the manifest for `host`, and verifies each digest.
 async fn find_manifest(
     source: &dyn BlobSource,
     name: &str,
@@ -120,8 +121,8 @@ async fn find_manifest(
     host: &Platform,
 ) -> Result<ResolvedManifest, PullFailure> {
     let limits = &store.limits;
-    if let Some(found) = unchanged_manifest(source, name, store).await {
-        return Ok(found);
+    if let Some(unchanged) = unchanged_manifest(source, name, store).await {
+        return Ok(unchanged);
     }
     let mut raw = source.root_document().await?;
     let expected_digest = source.expected_digest().cloned();
@@ -183,7 +184,7 @@ async fn stored_document(
     read.ok().flatten().map(Bytes::from)
 }
 
-/// Requires the index and the transport to state the same media type.
+/// Requires the index and the transport to state the same media type, then sets that of the index in `raw`.
 fn check_media_type(entry: &Descriptor, raw: &mut RawDocument) -> Result<(), PullFailure> {
     let stated = raw.content_type.as_deref().map(essence);
     if let Some(stated) = stated.filter(|stated| !is_generic(stated) && *stated != entry.media_type) {
@@ -216,6 +217,7 @@ fn verify(what: &'static str, bytes: &[u8], expected: Option<Digest>) -> Result<
     }
 }
 
+/// Refuses a document that exceeds the size limit of manifests.
 fn check_size(what: &'static str, size: u64, limits: &Limits) -> Result<(), PullFailure> {
     if size <= limits.manifest_bytes {
         return Ok(());

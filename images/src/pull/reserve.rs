@@ -38,6 +38,7 @@ impl<'a, R> GuardedTar<'a, R> {
         Self { tar, store, unchecked: 0, refusal: None }
     }
 
+    /// Measures the free space once per `CHECK_INTERVAL` bytes. After one refusal, every call fails.
     fn check(&mut self) -> io::Result<()> {
         if self.unchecked >= CHECK_INTERVAL && self.refusal.is_none() {
             self.unchecked = 0;

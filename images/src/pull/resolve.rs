@@ -51,9 +51,9 @@ pub(crate) async fn resolve(
     };
     let source = pull.source(reference).await.map_err(to_pull_error)?;
     if (prefer_stored || reference.digest.is_some())
-        && let Some(found) = stored(&pull, pull.name.clone()).await
+        && let Some(resolved) = stored(&pull, pull.name.clone()).await
     {
-        return Ok(found);
+        return Ok(resolved);
     }
     let registry = &reference.registry;
     let was_silent = {
@@ -75,9 +75,10 @@ pub(crate) async fn resolve(
             SourceError::from(no_response()).into()
         }
         Ok(Err(error)) if error.is_connect() => SourceError::from(error).into(),
+        // The registry is reachable, so the full lookup is tried even if the `HEAD` request failed.
         Ok(first_response) => {
             match tokio::time::timeout_at(deadline, Box::pin(describe(&pull, &source))).await {
-                Ok(Ok(found)) => return Ok(found),
+                Ok(Ok(resolved)) => return Ok(resolved),
                 Ok(Err(failure)) => failure,
                 Err(_) => SourceError::from(first_response.err().unwrap_or_else(no_response)).into(),
             }
@@ -86,32 +87,34 @@ pub(crate) async fn resolve(
     let error = to_pull_error(failure);
     // As at a launch, an unforced name that is in the store needs no registry.
     let may_use_store = error.is_outage() || !pull.options.force;
-    let mut found = None;
+    let mut resolved = None;
     if let Some((outage, resolver)) = error.outage().zip(PeerSource::resolver(&pull.store)) {
         let from_peers = async {
             let peers = resolver.look_up(&source, outage).await?;
             let pinned = RegistryRef { digest: peers.expected_digest().cloned(), ..reference.clone() };
             match stored(&pull, ImageName::Registry(pinned)).await {
                 None => describe(&pull, &peers).await.ok(),
-                found => found,
+                resolved => resolved,
             }
         };
-        found = tokio::time::timeout(SHORT_TIMEOUT, Box::pin(from_peers)).await.ok().flatten();
+        resolved = tokio::time::timeout(SHORT_TIMEOUT, Box::pin(from_peers)).await.ok().flatten();
     }
-    if found.is_none() && may_use_store {
-        found = last_resolved(&pull, reference).await;
+    if resolved.is_none() && may_use_store {
+        resolved = last_resolved(&pull, reference).await;
     }
-    match found {
-        Some(found) => Ok(Resolved { failure: Some(error), ..found }),
+    match resolved {
+        Some(resolved) => Ok(Resolved { failure: Some(error), ..resolved }),
         None => Err(error),
     }
 }
 
+/// Reads the manifest and the configuration, but no layers.
 async fn describe(pull: &Pull, source: &dyn BlobSource) -> Result<Resolved, PullFailure> {
     let plan = plan::resolve(source, &pull.name.to_string(), &pull.store, pull.trusted.as_ref()).await?;
     Ok(Resolved { digest: plan.top, config: plan.image_config, failure: None })
 }
 
+/// The stored image that the tag was last resolved to, or else the one stored under the pull's name.
 async fn last_resolved(pull: &Pull, reference: &RegistryRef) -> Option<Resolved> {
     let reference = reference.clone();
     let newest = pull.store.blocking(move |store| store.last_resolved(&reference)).await;

@@ -47,9 +47,11 @@ impl LayoutRef {
         if self.dir.is_dir() {
             return self.clone();
         }
-        let whole = self.to_string();
-        let whole = whole.strip_prefix("oci:").unwrap_or_default();
-        let splits = whole.rmatch_indices(':').map(|(colon, _)| (&whole[..colon], &whole[colon + 1..]));
+        let path_and_tag = self.to_string();
+        let path_and_tag = path_and_tag.strip_prefix("oci:").unwrap_or_default();
+        let splits = path_and_tag
+            .rmatch_indices(':')
+            .map(|(colon, _)| (&path_and_tag[..colon], &path_and_tag[colon + 1..]));
         let mut existing_splits = splits.filter(|(dir, name)| is_ref_name(name) && Path::new(dir).is_dir());
         let found =
             existing_splits.next().map(|(dir, name)| Self { dir: dir.into(), tag: Some(name.to_owned()) });
@@ -101,14 +103,16 @@ impl ArchiveRef {
     /// Whether a tag listed in an archive (`busybox:1.36`) is the requested image. A match by name takes precedence
     /// over one by tag alone, so callers set `by_tag` only if no name matches.
     pub(crate) fn matches(&self, listed: &str, by_tag: bool) -> bool {
-        let Some(wanted) = &self.image else { return false };
+        let Some(requested) = &self.image else { return false };
         if by_tag {
-            return is_tag(wanted) && canonical(listed).is_some_and(|name| name.tag.as_ref() == Some(wanted));
+            return is_tag(requested)
+                && canonical(listed).is_some_and(|name| name.tag.as_ref() == Some(requested));
         }
-        is_same_name(wanted, listed)
+        is_same_name(requested, listed)
     }
 }
 
+/// Parses a name and fills in its defaults; `None` if it is invalid or has a digest.
 fn canonical(text: &str) -> Option<RegistryRef> {
     RegistryRef::parse(text, DEFAULT_REGISTRY).ok().filter(|name| name.digest.is_none())
 }

@@ -201,6 +201,7 @@ fn is_tag(tag: &str) -> bool {
 /// `[a-z0-9]+` joined by `.`, `_`, `__` or any number of `-`.
 fn is_component(component: &str) -> bool {
     let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    // The empty string between two adjacent word characters passes too.
     let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');
     component.starts_with(is_word)
         && component.ends_with(is_word)
@@ -209,13 +210,14 @@ fn is_component(component: &str) -> bool {
 
 /// Host with an optional port.
 pub(crate) fn is_host(text: &str) -> bool {
+    // A colon before `]` belongs to an IPv6 address.
     let (host, port) = match text.rfind(':') {
         Some(colon) if !text[colon..].contains(']') => (&text[..colon], Some(&text[colon + 1..])),
         _ => (text, None),
     };
-    let port_ok = port.is_none_or(|port| port.parse::<u16>().is_ok_and(|n| n > 0));
+    let is_port_valid = port.is_none_or(|port| port.parse::<u16>().is_ok_and(|n| n > 0));
     if let Some(v6) = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')) {
-        return port_ok && v6.parse::<std::net::Ipv6Addr>().is_ok();
+        return is_port_valid && v6.parse::<std::net::Ipv6Addr>().is_ok();
     }
     let is_label = |is_label: &str| {
         !is_label.is_empty()
@@ -224,7 +226,7 @@ pub(crate) fn is_host(text: &str) -> bool {
             && !is_label.starts_with('-')
             && !is_label.ends_with('-')
     };
-    port_ok && host.split('.').all(is_label)
+    is_port_valid && host.split('.').all(is_label)
 }
 
 #[cfg(test)]

@@ -44,27 +44,28 @@ type Parameters = BTreeMap<String, String>;
 
 /// Parses the challenges of one header line: `scheme key=value, key="quoted \" value", scheme …`
 fn parse(line: &str) -> Vec<(String, Parameters)> {
-    let mut found: Vec<(String, Parameters)> = Vec::new();
+    let mut challenges: Vec<(String, Parameters)> = Vec::new();
     let mut rest = line.trim_start_matches([' ', ',']);
     while !rest.is_empty() {
         let name_end = rest.find([' ', '\t', '=', ',']).unwrap_or(rest.len());
-        let (name, after) = (rest[..name_end].to_ascii_lowercase(), &rest[name_end..]);
-        match after.trim_start_matches(BLANKS).strip_prefix('=') {
+        let (name, after_name) = (rest[..name_end].to_ascii_lowercase(), &rest[name_end..]);
+        // A name with `=` is a parameter of the latest challenge; a name without it starts the next challenge.
+        match after_name.trim_start_matches(BLANKS).strip_prefix('=') {
             Some(value) => {
                 let (value, after_value) = take_value(value.trim_start_matches(BLANKS));
-                if let Some((_, parameters)) = found.last_mut() {
+                if let Some((_, parameters)) = challenges.last_mut() {
                     parameters.entry(name).or_insert(value);
                 }
                 rest = after_value;
             }
             None => {
-                found.push((name, Parameters::new()));
-                rest = after;
+                challenges.push((name, Parameters::new()));
+                rest = after_name;
             }
         }
         rest = rest.trim_start_matches([' ', ',', '\t']);
     }
-    found
+    challenges
 }
 
 /// Splits a token or a quoted string off the front; returns its unescaped value and the remaining text.
@@ -75,9 +76,9 @@ fn take_value(text: &str) -> (String, &str) {
     };
     let mut value = String::new();
     let mut characters = quoted.char_indices();
-    while let Some((at, c)) = characters.next() {
+    while let Some((index, c)) = characters.next() {
         match c {
-            '"' => return (value, &quoted[at + 1..]),
+            '"' => return (value, &quoted[index + 1..]),
             '\\' => value.extend(characters.next().map(|(_, escaped)| escaped)),
             _ => value.push(c),
         }

@@ -54,32 +54,34 @@ impl RegistryBody {
     pub(super) async fn open(
         source: RegistrySource,
         descriptor: &Descriptor,
-        start: FetchOptions,
+        options: FetchOptions,
     ) -> Result<Self, RegistryError> {
         let blob = Blob { digest: descriptor.digest.clone(), size: descriptor.size };
-        let (last, mut mirror_errors) = (source.endpoints.len() - 1, Vec::new());
-        for server in 0..=last {
+        let (last_server, mut mirror_errors) = (source.endpoints.len() - 1, Vec::new());
+        for server in 0..=last_server {
             let endpoint = source.endpoints[server].clone();
             if !endpoint.is_up() {
                 continue;
             }
             let mut retries = endpoint.retries();
-            match blob.request(&endpoint, &start, &mut retries).await {
+            match blob.request(&endpoint, &options, &mut retries).await {
                 Ok(current) => {
                     return Ok(Self {
                         source,
                         server,
                         blob,
-                        got: start.from,
+                        got: options.from,
                         current,
-                        is_resumed: start.from > 0,
+                        is_resumed: options.from > 0,
                         retries: endpoint.retries(),
-                        retries_reset_at: start.from,
+                        retries_reset_at: options.from,
                         window: RateWindow::default(),
-                        waiting: start.waiting,
+                        waiting: options.waiting,
                     });
                 }
-                Err(error) if server == last => return Err(with_mirrors(&endpoint, &mirror_errors, error)),
+                Err(error) if server == last_server => {
+                    return Err(with_mirrors(&endpoint, &mirror_errors, error));
+                }
                 Err(error) => {
                     endpoint.record_failure(&error);
                     mirror_errors.push(error.to_string());
@@ -89,6 +91,7 @@ impl RegistryBody {
         unreachable!("the registry itself is never left out")
     }
 
+    /// The next new bytes of the blob, or `None` at its end. Resumes the download if the connection breaks.
     async fn advance(&mut self) -> Result<Option<Bytes>, RegistryError> {
         loop {
             let error = match self.receive().await {
@@ -119,7 +122,7 @@ impl RegistryBody {
             self.retries_reset_at = self.got;
             self.retries = self.endpoint().retries();
         }
-        let start = FetchOptions { from: self.got, waiting: self.waiting.clone() };
+        let options = FetchOptions { from: self.got, waiting: self.waiting.clone() };
         loop {
             let endpoint = self.source.endpoints[self.server].clone();
             tracing::debug!(registry = %endpoint.peer.registry, digest = %self.blob.digest, got = self.got, %error, "resuming");
@@ -130,7 +133,7 @@ impl RegistryBody {
                 self.retries = self.endpoint().retries();
             }
             let endpoint = self.source.endpoints[self.server].clone();
-            match self.blob.request(&endpoint, &start, &mut self.retries).await {
+            match self.blob.request(&endpoint, &options, &mut self.retries).await {
                 Ok(current) => {
                     self.current = current;
                     return Ok(());
@@ -145,6 +148,7 @@ impl RegistryBody {
         (self.server + 1..self.source.endpoints.len()).find(|server| self.source.endpoints[*server].is_up())
     }
 
+    /// Reads one chunk of the current response; fails if the server is idle or too slow.
     async fn receive(&mut self) -> Result<Option<Bytes>, RegistryError> {
         let endpoint = self.source.endpoints[self.server].clone();
         let limits = &endpoint.http.limits;
@@ -159,7 +163,7 @@ impl RegistryBody {
         })
     }
 
-    /// Skips bytes received before; refuses bytes beyond the expected length.
+    /// Skips bytes received before, and returns the rest, if any. Refuses bytes beyond the expected length.
     fn accept(&mut self, mut bytes: Bytes) -> Result<Option<Bytes>, RegistryError> {
         let repeated_bytes = usize::try_from(self.current.skip).unwrap_or(usize::MAX).min(bytes.len());
         bytes.advance(repeated_bytes);
@@ -183,33 +187,36 @@ impl RegistryBody {
 }
 
 impl Blob {
-    /// Requests the blob from `start` on. If the server doesn't serve the range correctly, the whole blob is requested
+    /// Requests the blob from `options.from` on. If the server doesn't serve the range correctly, the whole blob is requested
     /// and the bytes received before are skipped.
     async fn request(
         &self,
         endpoint: &Endpoint,
-        start: &FetchOptions,
+        options: &FetchOptions,
         retries: &mut Retries,
     ) -> Result<BlobResponse, RegistryError> {
-        let response = self.get(endpoint, start, retries).await?;
-        let ranged = start.from > 0;
+        let response = self.get(endpoint, options, retries).await?;
+        let is_ranged = options.from > 0;
         let (response, skip) = match response.status() {
-            StatusCode::PARTIAL_CONTENT if ranged && self.is_rest(&response, start.from) => (response, 0),
-            StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE if ranged => {
-                drop(response);
-                let whole = FetchOptions { from: 0, waiting: start.waiting.clone() };
-                (self.get(endpoint, &whole, retries).await?, start.from)
+            StatusCode::PARTIAL_CONTENT if is_ranged && self.is_rest(&response, options.from) => {
+                (response, 0)
             }
-            _ => (response, start.from),
+            StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE if is_ranged => {
+                drop(response);
+                let from_start = FetchOptions { from: 0, waiting: options.waiting.clone() };
+                (self.get(endpoint, &from_start, retries).await?, options.from)
+            }
+            _ => (response, options.from),
         };
-        let is_rest = ranged && skip == 0;
+        let is_rest = is_ranged && skip == 0;
         if response.status() != StatusCode::OK && !is_rest {
             let missing = Missing::Blob(&self.digest);
             return Err(endpoint.refusal(response, self.digest.to_string(), missing).await);
         }
-        let expected = if is_rest { self.size - start.from } else { self.size };
+        let expected = if is_rest { self.size - options.from } else { self.size };
         match response.content_length() {
             Some(length) if length != expected => {
+                // The error states the size of the whole blob, including the part before the range.
                 Err(self.wrong_length(endpoint, (self.size - expected).saturating_add(length)))
             }
             _ => Ok(BlobResponse { response, skip }),
@@ -219,11 +226,17 @@ impl Blob {
     async fn get(
         &self,
         endpoint: &Endpoint,
-        start: &FetchOptions,
+        options: &FetchOptions,
         retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         endpoint
-            .request(Method::GET, &format!("blobs/{}", self.digest), self.digest.to_string(), start, retries)
+            .request(
+                Method::GET,
+                &format!("blobs/{}", self.digest),
+                self.digest.to_string(),
+                options,
+                retries,
+            )
             .await
     }
 
@@ -233,11 +246,11 @@ impl Blob {
         range.is_some_and(|range| is_rest(range, from, self.size))
     }
 
-    fn wrong_length(&self, endpoint: &Endpoint, got: u64) -> RegistryError {
+    fn wrong_length(&self, endpoint: &Endpoint, actual_size: u64) -> RegistryError {
         RegistryError::WrongLength {
             registry: endpoint.peer.registry.clone(),
             what: self.digest.to_string(),
-            got,
+            got: actual_size,
             expected: self.size,
         }
     }

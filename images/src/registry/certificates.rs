@@ -56,9 +56,9 @@ impl CertificateFiles {
                 Ok(chain)
             }
         };
-        let mut found = Certificates::default();
+        let mut certificates = Certificates::default();
         if let Some(path) = &self.authorities {
-            found.authorities = read_certificates(path)?;
+            certificates.authorities = read_certificates(path)?;
         }
         // Host names may be written in upper case.
         let dir = self.dir.join(registry.to_ascii_lowercase());
@@ -74,19 +74,19 @@ impl CertificateFiles {
         };
         files.sort();
         for path in files {
-            match path.extension().and_then(|end| end.to_str()) {
-                Some("crt") => found.authorities.extend(read_certificates(&path)?),
-                Some("cert") if found.client.is_none() => {
-                    let key = path.with_extension("key");
-                    let secret = fs::read(&key).map_err(|error| failed(&key, &error))?;
-                    let secret =
-                        PrivateKeyDer::from_pem_slice(&secret).map_err(|error| failed(&key, &error))?;
-                    found.client = Some((read_certificates(&path)?, secret));
+            match path.extension().and_then(|extension| extension.to_str()) {
+                Some("crt") => certificates.authorities.extend(read_certificates(&path)?),
+                Some("cert") if certificates.client.is_none() => {
+                    let key_path = path.with_extension("key");
+                    let private_key = fs::read(&key_path).map_err(|error| failed(&key_path, &error))?;
+                    let private_key = PrivateKeyDer::from_pem_slice(&private_key)
+                        .map_err(|error| failed(&key_path, &error))?;
+                    certificates.client = Some((read_certificates(&path)?, private_key));
                 }
                 _ => {}
             }
         }
-        Ok(found)
+        Ok(certificates)
     }
 }
 
@@ -98,12 +98,12 @@ impl Certificates {
 
     /// TLS configuration with these certificates. The client certificate is sent only to the registry itself.
     pub(super) fn config(&self, is_own_host: bool) -> Result<ClientConfig, rustls::Error> {
-        let verified = verifier::config_builder(&self.authorities);
+        let builder = verifier::config_builder(&self.authorities);
         match &self.client {
             Some((chain, key)) if is_own_host => {
-                verified.with_client_auth_cert(chain.clone(), key.clone_key())
+                builder.with_client_auth_cert(chain.clone(), key.clone_key())
             }
-            _ => Ok(verified.with_no_client_auth()),
+            _ => Ok(builder.with_no_client_auth()),
         }
     }
 }

@@ -150,6 +150,7 @@ impl RegistrySource {
         self.owner.map(|owner| format!("{CLUSTER_REGISTRY} {owner}"))
     }
 
+    /// Whether the image comes from the cluster's own servers.
     fn is_of_cluster(&self) -> bool {
         self.origin().peer.cluster_client.is_some()
     }
@@ -184,6 +185,7 @@ impl RegistrySource {
         self.name().tag.clone()
     }
 
+    /// As [`Self::head`], for the tag or digest `target`.
     async fn head_of(&self, target: &str) -> Result<Option<Digest>, RegistryError> {
         for mirror in self.endpoints.iter().filter(|endpoint| endpoint.is_mirror) {
             if self.is_of_cluster() && !mirror.is_up() {
@@ -293,6 +295,7 @@ impl BlobSource for RegistrySource {
 
     fn has_blob<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, bool> {
         Box::pin(async move {
+            // Mirrors are not asked, but any reachable server of the cluster may answer for its registry.
             let server = self.endpoints.iter().find(|endpoint| self.is_of_cluster() && endpoint.is_up());
             let origin = server.unwrap_or(self.origin());
             // No retries: if this check fails, the blob is downloaded, and the download has its own.
@@ -321,8 +324,8 @@ impl BlobSource for RegistrySource {
 
     fn root_digest(&self) -> BoxFuture<'_, Option<Digest>> {
         Box::pin(async move {
-            let first = self.endpoints.iter().find(|endpoint| endpoint.is_up())?;
-            first.digest_of(&self.origin().reference.target(), &self.waiting).await.ok()?
+            let server = self.endpoints.iter().find(|endpoint| endpoint.is_up())?;
+            server.digest_of(&self.origin().reference.target(), &self.waiting).await.ok()?
         })
     }
 
@@ -334,8 +337,10 @@ impl BlobSource for RegistrySource {
         })
     }
 
-    fn blob<'a>(&'a self, descriptor: &'a Descriptor, start: FetchOptions) -> OpeningBlob<'a> {
-        Box::pin(async move { Ok(Box::new(RegistryBody::open(self.clone(), descriptor, start).await?) as _) })
+    fn blob<'a>(&'a self, descriptor: &'a Descriptor, options: FetchOptions) -> OpeningBlob<'a> {
+        Box::pin(
+            async move { Ok(Box::new(RegistryBody::open(self.clone(), descriptor, options).await?) as _) },
+        )
     }
 
     fn find_signature<'a>(

@@ -97,7 +97,7 @@ impl Clients {
     ) -> Result<Client, RegistryError> {
         let key = (peer.registry.clone(), is_own_host);
         let mut clients = lock(&self.own_clients);
-        if let Some((_, client)) = clients.get(&key).filter(|(known, _)| *known == certificates) {
+        if let Some((_, client)) = clients.get(&key).filter(|(previous, _)| *previous == certificates) {
             return Ok(client.clone());
         }
         let tls = certificates.config(is_own_host).map_err(|error| RegistryError::Certificate {
@@ -146,6 +146,7 @@ impl Clients {
         schemes.insert(peer.registry.clone(), scheme);
     }
 
+    /// The base URL with the remembered scheme, if there is one.
     fn detected_url(&self, peer: &RegistryHost) -> Option<Url> {
         // The same host may allow HTTP as a mirror, but not as the registry in an image's name.
         if !peer.allows_http {
@@ -195,8 +196,8 @@ pub(super) fn proxy_for(url: &Url) -> Option<String> {
 
 /// The host in a proxy's address; the scheme is optional.
 fn proxy_host(address: &str) -> Option<String> {
-    let whole = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-    Url::parse(&whole).ok()?.host_str().map(str::to_ascii_lowercase)
+    let url = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
+    Url::parse(&url).ok()?.host_str().map(str::to_ascii_lowercase)
 }
 
 #[cfg(test)]

@@ -60,6 +60,7 @@ impl ConfigJson {
 }
 
 impl AuthEntry {
+    /// The entry's credential, if it has one; tokens take precedence over passwords. `key` is only for the error message.
     fn read(self, key: &str) -> Result<Option<Credential>, DockerConfigError> {
         if let Some(token) = filled(self.identitytoken) {
             return Ok(Some(Credential::IdentityToken(token)));
@@ -79,6 +80,7 @@ impl AuthEntry {
     }
 }
 
+/// Treats an empty string as missing.
 fn filled(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }

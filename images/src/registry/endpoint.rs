@@ -68,22 +68,22 @@ impl Endpoint {
         method: Method,
         path: &str,
         what: String,
-        start: &FetchOptions,
+        options: &FetchOptions,
         retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
-        let (request, response) = self.first_attempt(method, path, what, start, retries).await?;
+        let (request, response) = self.first_attempt(method, path, what, options, retries).await?;
         self.authenticate(request, response, retries).await
     }
 
     /// The authentication that the API's root asks for. A challenge from a redirect target doesn't count.
     pub(super) async fn challenge(
         &self,
-        start: &FetchOptions,
+        options: &FetchOptions,
     ) -> Result<Option<auth::Challenge>, RegistryError> {
         let mut retries = self.retries().at_most(0);
         let what = "its token service".to_owned();
         let (request, response) =
-            self.first_attempt(Method::GET, API_ROOT, what, start, &mut retries).await?;
+            self.first_attempt(Method::GET, API_ROOT, what, options, &mut retries).await?;
         let status = response.status();
         if is_temporary(status) {
             let registry = self.peer.registry.clone();
@@ -98,13 +98,14 @@ impl Endpoint {
         Ok(if is_own_response { auth::challenge(response.headers()) } else { None })
     }
 
-    /// Sends a request with the authorization that is known so far.
+    /// Sends a request with the authorization that is known so far, and again over TLS if plain HTTP is refused.
+    /// `what` names the requested object in error messages.
     async fn first_attempt(
         &self,
         method: Method,
         path: &str,
         what: String,
-        start: &FetchOptions,
+        options: &FetchOptions,
         retries: &mut Retries,
     ) -> Result<(HttpRequest, Response), RegistryError> {
         let accept = path.starts_with("manifests/").then_some(ACCEPT);
@@ -115,7 +116,7 @@ impl Endpoint {
             format!("v2/{}/{path}", self.reference.repository)
         };
         let authorization = self.tokens.cached_header(&self.reference).await;
-        let (from, waiting) = (start.from, start.waiting.clone());
+        let (from, waiting) = (options.from, options.waiting.clone());
         let url = self.url(&path).await?;
         let mut request =
             HttpRequest { method, url, what, accept, authorization, from, form: None, has_digest, waiting };
@@ -150,17 +151,19 @@ impl Endpoint {
     async fn authenticate(
         &self,
         mut request: HttpRequest,
-        first: Response,
+        first_response: Response,
         retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         let origin = request.url.origin();
         let is_own_response = |response: &Response| response.url().origin() == origin;
-        let status = first.status();
+        let status = first_response.status();
         // A challenge counts only if it comes from the registry itself, not from a redirect target.
-        if !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) || !is_own_response(&first) {
-            return Ok(first);
+        if !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            || !is_own_response(&first_response)
+        {
+            return Ok(first_response);
         }
-        let mut challenge = auth::challenge(first.headers());
+        let mut challenge = auth::challenge(first_response.headers());
         let refused_header = request.authorization.take();
         // Repeat the request anonymously: it either succeeds or returns a fresh challenge.
         if refused_header.is_some() && (challenge.is_none() || status == StatusCode::FORBIDDEN) {
@@ -174,12 +177,12 @@ impl Endpoint {
             // Without credentials, 403 is final, and the registry's own message says more.
             let is_final = status == StatusCode::FORBIDDEN && refused_header.is_none();
             return if is_final {
-                Ok(first)
+                Ok(first_response)
             } else {
-                Err(self.denial(first, refused_header.as_deref()).await)
+                Err(self.denial(first_response, refused_header.as_deref()).await)
             };
         };
-        let reason = self.reason(first).await;
+        let reason = self.reason(first_response).await;
         let auth_request = AuthRequest {
             http: &self.http,
             peer: &self.peer,
@@ -204,19 +207,21 @@ impl Endpoint {
         error_message(&self.http.read(&self.peer, "an error", response, 64 << 10).await.unwrap_or_default())
     }
 
-    async fn denial(&self, response: Response, tried: Option<&str>) -> RegistryError {
+    /// The error for a response that denies access. `sent_header` is the `Authorization` header that was refused, if known.
+    async fn denial(&self, response: Response, sent_header: Option<&str>) -> RegistryError {
         let status = response.status();
-        self.unauthorized(status, &self.reason(response).await, tried)
+        self.unauthorized(status, &self.reason(response).await, sent_header)
     }
 
+    /// The error for denied access, with advice about credentials. `reason` is the result of `reason()`.
     /// A 403 may have other causes than the credentials, such as a full quota, so its reason replaces the advice.
     pub(super) fn unauthorized(
         &self,
         status: StatusCode,
         reason: &str,
-        tried: Option<&str>,
+        sent_header: Option<&str>,
     ) -> RegistryError {
-        let advice = self.tokens.hint(&self.reference, tried);
+        let advice = self.tokens.hint(&self.reference, sent_header);
         let hint = match reason.strip_prefix(": ").filter(|reason| !is_generic_denial(reason)) {
             None => advice,
             Some(reason) if status == StatusCode::FORBIDDEN => reason.to_owned(),
@@ -237,12 +242,12 @@ impl Endpoint {
         target: &str,
         waiting: &RetryListener,
     ) -> Result<Option<Digest>, RegistryError> {
-        let start = FetchOptions { from: 0, waiting: waiting.clone() };
+        let options = FetchOptions { from: 0, waiting: waiting.clone() };
         let what = format!("the digest of {}:{target}", self.reference.repository);
         // The manifest is requested next, with retries; this request needs none.
         let mut retries = self.retries().at_most(0);
         let path = format!("manifests/{target}");
-        let response = self.request(Method::HEAD, &path, what.clone(), &start, &mut retries).await?;
+        let response = self.request(Method::HEAD, &path, what.clone(), &options, &mut retries).await?;
         if !response.status().is_success() {
             return Err(self.refusal(response, what, Missing::Image(target)).await);
         }
@@ -262,11 +267,11 @@ impl Endpoint {
         waiting: &RetryListener,
     ) -> Option<RawDocument> {
         let document = lock(&self.manifests).get(&self.reference, target)?;
-        let start = FetchOptions { from: 0, waiting: waiting.clone() };
+        let options = FetchOptions { from: 0, waiting: waiting.clone() };
         let path = format!("manifests/{target}");
         let mut retries = self.retries().at_most(0);
         let (request, mut response) =
-            self.first_attempt(Method::HEAD, &path, path.clone(), &start, &mut retries).await.ok()?;
+            self.first_attempt(Method::HEAD, &path, path.clone(), &options, &mut retries).await.ok()?;
         // A 403 is left to the download that follows: only its response has the registry's reason.
         if response.status() == StatusCode::UNAUTHORIZED {
             response = self.authenticate(request, response, &mut retries).await.ok()?;
@@ -305,9 +310,10 @@ impl Endpoint {
         retries: &mut Retries,
     ) -> Result<RawDocument, RegistryError> {
         let what = format!("the manifest of {}:{target}", self.reference.repository);
-        let start = FetchOptions { from: 0, waiting: waiting.clone() };
-        let response =
-            self.request(Method::GET, &format!("manifests/{target}"), what.clone(), &start, retries).await?;
+        let options = FetchOptions { from: 0, waiting: waiting.clone() };
+        let response = self
+            .request(Method::GET, &format!("manifests/{target}"), what.clone(), &options, retries)
+            .await?;
         if !response.status().is_success() {
             return Err(self.refusal(response, what, Missing::Image(target)).await);
         }
@@ -323,6 +329,7 @@ impl Endpoint {
         Ok(document)
     }
 
+    /// Requires that the digest header, if the response has one, matches the body.
     fn check_digest_header(
         &self,
         stated: Option<String>,
@@ -361,9 +368,9 @@ impl Endpoint {
             }
             (401 | 403, _) => self.denial(response, None).await,
             _ => {
-                let later = retry_after(&response);
-                let later = later.map(|time| format!("; it asks to retry in {} s", time.as_secs()));
-                let detail = self.reason(response).await + &later.unwrap_or_default();
+                let retry_hint = retry_after(&response);
+                let retry_hint = retry_hint.map(|time| format!("; it asks to retry in {} s", time.as_secs()));
+                let detail = self.reason(response).await + &retry_hint.unwrap_or_default();
                 RegistryError::Status { registry, what, status, detail }
             }
         }

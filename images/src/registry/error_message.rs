@@ -17,8 +17,11 @@ pub(super) fn error_message(body: &[u8]) -> String {
         #[serde(default)]
         message: String,
     }
-    let first = serde_json::from_slice::<Document>(body).ok().and_then(|body| body.errors.into_iter().next());
-    first.map(|e| format!(": {} {}", printable(&e.code, 60), printable(&e.message, 200))).unwrap_or_default()
+    let first_error =
+        serde_json::from_slice::<Document>(body).ok().and_then(|body| body.errors.into_iter().next());
+    first_error
+        .map(|e| format!(": {} {}", printable(&e.code, 60), printable(&e.message, 200)))
+        .unwrap_or_default()
 }
 
 /// Whether a message is only the specification's own text for 401 or 403.

@@ -61,10 +61,10 @@ impl Resolve for GuardedResolver {
     fn resolve(&self, name: Name) -> Resolving {
         let guard = self.clone();
         Box::pin(async move {
-            let found = tokio::net::lookup_host((name.as_str(), 0)).await.map_err(NoAddress::Unknown)?;
+            let resolved = tokio::net::lookup_host((name.as_str(), 0)).await.map_err(NoAddress::Unknown)?;
             // The operator's own proxy may be at any address; no registry can redirect to it.
             let is_proxy = clients::is_proxy(name.as_str());
-            let mut allowed: Vec<SocketAddr> = found.collect();
+            let mut allowed: Vec<SocketAddr> = resolved.collect();
             if !is_proxy && let Some(fence) = &guard.fence {
                 allowed = fence.allowed(name.as_str(), allowed)?;
             }

@@ -58,9 +58,9 @@ async fn run(program: &OsStr, registry: &str, timeout: Duration) -> Result<Optio
     let outcome = tokio::time::timeout(timeout, exchange(&mut child, registry)).await;
     let (success, output) = match outcome {
         Ok(Ok(result)) if result.1.len() as u64 <= MAX_OUTPUT => result,
-        other => {
+        failure => {
             kill_group(group);
-            return Err(match other {
+            return Err(match failure {
                 Err(_) => format!("it did not answer within {} s", timeout.as_secs_f32()),
                 Ok(Err(error)) => format!("communication with it failed ({error})"),
                 Ok(Ok(_)) => format!("its output exceeds {MAX_OUTPUT} bytes"),
@@ -103,9 +103,10 @@ async fn exchange(child: &mut Child, registry: &str) -> std::io::Result<(bool, V
         }
     }
     let mut output = Vec::new();
-    if let Some(from) = child.stdout.take() {
-        from.take(MAX_OUTPUT + 1).read_to_end(&mut output).await?;
+    if let Some(stdout) = child.stdout.take() {
+        stdout.take(MAX_OUTPUT + 1).read_to_end(&mut output).await?;
     }
+    // The caller refuses oversized output whatever the status, and kills the helper, so its exit is not awaited.
     if output.len() as u64 > MAX_OUTPUT {
         return Ok((true, output));
     }

@@ -54,6 +54,7 @@ impl RegistryHost {
         let base = url_with_scheme("https")?;
         let host = base.host_str().ok_or_else(refuse)?;
         let (loopback, listed) = (guard::is_loopback_host(host), listed(host));
+        // A registry on the loopback is tried with plain HTTP first, unless the operator has listed it as insecure.
         let base = if loopback && !listed { url_with_scheme("http")? } else { base };
         let registry_services = trust
             .token_services

@@ -188,6 +188,7 @@ impl Http {
         }
     }
 
+    /// The error for a server that sends too slowly or not at all. `total` is 0 if the size is unknown.
     pub(super) fn stalled(&self, peer: &RegistryHost, what: &str, got: u64, total: u64) -> RegistryError {
         let seconds = self.limits.idle_timeout.as_secs();
         let least = (self.limits.min_rate * seconds).max(1);
@@ -214,26 +215,27 @@ impl Http {
         if response.content_length().is_some_and(|length| length > limit) {
             return Err(too_large());
         }
-        let mut whole = Vec::new();
+        let mut body = Vec::new();
         let started = Instant::now();
         loop {
-            let got = whole.len() as u64;
+            let received = body.len() as u64;
             let chunk = tokio::time::timeout(self.limits.idle_timeout, response.chunk()).await;
-            let chunk = chunk.map_err(|_| self.stalled(peer, what, got, 0))?;
+            let chunk = chunk.map_err(|_| self.stalled(peer, what, received, 0))?;
             let chunk = chunk.map_err(|error| RegistryError::Broken {
                 registry: peer.registry.clone(),
                 what: what.into(),
-                got,
+                got: received,
                 total: response.content_length().unwrap_or(0),
                 source: Arc::new(error.without_url()),
             })?;
-            let Some(chunk) = chunk else { return Ok(whole.into()) };
-            if got + chunk.len() as u64 > limit {
+            let Some(chunk) = chunk else { return Ok(body.into()) };
+            if received + chunk.len() as u64 > limit {
                 return Err(too_large());
             }
-            whole.extend_from_slice(&chunk);
+            body.extend_from_slice(&chunk);
+            // A server that trickles bytes never hits the idle timeout, so the total time is limited too.
             if started.elapsed() > self.limits.idle_timeout * 4 {
-                return Err(self.stalled(peer, what, whole.len() as u64, 0));
+                return Err(self.stalled(peer, what, body.len() as u64, 0));
             }
         }
     }
@@ -245,6 +247,7 @@ pub(crate) fn next_url(url: &Url, response: &Response) -> Option<Option<Url>> {
     is_redirect.then(|| url.join(response.headers().get(LOCATION)?.to_str().ok()?).ok())
 }
 
+/// The target if the response is a redirect. Refuses one that is missing or contains credentials.
 fn redirect_target(
     peer: &RegistryHost,
     url: &Url,

@@ -76,8 +76,8 @@ impl Mirror {
             "https" => false,
             _ => return None,
         };
-        let usable = is_host(&host) && (prefix.is_empty() || is_repository(prefix));
-        usable.then(|| Self { host, prefix: prefix.to_owned(), uses_http })
+        let is_valid = is_host(&host) && (prefix.is_empty() || is_repository(prefix));
+        is_valid.then(|| Self { host, prefix: prefix.to_owned(), uses_http })
     }
 
     /// The image's name on the mirror.

@@ -130,21 +130,23 @@ impl Repository {
     ) -> Result<(), RegistryError> {
         let Attempts { retries, was_denied } = attempts;
         match &error {
+            // The first denial is retried: the request below gets a new authorization.
             RegistryError::Unauthorized { .. } if !*was_denied => *was_denied = true,
             RegistryError::Status { status, .. } if StatusCode::from_u16(*status).is_ok_and(is_temporary) => {
                 let Some(pause) = retries.pause(1, None) else { return Err(error) };
-                let least = if *status == 429 { THROTTLED_PAUSE } else { Duration::ZERO };
-                sleep(pause.max(least), &error.summary(), &self.waiting).await;
+                let min_pause = if *status == 429 { THROTTLED_PAUSE } else { Duration::ZERO };
+                sleep(pause.max(min_pause), &error.summary(), &self.waiting).await;
             }
             // Without a session, the error comes from the first contact, which has already used up its own retries.
             _ if self.session.lock().await.is_none() => return Err(error),
             _ if retries.wait_for_retry(&error, &self.waiting).await => {}
             _ => return Err(error),
         }
-        let start = FetchOptions { from: 0, waiting: self.waiting.clone() };
+        let options = FetchOptions { from: 0, waiting: self.waiting.clone() };
         let what = format!("an upload to {}", self.endpoint.reference.repository);
         let response =
-            self.endpoint.request(Method::POST, "blobs/uploads/", what.clone(), &start, retries).await?;
+            self.endpoint.request(Method::POST, "blobs/uploads/", what.clone(), &options, retries).await?;
+        // `Missing` matters only for a 404, so its value is a placeholder here.
         if response.status() == StatusCode::FORBIDDEN || is_temporary(response.status()) {
             return Err(self.endpoint.refusal(response, what, Missing::Image("")).await);
         }
@@ -166,11 +168,11 @@ impl Repository {
         if let Some(session) = current.as_ref().filter(|session| session.header == header) {
             return Ok(session.clone());
         }
-        let start = FetchOptions { from: 0, waiting: self.waiting.clone() };
+        let options = FetchOptions { from: 0, waiting: self.waiting.clone() };
         let mut retries = self.endpoint.retries();
         match self
             .endpoint
-            .request(Method::GET, API_ROOT, reference.repository.clone(), &start, &mut retries)
+            .request(Method::GET, API_ROOT, reference.repository.clone(), &options, &mut retries)
             .await
         {
             // The repository may be open although the API's root isn't; the actual request will tell.
@@ -193,6 +195,7 @@ impl Repository {
         Ok(current.insert(Session { header, client }).clone())
     }
 
+    /// Builds an `oci-client` with the scheme and CA certificates that pulls use for this registry.
     async fn client(&self) -> Result<Client, RegistryError> {
         let Endpoint { http, peer, reference, .. } = &*self.endpoint;
         // `oci-client` would panic, even for plain HTTP.
@@ -222,6 +225,7 @@ impl Repository {
         Client::try_from(config).map_err(|error| self.error(&reference.repository, error))
     }
 
+    /// Awaits a request of `oci-client` with a timeout, and translates its error.
     async fn call<T>(
         &self,
         what: &str,

@@ -72,8 +72,8 @@ pub(super) async fn sleep(pause: Duration, why: &str, waiting: &RetryListener) {
 fn jitter(pause: Duration) -> Duration {
     let mut random = [0; 4];
     // Without randomness the whole pause is used.
-    let part = SystemRandom::new().fill(&mut random).map_or(u32::MAX, |()| u32::from_le_bytes(random));
-    backoff::jitter(pause, f64::from(part) / f64::from(u32::MAX))
+    let numerator = SystemRandom::new().fill(&mut random).map_or(u32::MAX, |()| u32::from_le_bytes(random));
+    backoff::jitter(pause, f64::from(numerator) / f64::from(u32::MAX))
 }
 
 #[cfg(test)]

@@ -80,11 +80,13 @@ impl Search<'_> {
         referrers.retain(|entry| {
             entry.annotation(PREDICATE_ANNOTATION).is_none_or(|predicate| predicate == SIGNATURE_PREDICATE)
         });
+        // Referrers that are annotated as signatures go last, because `limit` begins at the end.
         referrers.sort_by_key(|entry| entry.annotation(PREDICATE_ANNOTATION).is_some());
         for referrer in self.limit(referrers) {
             let document = self.document(&format!("manifests/{}", referrer.digest)).await?;
             let Some(Document::Manifest(manifest)) = document else { continue };
             let bundle = manifest.layers.iter().find(|layer| layer.media_type == BUNDLE_TYPE).cloned();
+            // Without a bundle, the referrer may have the signatures of cosign 2 as its layers.
             let Some(bundle) = bundle else {
                 match self.find_in_layers(manifest.layers).await? {
                     None => continue,
@@ -126,6 +128,7 @@ impl Search<'_> {
         candidates.into_iter().rev().take(MAX_CANDIDATES).collect()
     }
 
+    /// Reads a manifest or index; `None` if it is missing, refused or malformed.
     async fn document(&mut self, path: &str) -> Result<Option<Document>, RegistryError> {
         let Some(raw) = self.get(path).await? else { return Ok(None) };
         match Document::parse_any(&raw.bytes, raw.content_type.as_deref(), &self.endpoint.http.limits) {
@@ -150,7 +153,7 @@ impl Search<'_> {
         let mut retries = self.endpoint.retries();
         loop {
             let error = match self.get_once(path, &mut retries).await {
-                Ok(found) => return Ok(found),
+                Ok(document) => return Ok(document),
                 Err(error) => error,
             };
             if retries.wait_for_retry(&error, &self.start.waiting).await {
@@ -197,6 +200,7 @@ impl Search<'_> {
     }
 }
 
+/// The digest in the form of a tag: `sha256-HEX`.
 fn tag_of(digest: &Digest) -> String {
     format!("{}-{}", digest.algorithm().as_str(), digest.hex())
 }

@@ -75,6 +75,7 @@ struct TokenResponse {
 }
 
 impl TokenResponse {
+    /// The token's lifetime, clamped to the range from the default to one day.
     fn seconds(&self) -> u64 {
         let stated = match &self.expires_in {
             serde_json::Value::String(text) => text.trim().parse().ok(),
@@ -104,6 +105,7 @@ impl TokenCache {
         self.secret_used.load(Ordering::Relaxed)
     }
 
+    /// The cache entry of the image's repository. If the cache is full, entries that no request holds are evicted.
     fn slot(&self, image: &RegistryRef) -> Slot {
         let mut slots = lock(&self.slots);
         if slots.len() >= MAX_SLOTS {
@@ -119,6 +121,7 @@ impl TokenCache {
         cached.as_ref()?.credential.clone()
     }
 
+    /// The credential for a repository: from the pull's secret, which is then marked as used, or else the operator's.
     pub(super) async fn credential(&self, image: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
         if let Some(credential) = self.secret.as_ref().and_then(|secret| secret.stored(image)) {
             self.secret_used.store(true, Ordering::Relaxed);
@@ -149,7 +152,7 @@ impl TokenCache {
     }
 
     /// Gets the authorization after a 401. If several layers are refused at the same time, one fetches the token and
-    /// the others use it.
+    /// the others use it. Returns the `Authorization` header, or `None` if there is no new one to try.
     pub(super) async fn authorize(
         &self,
         request: AuthRequest<'_>,
@@ -158,10 +161,10 @@ impl TokenCache {
         let slot = self.slot(request.of);
         let mut cached = slot.lock().await;
         let is_refused = |header: &str| Some(header) == request.refused;
-        if let Some(other) =
+        if let Some(token) =
             cached.as_ref().filter(|token| !is_refused(&token.header) && token.until > Instant::now())
         {
-            return Ok(Some(other.header.clone()));
+            return Ok(Some(token.header.clone()));
         }
         let credential = self.credential(request.of).await?;
         let fresh = match (request.challenge, credential.clone()) {
@@ -177,8 +180,8 @@ impl TokenCache {
         Ok(fresh.map(|token| token.header).filter(|header| !is_refused(header)))
     }
 
-    /// Advice for a user whose access was refused.
-    pub(super) fn hint(&self, image: &RegistryRef, tried: Option<&str>) -> String {
+    /// Advice for a user whose access was refused. `sent_header` is the `Authorization` header of that request.
+    pub(super) fn hint(&self, image: &RegistryRef, sent_header: Option<&str>) -> String {
         let registry = &image.registry;
         let without_credentials = lock(&self.without_credentials).get(registry).cloned();
         if let Some(host) = without_credentials {
@@ -186,11 +189,11 @@ impl TokenCache {
         }
         let docker_config = self.docker_config();
         let action = if self.access == Access::Push { "push" } else { "pull" };
-        let wrong = |whose: &str| {
+        let wrong_in = |whose: &str| {
             format!("the credentials for {registry} in {whose} are wrong or lack the right to {action}")
         };
-        let found = [&self.secret, &docker_config].into_iter().flatten().find_map(|c| c.stored(image));
-        if matches!(found, Some(Credential::IdentityToken(_))) {
+        let stored = [&self.secret, &docker_config].into_iter().flatten().find_map(|c| c.stored(image));
+        if matches!(stored, Some(Credential::IdentityToken(_))) {
             return format!(
                 "the identity token for {registry} is not accepted, or it asks for user and password instead; \
                  store these (or an access token) in \"auth\""
@@ -200,10 +203,10 @@ impl TokenCache {
             config.as_ref().is_some_and(|config| config.stored(image).is_some())
         };
         if has_credentials(&self.secret) {
-            return wrong("the pull secret");
+            return wrong_in("the pull secret");
         }
-        if has_credentials(&docker_config) || tried.is_some_and(|header| header.starts_with("Basic ")) {
-            return wrong("the Docker configuration");
+        if has_credentials(&docker_config) || sent_header.is_some_and(|header| header.starts_with("Basic ")) {
+            return wrong_in("the Docker configuration");
         }
         let hint = docker_config.unwrap_or_default().hint(image);
         // Registries refuse an anonymous pull in the same way if the repository doesn't exist. A push would create it.
@@ -273,8 +276,8 @@ impl AuthRequest<'_> {
             hint
         } else {
             lock(&cache.without_credentials).remove(&registry);
-            let is_known = credential.is_some();
-            if is_known { "with the configured credentials" } else { "without credentials" }.to_owned()
+            let has_credential = credential.is_some();
+            if has_credential { "with the configured credentials" } else { "without credentials" }.to_owned()
         };
         let request = self.token_request(url, service, credential, cache.access);
         loop {

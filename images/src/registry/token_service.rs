@@ -26,8 +26,8 @@ pub async fn find_token_service(
     if auth::has_known_token_service(&endpoint.peer) {
         return Ok(None);
     }
-    let start = source.start();
-    let challenge = tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(endpoint.challenge(&start))).await;
+    let options = source.start();
+    let challenge = tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(endpoint.challenge(&options))).await;
     let Some(Challenge::Bearer { realm, .. }) =
         challenge.map_err(|_| RegistryError::Silent { registry })??
     else {

@@ -21,21 +21,21 @@ pub(crate) fn config() -> ClientConfig {
 /// The certificates that the host trusts. They are read until there are any, so that installing them needs no restart.
 pub(super) fn host_certificates() -> &'static [CertificateDer<'static>] {
     static OF_HOST: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
-    if let Some(known) = OF_HOST.get() {
-        return known;
+    if let Some(cached) = OF_HOST.get() {
+        return cached;
     }
-    let found = rustls_native_certs::load_native_certs();
-    for error in found.errors {
+    let loaded = rustls_native_certs::load_native_certs();
+    for error in loaded.errors {
         tracing::warn!(%error, "can't read a certificate that this host trusts");
     }
-    if found.certs.is_empty() { &[] } else { OF_HOST.get_or_init(|| found.certs) }
+    if loaded.certs.is_empty() { &[] } else { OF_HOST.get_or_init(|| loaded.certs) }
 }
 
 /// Trusts these certificates and those that the host trusts.
 pub(super) fn config_builder(
-    more: &[CertificateDer<'static>],
+    extra_certificates: &[CertificateDer<'static>],
 ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    let verifier = Verifier::new(more.to_vec(), host_certificates);
+    let verifier = Verifier::new(extra_certificates.to_vec(), host_certificates);
     ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier))
 }
 
@@ -68,9 +68,10 @@ impl Verifier {
         Self { more, read_host, complete: OnceLock::new(), provider }
     }
 
+    /// The operator's and the host's certificates. The result is cached only once the host has any.
     fn trust_store(&self) -> Arc<TrustStore> {
-        if let Some(complete) = self.complete.get() {
-            return complete.clone();
+        if let Some(cached) = self.complete.get() {
+            return cached.clone();
         }
         let host_certificates = (self.read_host)();
         let trusted = [&self.more[..], host_certificates].concat();
@@ -99,6 +100,7 @@ impl ServerCertVerifier for Verifier {
             Ok(verified) => return Ok(verified),
             Err(error) => error,
         };
+        // The only exception: a server certificate that is marked as a CA and is itself in the trust store.
         if !is_authority(&error) || !store.trusted.contains(end_entity) {
             return Err(error);
         }

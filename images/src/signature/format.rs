@@ -73,6 +73,7 @@ impl Signature {
         let Ok(mut message) = STANDARD.decode(&self.payload) else { return false };
         let Ok(signature) = STANDARD.decode(&self.signature) else { return false };
         if self.dsse {
+            // DSSE signs the payload behind this header (its pre-authentication encoding).
             let header = format!("DSSEv1 {} {IN_TOTO_TYPE} {} ", IN_TOTO_TYPE.len(), message.len());
             message = [header.as_bytes(), message.as_slice()].concat();
         }

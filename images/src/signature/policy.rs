@@ -90,6 +90,7 @@ impl ImagePolicy {
         Ok(Some(trusted))
     }
 
+    /// Reads the file again and returns the last valid rules. Each change is parsed and logged only once.
     fn current_rules(&self) -> Arc<Rules> {
         // The file is read under the lock, so that an older content can't replace a newer one.
         let mut loaded = lock(&self.loaded);
@@ -139,11 +140,11 @@ fn read_text(path: &Path) -> Result<String, PolicyError> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark as PowerShell writes it.
 pub(super) fn decode(bytes: &[u8]) -> String {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
+    let to_code_unit: fn([u8; 2]) -> u16 = match bytes {
         [0xFF, 0xFE, ..] => u16::from_le_bytes,
         [0xFE, 0xFF, ..] => u16::from_be_bytes,
         _ => return String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned(),
     };
-    let units: Vec<u16> = bytes[2..].as_chunks::<2>().0.iter().copied().map(unit).collect();
+    let units: Vec<u16> = bytes[2..].as_chunks::<2>().0.iter().copied().map(to_code_unit).collect();
     String::from_utf16_lossy(&units)
 }

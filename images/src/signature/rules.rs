@@ -43,14 +43,14 @@ impl Rules {
     /// The rule with the longest matching prefix, and that prefix; none for the default.
     pub(super) fn find(&self, name: &ImageName) -> (Option<&str>, &Rule) {
         let ImageName::Registry(reference) = name else { return (None, &self.default) };
-        let whole = format!("{}/{}", canonical_host(&reference.registry), reference.repository);
-        let mut rest = whole.as_str();
+        let full_name = format!("{}/{}", canonical_host(&reference.registry), reference.repository);
+        let mut candidate = full_name.as_str();
         loop {
-            if let Some((prefix, rule)) = self.images.0.get_key_value(rest) {
+            if let Some((prefix, rule)) = self.images.0.get_key_value(candidate) {
                 return (Some(prefix), rule);
             }
-            let Some((parent, _)) = rest.rsplit_once('/') else { return (None, &self.default) };
-            rest = parent;
+            let Some((parent, _)) = candidate.rsplit_once('/') else { return (None, &self.default) };
+            candidate = parent;
         }
     }
 
@@ -64,14 +64,16 @@ impl Rules {
 
 /// Gives a registry one spelling, so that `host:443` or `host:05000` can't evade its rule.
 fn canonical_host(registry: &str) -> String {
-    let split = registry.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    match split {
+    let host_and_port =
+        registry.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    match host_and_port {
         Some((host, 443)) => canonical_registry(host),
         Some((host, port)) => format!("{host}:{port}"),
         None => canonical_registry(registry),
     }
 }
 
+/// Normalizes `registry[/path]`; `None` if the text doesn't have that form.
 fn canonical_prefix(text: &str) -> Option<String> {
     let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
     let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));

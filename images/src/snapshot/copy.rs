@@ -56,6 +56,7 @@ impl<'a> Copy<'a> {
         Self { root, linked: BTreeMap::new() }
     }
 
+    /// Copies all entries of `from` into `to`; `path` is the path of `to` below the root.
     pub(super) fn directory(&mut self, from: OwnedFd, to: BorrowedFd<'_>, path: &[u8]) -> Result<(), Errno> {
         let mut entries = Dir::new(from)?;
         while let Some(entry) = entries.read() {
@@ -101,6 +102,7 @@ impl<'a> Copy<'a> {
         }
     }
 
+    /// Merges a directory into the one of the lower layers. An opaque directory empties it first; another file type is replaced.
     fn subdirectory(
         &mut self,
         (from, name): At<'_>,
@@ -124,6 +126,7 @@ impl<'a> Copy<'a> {
         copy_metadata(&target, stat)
     }
 
+    /// Copies a regular file over any existing entry. Further names of the same inode become hard links to the first copy.
     fn file(
         &mut self,
         (from, name): At<'_>,
@@ -132,15 +135,15 @@ impl<'a> Copy<'a> {
         stat: &Stat,
     ) -> Result<(), Errno> {
         tree::remove_at(to, new_name)?;
-        if let Some(first) = self.linked.get(&stat.st_ino)
-            && rustix::fs::linkat(self.root, first.as_slice(), to, new_name, AtFlags::empty()).is_ok()
+        if let Some(first_path) = self.linked.get(&stat.st_ino)
+            && rustix::fs::linkat(self.root, first_path.as_slice(), to, new_name, AtFlags::empty()).is_ok()
         {
             return Ok(());
         }
-        let reading = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let source = rustix::fs::openat(from, name, reading, Mode::empty())?;
-        let writing = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let target = rustix::fs::openat(to, new_name, writing, Mode::RUSR)?;
+        let read_flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let source = rustix::fs::openat(from, name, read_flags, Mode::empty())?;
+        let write_flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let target = rustix::fs::openat(to, new_name, write_flags, Mode::RUSR)?;
         let (mut source, mut target) = (File::from(source), File::from(target));
         std::io::copy(&mut source, &mut target).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
         // Owner before attributes: changing it drops setuid bits and capabilities.
@@ -183,12 +186,13 @@ pub(super) fn has_same_metadata(directory: impl AsFd, other: impl AsFd) -> Resul
     Ok(same && kept_attributes(&directory)? == kept_attributes(&other)?)
 }
 
+/// Makes the extended attributes of `to` equal those of `from`, as far as `kept_attributes` covers them.
 fn copy_attributes(from: impl AsFd, to: impl AsFd) -> Result<(), Errno> {
-    let wanted = kept_attributes(from)?;
-    for name in kept_attributes(&to)?.into_keys().filter(|name| !wanted.contains_key(name)) {
+    let attributes = kept_attributes(from)?;
+    for name in kept_attributes(&to)?.into_keys().filter(|name| !attributes.contains_key(name)) {
         rustix::fs::fremovexattr(&to, name.as_slice())?;
     }
-    for (name, value) in wanted {
+    for (name, value) in attributes {
         rustix::fs::fsetxattr(&to, name.as_slice(), &value, XattrFlags::empty())?;
     }
     Ok(())

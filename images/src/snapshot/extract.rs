@@ -24,9 +24,9 @@ const MAX_LINKS: usize = 40;
 /// A layer can't be read, or `into` can't be written.
 pub fn extract_directory(layers: &[PathBuf], path: &Path, into: &Path) -> Result<bool, SnapshotError> {
     let failed = |errno: Errno| SnapshotError::new("copy", path, errno);
-    let Some(found) = resolve(layers, path).map_err(failed)? else { return Ok(false) };
+    let Some(resolved_names) = resolve(layers, path).map_err(failed)? else { return Ok(false) };
     let target = tree::open_dir(rustix::fs::CWD, into).map_err(failed)?;
-    let directories = open_merged(layers, &found).map_err(failed)?;
+    let directories = open_merged(layers, &resolved_names).map_err(failed)?;
     for directory in directories.iter().rev() {
         let source = tree::open_dir(directory, ".").map_err(failed)?;
         Copy::new(target.as_fd()).directory(source, target.as_fd(), b"").map_err(failed)?;
@@ -40,7 +40,7 @@ fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Err
     let mut resolved_names = Vec::new();
     let mut directories = open_merged(layers, &resolved_names)?;
     let mut pending_names = reversed_names(path);
-    let mut links = 0;
+    let mut followed_links = 0;
     while let Some(name) = pending_names.pop() {
         if name == ".." {
             resolved_names.pop();
@@ -56,8 +56,8 @@ fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Err
                 directories = enter(&directories, &name)?;
                 resolved_names.push(name);
             }
-            FileType::Symlink if links < MAX_LINKS => {
-                links += 1;
+            FileType::Symlink if followed_links < MAX_LINKS => {
+                followed_links += 1;
                 let target = rustix::fs::readlinkat(directory, &name, Vec::new())?;
                 let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
                 if target.is_absolute() {
@@ -74,6 +74,7 @@ fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Err
     Ok((!resolved_names.is_empty()).then_some(resolved_names))
 }
 
+/// The components of a path, last first, for use as a stack. `..` is kept; `.` and the root are dropped.
 fn reversed_names(path: &Path) -> Vec<OsString> {
     let names = path.components().filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));
     names.rev().map(|part| part.as_os_str().to_owned()).collect()

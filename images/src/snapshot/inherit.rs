@@ -51,8 +51,8 @@ impl Inheritance {
         let failed = |e: Errno| SnapshotError::new("put directories of lower layers into", top, e);
         let root = tree::open_dir(rustix::fs::CWD, top).map_err(failed)?;
         for (path, _) in &self.directories {
-            let (parent, last) = split_path(path);
-            match open_plain(&root, parent).and_then(|dir| rustix::fs::mkdirat(dir, last, Mode::RWXU)) {
+            let (parent, base_name) = split_path(path);
+            match open_plain(&root, parent).and_then(|dir| rustix::fs::mkdirat(dir, base_name, Mode::RWXU)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(failed(error)),
             }
@@ -77,21 +77,23 @@ impl Inheritance {
 /// Copies a file once and links its other names to it.
 fn copy_file(root: &OwnedFd, source: &Path, names: &BTreeSet<Vec<u8>>) -> Result<(), Errno> {
     let (Some(dir), Some(name)) = (source.parent(), source.file_name()) else { return Err(Errno::INVAL) };
-    let from = tree::open_dir(rustix::fs::CWD, dir)?;
-    let mut first: Option<(OwnedFd, &[u8])> = None;
+    let source_dir = tree::open_dir(rustix::fs::CWD, dir)?;
+    let mut first_copy: Option<(OwnedFd, &[u8])> = None;
     for path in names {
-        let (parent, last) = split_path(path);
+        let (parent, base_name) = split_path(path);
         let dir = open_plain(root, parent)?;
-        tree::remove_at(&dir, last)?;
-        match &first {
-            Some((other, known)) => rustix::fs::linkat(other, *known, &dir, last, AtFlags::empty())?,
+        tree::remove_at(&dir, base_name)?;
+        match &first_copy {
+            Some((first_dir, first_name)) => {
+                rustix::fs::linkat(first_dir, *first_name, &dir, base_name, AtFlags::empty())?
+            }
             None => {
                 Copy::new(root.as_fd()).entry(
-                    (from.as_fd(), name.as_encoded_bytes()),
-                    (dir.as_fd(), last),
+                    (source_dir.as_fd(), name.as_encoded_bytes()),
+                    (dir.as_fd(), base_name),
                     path,
                 )?;
-                first = Some((dir, last));
+                first_copy = Some((dir, base_name));
             }
         }
     }

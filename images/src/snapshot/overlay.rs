@@ -31,6 +31,7 @@ impl Default for OverlaySnapshotter {
 impl Snapshotter for OverlaySnapshotter {
     fn prepare(&self, layers: &[LayerDir], dir: &Path) -> Result<Snapshot, SnapshotError> {
         let topmost_first = visible(layers);
+        // With too many layers, one place is reserved for the directory into which the lowest ones are flattened.
         let unmerged = match topmost_first.len() {
             0 => 0,
             count if count <= self.max_layers => count,

@@ -75,8 +75,8 @@ impl Union {
                         "the layers have too many directories without a tar entry",
                     )));
                 }
-                let read = Inherited::decode(&std::fs::read(path).map_err(failed)?);
-                inherited = read.ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))?;
+                let decoded = Inherited::decode(&std::fs::read(path).map_err(failed)?);
+                inherited = decoded.ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))?;
             }
             layers.push(OpenLayer { root, fs: layer.fs.clone(), inherited });
         }
@@ -95,14 +95,15 @@ impl Union {
     pub(super) fn find_directories(&mut self) -> Result<(), SnapshotError> {
         let inherited = self.layers.iter().map(|layer| &layer.inherited);
         let paths = inherited.flat_map(|inherited| inherited.directories.iter().chain(&inherited.whiteouts));
+        // The paths are visited in sorted order, so that `enter` can reuse the parents on its stack.
         let keys: BTreeSet<Vec<u8>> = paths.map(|path| sort_key(path)).collect();
         for key in keys {
             let path = from_sort_key(&key);
             self.enter(&path)?;
             let directory = &self.stack[self.stack.len() - 1];
             let Some(&top) = directory.merged.first() else { continue };
-            let (is_only_one, source) = (directory.merged.len() == 1, directory.source);
-            let shows_whiteouts = is_only_one && self.layers[top].inherited.whiteouts.contains(&path);
+            let (is_in_one_layer, source) = (directory.merged.len() == 1, directory.source);
+            let shows_whiteouts = is_in_one_layer && self.layers[top].inherited.whiteouts.contains(&path);
             if shows_whiteouts
                 || source.is_some_and(|source| source != top && self.has_other_metadata(&path, top, source))
             {
@@ -186,6 +187,7 @@ impl Union {
         Ok(directory)
     }
 
+    /// Fails once more than `MAX_LOOKUPS` lookups were made; `path` is only for the message.
     fn check_lookups(&self, path: &[u8]) -> Result<(), SnapshotError> {
         if self.lookups <= MAX_LOOKUPS {
             return Ok(());
@@ -196,11 +198,12 @@ impl Union {
 
     /// Finds the files in lower layers that hard links of upper layers refer to.
     pub(super) fn find_links(&mut self) -> Result<(), SnapshotError> {
+        // Index 0 is the topmost layer, so this begins with the lowest.
         for index in (0..self.layers.len()).rev() {
             for (target, name) in std::mem::take(&mut self.layers[index].inherited.links) {
                 // A link may refer to another link, unless a layer between them has replaced that one.
                 let source = match self.linked_files.get(&target).cloned() {
-                    Some((at, source)) if self.is_free(index + 1..at, &target)? => source,
+                    Some((link_layer, source)) if self.is_free(index + 1..link_layer, &target)? => source,
                     _ => self.find_file_below(index, &target, &name)?,
                 };
                 self.link_name(index, source, name)?;
@@ -209,7 +212,8 @@ impl Union {
         Ok(())
     }
 
-    /// Finds the file at a path below a layer. If its old name is still visible, both names are linked to one copy.
+    /// Finds the file at `path` in the layers below `index`. If its old name is still visible, both names are linked to one copy.
+    /// `name` is the hard link, for the error message.
     fn find_file_below(&mut self, index: usize, path: &[u8], name: &[u8]) -> Result<PathBuf, SnapshotError> {
         for below in index + 1..self.layers.len() {
             match self.entry(below, path)? {
@@ -240,11 +244,13 @@ impl Union {
 
     /// Makes a name refer to a file from this layer on, and adds the name to the result if it is visible.
     fn link_name(&mut self, index: usize, source: PathBuf, name: Vec<u8>) -> Result<(), SnapshotError> {
-        if let Some((_, before)) = self.linked_files.insert(name.clone(), (index, source.clone()))
-            && let Some(names) = self.found.files.get_mut(&before)
+        // The name no longer belongs to the file that it referred to so far.
+        if let Some((_, previous_source)) = self.linked_files.insert(name.clone(), (index, source.clone()))
+            && let Some(names) = self.found.files.get_mut(&previous_source)
         {
             names.remove(&name);
         }
+        // `0..index` are the layers above, which may replace or hide the name.
         if !self.is_free(0..index, &name)? {
             return Ok(());
         }
@@ -263,7 +269,7 @@ impl Union {
     fn entry(&mut self, index: usize, path: &[u8]) -> Result<Entry, SnapshotError> {
         self.check_lookups(path)?;
         let failed = |e: Errno| SnapshotError::new("look at", as_path(path), e);
-        let (parent, last) = split_path(path);
+        let (parent, base_name) = split_path(path);
         let (mut dir, mut is_covered) = (None, false);
         let root = &self.layers[index].root;
         let absent = |is_covered| Ok(if is_covered { Entry::Hidden } else { Entry::Missing });
@@ -278,7 +284,7 @@ impl Union {
                 Err(_) => return Ok(Entry::Hidden),
             }
         }
-        match rustix::fs::statat(dir.as_ref().unwrap_or(root), last, AtFlags::SYMLINK_NOFOLLOW) {
+        match rustix::fs::statat(dir.as_ref().unwrap_or(root), base_name, AtFlags::SYMLINK_NOFOLLOW) {
             Err(Errno::NOENT) => absent(is_covered),
             Err(error) => Err(failed(error)),
             Ok(stat) if is_whiteout(&stat) => Ok(Entry::Hidden),

@@ -36,18 +36,18 @@ pub(crate) struct BlobFile {
 
 impl BlobFile {
     /// Waits until the file has a byte at this offset; false if it never will.
-    pub(crate) async fn wait_for_bytes(&mut self, at: u64) -> bool {
-        self.written.wait_for(|written| *written > at).await.is_ok()
+    pub(crate) async fn wait_for_bytes(&mut self, offset: u64) -> bool {
+        self.written.wait_for(|written| *written > offset).await.is_ok()
     }
 
     /// Reads a piece of what is written.
-    pub(crate) async fn read(&self, at: u64) -> io::Result<Bytes> {
-        let available = self.written.borrow().saturating_sub(at);
+    pub(crate) async fn read(&self, offset: u64) -> io::Result<Bytes> {
+        let available = self.written.borrow().saturating_sub(offset);
         let length = usize::try_from(available).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);
         let file = self.file.clone();
         crate::pull::blocking(move || {
             let mut piece = vec![0; length];
-            file.read_exact_at(&mut piece, at).map(|()| piece.into())
+            file.read_exact_at(&mut piece, offset).map(|()| piece.into())
         })
         .await
     }
@@ -96,6 +96,7 @@ impl StoreState {
         file.metadata().ok().filter(|meta| meta.len() == size)?;
         // Best effort: with a stale modification time, the blob is merely evicted earlier.
         let _ = file.set_modified(SystemTime::now());
+        // The sender is dropped at once: a closed channel means that the file is complete.
         Some(BlobFile { file: Arc::new(file), written: watch::channel(size).1, size })
     }
 
@@ -137,6 +138,7 @@ impl StoreState {
     }
 }
 
+/// Removes blobs in the given order until at least `bytes` are freed. Returns the number of bytes freed.
 fn evict(blobs: &[CachedBlob], bytes: u64, dry_run: bool) -> Result<u64, StoreError> {
     let mut freed = 0;
     for blob in blobs {

@@ -34,7 +34,8 @@ impl Image {
 
 /// The CPUs of the programs in these layers, the highest first. No link is followed.
 fn machines(layers: impl Iterator<Item = PathBuf>) -> BTreeSet<Machine> {
-    let (mut found, mut seen_paths) = (BTreeSet::new(), BTreeSet::new());
+    let (mut machines, mut seen_paths) = (BTreeSet::new(), BTreeSet::new());
+    // Each layer is searched breadth first. `seen_paths` skips files that a higher layer replaces.
     for layer in layers {
         let (mut directories, mut files_left) = (VecDeque::from([PathBuf::new()]), MAX_FILES);
         while let Some(directory) = directories.pop_front() {
@@ -48,12 +49,12 @@ fn machines(layers: impl Iterator<Item = PathBuf>) -> BTreeSet<Machine> {
                     directories.push_back(path);
                 } else if seen_paths.insert(path) && meta.is_file() && meta.permissions().mode() & 0o111 != 0
                 {
-                    found.extend(machine_of(&entry.path()));
+                    machines.extend(machine_of(&entry.path()));
                 }
             }
         }
     }
-    found
+    machines
 }
 
 fn machine_of(program: &Path) -> Option<Machine> {
@@ -62,6 +63,7 @@ fn machine_of(program: &Path) -> Option<Machine> {
     machine_in(&header)
 }
 
+/// `e_machine`, at offset 18, if the bytes begin an ELF header.
 fn machine_in(header: &[u8]) -> Option<Machine> {
     if !header.starts_with(b"\x7fELF") {
         return None;
@@ -71,6 +73,7 @@ fn machine_in(header: &[u8]) -> Option<Machine> {
 
 /// The CPUs for which an emulator is enabled in `binfmt_misc`.
 fn emulated() -> impl Iterator<Item = Machine> {
+    // An entry's `magic` line has, in hex, the first bytes of the programs that the emulator runs.
     fs::read_dir(EMULATORS).into_iter().flatten().flatten().filter_map(|entry| {
         let text = fs::read_to_string(entry.path()).ok().filter(|text| text.starts_with("enabled"))?;
         machine_in(&hex::decode(text.lines().find_map(|line| line.strip_prefix("magic "))?).ok()?)

@@ -66,12 +66,13 @@ impl Root {
 
     /// Every digest of one kind.
     pub(super) fn digests(&self, kind: &str) -> Result<Vec<Digest>, StoreError> {
-        let mut found = Vec::new();
+        let mut digests = Vec::new();
         for algorithm in Algorithm::ALL {
             let names = names_in(&self.path.join(kind).join(algorithm.as_str()))?;
-            found.extend(names.iter().filter_map(|hex| format!("{}:{hex}", algorithm.as_str()).parse().ok()));
+            digests
+                .extend(names.iter().filter_map(|hex| format!("{}:{hex}", algorithm.as_str()).parse().ok()));
         }
-        Ok(found)
+        Ok(digests)
     }
 
     /// The path of a record whose name may be any text.

@@ -135,13 +135,13 @@ impl StoreState {
         config: &[u8],
     ) -> Result<(), StoreError> {
         let _locked = self.root.lock()?;
-        let before = self.read_image_record(&record.name)?;
-        record.inherit(before.clone(), grant);
+        let previous = self.read_image_record(&record.name)?;
+        record.inherit(previous.clone(), grant);
         index.map_or(Ok(()), |index| self.save_document("manifests", &record.top, index))?;
         self.save_document("manifests", &record.manifest, manifest)?;
         self.save_document("configs", &record.config, config)?;
-        match before {
-            Some(before) if record.repeats(&before) => self.touch(&record.name),
+        match previous {
+            Some(previous) if record.repeats(&previous) => self.touch(&record.name),
             _ => self.write_image_record(&record)?,
         }
         self.sync_in_background();
@@ -176,11 +176,11 @@ impl StoreState {
     }
 
     pub(super) fn list(&self) -> Result<Vec<ImageSummary>, StoreError> {
-        let mut found = Vec::new();
+        let mut summaries = Vec::new();
         for record in self.image_records()? {
             let Some(parts) = self.parts(&record)? else { continue };
             let used_at = self.used_at(&record);
-            found.push(ImageSummary {
+            summaries.push(ImageSummary {
                 manifest_digest: record.manifest,
                 layers: parts.layers.len(),
                 size: parts.layers.iter().map(|layer| layer.size).sum(),
@@ -190,9 +190,10 @@ impl StoreState {
                 name: record.name,
             });
         }
-        Ok(found)
+        Ok(summaries)
     }
 
+    /// Records that `dir` uses the image's layers, then builds the root file system there. A failure removes the record.
     pub(super) fn snapshot(
         &self,
         snapshotter: &dyn Snapshotter,
@@ -227,16 +228,16 @@ impl StoreState {
             return Ok(Arc::default());
         }
         let key: Vec<PathBuf> = layers.iter().map(|layer| layer.fs.clone()).collect();
-        if let Some(found) = lock(&self.inheritances).get(&key) {
-            return Ok(found.clone());
+        if let Some(inheritance) = lock(&self.inheritances).get(&key) {
+            return Ok(inheritance.clone());
         }
-        let found = Arc::new(Inheritance::of(layers)?);
+        let inheritance = Arc::new(Inheritance::of(layers)?);
         let mut cache = lock(&self.inheritances);
         if cache.len() >= MAX_INHERITANCES {
             cache.clear();
         }
-        cache.insert(key, found.clone());
-        Ok(found)
+        cache.insert(key, inheritance.clone());
+        Ok(inheritance)
     }
 
     fn layer_dir(&self, lease: &LayerLease) -> Result<LayerDir, StoreError> {

@@ -61,13 +61,13 @@ impl StoreState {
         let parts = self.parts(&record)?.ok_or_else(not_found)?;
         let metadata = ConfigMetadata::parse(&self.document("configs", &record.config)?.unwrap_or_default());
         let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
-        let uses = |snapshot: &super::remove::SnapshotRecord| {
+        let uses_all_layers = |snapshot: &super::remove::SnapshotRecord| {
             !parts.layers.is_empty()
                 && parts.layers.iter().all(|layer| snapshot.layers.contains(&layer.diff_id))
         };
         let used_by = {
             let _locked = self.root.lock()?;
-            self.snapshots()?.into_iter().filter(uses).map(|snapshot| snapshot.dir).collect()
+            self.snapshots()?.into_iter().filter(uses_all_layers).map(|snapshot| snapshot.dir).collect()
         };
         let layers = parts.layers.iter().map(|layer| self.inspect_layer(layer)).collect::<Result<_, _>>()?;
         Ok(Inspection {

@@ -72,14 +72,14 @@ impl LayerLease {
 impl StoreState {
     /// Leases a layer; `None` if it is not in the store.
     pub(crate) fn lease(&self, diff_id: &Digest) -> Result<Option<Arc<LayerLease>>, StoreError> {
-        let mut held = lock(&self.leases);
-        if let Some(lease) = held.get(diff_id).and_then(Weak::upgrade) {
+        let mut leases = lock(&self.leases);
+        if let Some(lease) = leases.get(diff_id).and_then(Weak::upgrade) {
             return Ok(Some(lease));
         }
-        held.retain(|_, lease| lease.strong_count() > 0);
+        leases.retain(|_, lease| lease.strong_count() > 0);
         let lease = lock_layer(&self.root, diff_id)?.map(Arc::new);
         if let Some(lease) = &lease {
-            held.insert(diff_id.clone(), Arc::downgrade(lease));
+            leases.insert(diff_id.clone(), Arc::downgrade(lease));
         }
         Ok(lease)
     }
@@ -98,6 +98,7 @@ impl StoreState {
         files::flock(&staged.handle, FlockOperation::LockShared).map_err(failed)?;
 
         let target = self.root.by_digest("layers", &record.diff_id);
+        // The second attempt follows the removal of an incomplete layer that was in the way.
         for _ in 0..2 {
             match rustix::fs::renameat_with(CWD, &staged.dir, CWD, &target, RenameFlags::NOREPLACE) {
                 Ok(()) | Err(rustix::io::Errno::EXIST) => {}
@@ -157,9 +158,10 @@ impl StagedLayer {
     }
 }
 
+/// Creates a file in `dir`; fails if it exists.
 pub(super) fn write_new(dir: &File, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    let new = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = rustix::fs::openat(dir, name, new, Mode::from_raw_mode(0o644))?;
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = rustix::fs::openat(dir, name, flags, Mode::from_raw_mode(0o644))?;
     File::from(file).write_all(bytes)
 }
 
@@ -194,7 +196,7 @@ pub(super) fn is_same(open: &File, path: &Path) -> bool {
     }
 }
 
-/// Takes the exclusive lock of a layer; `None` if the layer is in use.
+/// Takes the exclusive lock of a layer; `None` if the layer is in use or missing.
 pub(super) fn try_lock_unused(dir: &Path) -> Result<Option<File>, StoreError> {
     let lock = match files::open_dir(dir) {
         Err(error) if files::is_absent(&error) => return Ok(None),
@@ -258,6 +260,7 @@ fn seal_in_parallel(dirs: &[PathBuf]) -> Result<(), StoreError> {
     })
 }
 
+/// Syncs the store's file system, then marks the layers that existed before the sync with the file `settled`.
 fn sync_layers(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {
     let _locked = lock(&locks.syncing);
     let unsynced = layers_without(root, "settled")?;
@@ -289,6 +292,7 @@ fn seal(dir: &Path) -> Result<(), StoreError> {
     }
 }
 
+/// The kernel's ID of the current boot; empty if it can't be read.
 fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").map(|id| id.trim().to_owned()).unwrap_or_default()
 }

@@ -73,15 +73,18 @@ impl ImageRecord {
     }
 
     /// Takes over from the previous record of this name its pin and, if the image is the same, its credentials.
-    pub(super) fn inherit(&mut self, before: Option<Self>, grant: Option<CredentialFingerprint>) {
-        self.pinned = before.as_ref().is_some_and(|before| before.pinned);
-        if let Some(before) = before.as_ref().filter(|before| before.top == self.top) {
-            self.merge_resolutions(before.resolutions.clone());
-            self.signature = self.signature.take().or_else(|| before.signature.clone());
+    pub(super) fn inherit(&mut self, previous: Option<Self>, grant: Option<CredentialFingerprint>) {
+        self.pinned = previous.as_ref().is_some_and(|previous| previous.pinned);
+        if let Some(previous) = previous.as_ref().filter(|previous| previous.top == self.top) {
+            self.merge_resolutions(previous.resolutions.clone());
+            self.signature = self.signature.take().or_else(|| previous.signature.clone());
         }
+        // A pull without a grant makes the image public. Otherwise the grant is added last, and the oldest ones are dropped.
         self.grants = grant.map(|grant| {
-            let others = before.filter(|before| before.manifest == self.manifest).and_then(|p| p.grants);
-            let mut fingerprints: Vec<CredentialFingerprint> = others.unwrap_or_default();
+            let previous_grants = previous
+                .filter(|previous| previous.manifest == self.manifest)
+                .and_then(|record| record.grants);
+            let mut fingerprints: Vec<CredentialFingerprint> = previous_grants.unwrap_or_default();
             fingerprints.retain(|other| *other != grant);
             fingerprints.push(grant);
             fingerprints.split_off(fingerprints.len().saturating_sub(MAX_GRANTS))
@@ -103,11 +106,11 @@ impl ImageRecord {
         self.resolutions = history;
     }
 
-    /// Whether `before` is recent and differs only in its time.
-    pub(super) fn repeats(&self, before: &Self) -> bool {
-        let apart = self.pulled_at.checked_sub(before.pulled_at);
-        apart.is_some_and(|apart| apart < MIN_REWRITE_INTERVAL)
-            && Self { pulled_at: self.pulled_at, ..before.clone() } == *self
+    /// Whether `previous` is recent and differs only in its time.
+    pub(super) fn repeats(&self, previous: &Self) -> bool {
+        let age = self.pulled_at.checked_sub(previous.pulled_at);
+        age.is_some_and(|age| age < MIN_REWRITE_INTERVAL)
+            && Self { pulled_at: self.pulled_at, ..previous.clone() } == *self
     }
 
     pub(super) fn image_name(&self) -> Option<ImageName> {
@@ -152,11 +155,11 @@ impl StoreState {
     /// apply here.
     pub(super) fn find_image_record(&self, name: &ImageName) -> Result<Option<ImageRecord>, StoreError> {
         let exact = self.read_image_record(&name.to_string())?;
-        let ImageName::Registry(wanted) = name else { return Ok(exact) };
-        let (None, Some(digest)) = (&exact, &wanted.digest) else { return Ok(exact) };
+        let ImageName::Registry(requested) = name else { return Ok(exact) };
+        let (None, Some(digest)) = (&exact, &requested.digest) else { return Ok(exact) };
         let has_wanted_digest = |record: &ImageRecord| match record.image_name() {
-            Some(ImageName::Registry(other)) => {
-                other.same_repository(wanted) && (record.manifest == *digest || record.top == *digest)
+            Some(ImageName::Registry(stored)) => {
+                stored.same_repository(requested) && (record.manifest == *digest || record.top == *digest)
             }
             _ => false,
         };
@@ -176,11 +179,11 @@ impl StoreState {
     }
 
     /// The stored image to which the registry has last resolved a tag, as far as pulls have recorded that.
-    pub(crate) fn last_resolved(&self, wanted: &RegistryRef) -> Option<ImageName> {
-        if wanted.digest.is_some() {
+    pub(crate) fn last_resolved(&self, requested: &RegistryRef) -> Option<ImageName> {
+        if requested.digest.is_some() {
             return None;
         }
-        let tag = wanted.tag.as_ref()?;
+        let tag = requested.tag.as_ref()?;
         let with_time = |record: ImageRecord| {
             let ImageName::Registry(name) = record.image_name()? else { return None };
             let resolved = record
@@ -188,20 +191,21 @@ impl StoreState {
                 .iter()
                 .find(|resolution| resolution.tag == *tag)
                 .map(|resolution| resolution.resolved_at);
-            let time = if name == *wanted { record.pulled_at } else { resolved? };
-            name.same_repository(wanted).then_some((time, ImageName::Registry(name)))
+            // The tag's own record counts from its pull; any other only if the registry has resolved the tag to it.
+            let time = if name == *requested { record.pulled_at } else { resolved? };
+            name.same_repository(requested).then_some((time, ImageName::Registry(name)))
         };
         self.image_records().ok()?.into_iter().filter_map(with_time).max().map(|(_, name)| name)
     }
 
     pub(super) fn image_records(&self) -> Result<Vec<ImageRecord>, StoreError> {
         let dir = self.root.dir("names");
-        let mut found = Vec::new();
+        let mut records = Vec::new();
         for file in files::names_in(&dir)? {
-            found.extend(files::read_record::<ImageRecord>(&dir.join(file))?);
+            records.extend(files::read_record::<ImageRecord>(&dir.join(file))?);
         }
-        found.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(found)
+        records.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(records)
     }
 
     pub(super) fn write_image_record(&self, record: &ImageRecord) -> Result<(), StoreError> {

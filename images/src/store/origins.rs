@@ -49,16 +49,17 @@ impl StoreState {
         exists.then(|| Ok(files::read_record(&path)?.unwrap_or_default())).transpose()
     }
 
+    /// The proof that the repository `requester` must give before it may use the stored layer.
     pub(crate) fn layer_access(
         &self,
         diff_id: &Digest,
-        wanted: &LayerOrigin,
+        requester: &LayerOrigin,
     ) -> Result<LayerAccess, StoreError> {
         let Some(known) = self.origins(diff_id)? else { return Ok(LayerAccess::Granted) };
         let is_same_blob = |known: &LayerOrigin| {
-            known.origin.registry == wanted.origin.registry && known.blob == wanted.blob
+            known.origin.registry == requester.origin.registry && known.blob == requester.blob
         };
-        if known.iter().any(|known| known.origin == wanted.origin) {
+        if known.iter().any(|known| known.origin == requester.origin) {
             Ok(LayerAccess::Granted)
         } else if known.iter().any(is_same_blob) {
             Ok(LayerAccess::Confirm)
@@ -69,15 +70,15 @@ impl StoreState {
 
     /// Records that a repository has a leased layer. `None` stands for a public one, which makes the layer public.
     pub(crate) fn add_origin(&self, diff_id: &Digest, origin: Option<LayerOrigin>) -> Result<(), StoreError> {
-        let Some(mut known) = self.origins(diff_id)? else { return Ok(()) };
+        let Some(mut origins) = self.origins(diff_id)? else { return Ok(()) };
         let path = self.root.by_digest("layers", diff_id).join(FILE);
         match origin {
             None => files::remove_file(&path).map(drop),
-            Some(origin) if known.contains(&origin) => Ok(()),
+            Some(origin) if origins.contains(&origin) => Ok(()),
             Some(origin) => {
-                known.insert(0, origin);
-                known.truncate(MAX_ORIGINS);
-                self.root.write_record(&path, &known)
+                origins.insert(0, origin);
+                origins.truncate(MAX_ORIGINS);
+                self.root.write_record(&path, &origins)
             }
         }
     }
@@ -93,9 +94,9 @@ impl StoreState {
         let Some(registry) = &origin.registry else { return Ok(None) };
         let Some(document) = self.document(kind, digest)? else { return Ok(None) };
         let records = self.image_records()?;
-        let mut users =
+        let mut referrers =
             records.iter().filter(|record| record.manifest == *digest || record.config == *digest);
-        let is_allowed = users.any(|record| match record.image_name() {
+        let is_allowed = referrers.any(|record| match record.image_name() {
             Some(ImageName::Registry(name)) => {
                 let is_public = record.grants.is_none();
                 is_public || (name.registry == *registry && name.repository == origin.repository)

@@ -75,6 +75,7 @@ pub(super) fn sweep(root: &files::Root, min_age: Duration, dry_run: bool) -> Res
     Ok(freed)
 }
 
+/// Opens or creates the file and locks it; `None` if another download has it. Content longer than the blob is discarded.
 fn open(path: &Path, size: u64) -> io::Result<Option<Partial>> {
     let flags = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
     let mut options = OpenOptions::new();

@@ -39,15 +39,16 @@ pub struct PrunePolicy {
 }
 
 impl PrunePolicy {
+    /// Whether the record is exempt from pruning, whatever its age.
     fn keeps(&self, record: &ImageRecord) -> bool {
         let Some(name) = record.image_name() else { return record.pinned || self.only.is_some() };
-        let matches = |wanted: &ImageName| match (wanted, &name) {
-            (ImageName::Registry(wanted), ImageName::Registry(stored)) if wanted.same_repository(stored) => {
-                let digest = wanted.digest.as_ref();
-                wanted == stored || digest == Some(&record.top) || digest == Some(&record.manifest)
+        let matches = |listed: &ImageName| match (listed, &name) {
+            (ImageName::Registry(listed), ImageName::Registry(stored)) if listed.same_repository(stored) => {
+                let digest = listed.digest.as_ref();
+                listed == stored || digest == Some(&record.top) || digest == Some(&record.manifest)
             }
             (ImageName::Registry(_), _) | (_, ImageName::Registry(_)) => false,
-            _ => wanted.to_string() == record.name,
+            _ => listed.to_string() == record.name,
         };
         record.pinned
             || (self.keeps_local && !matches!(name, ImageName::Registry(_)))
@@ -83,10 +84,11 @@ impl StoreState {
         let now = ImageRecord::now();
         if policy.bytes > evicted {
             // Layers without a name don't count: a pull that has failed for lack of space needs them again.
-            let orphans = collect::choose(&input, GcTarget::default(), now).bytes;
-            bytes = bytes.max(orphans.saturating_add(policy.bytes - evicted));
+            let orphan_bytes = collect::choose(&input, GcTarget::default(), now).bytes;
+            bytes = bytes.max(orphan_bytes.saturating_add(policy.bytes - evicted));
         }
         let plan = collect::choose(&input, GcTarget { unused_for, bytes }, now);
+        // Recent partial blobs go too if space is needed, or if everything unused is to be removed.
         let removes_all = bytes > 0 || unused_for == Some(0);
         let min_age = if removes_all { Duration::ZERO } else { MIN_PARTIAL_AGE };
         let partial_bytes = evicted + partial::sweep(&self.root, min_age, policy.dry_run)?;
@@ -173,9 +175,10 @@ impl StoreState {
 
 /// Blocks to free. Counted in thousandths, to avoid rounding errors of floating point numbers.
 fn blocks_to_free(blocks: u64, available: u64, headroom: f64) -> u64 {
+    // Rounds the headroom up to whole thousandths.
     let thousandths = (0..=1000u64).find(|n| *n as f64 >= headroom * 1000.0).unwrap_or(1000);
-    let wanted = u128::from(blocks) * u128::from(thousandths) / 1000;
-    u64::try_from(wanted).unwrap_or(u64::MAX).saturating_sub(available)
+    let required_free = u128::from(blocks) * u128::from(thousandths) / 1000;
+    u64::try_from(required_free).unwrap_or(u64::MAX).saturating_sub(available)
 }
 
 #[cfg(test)]

@@ -31,20 +31,22 @@ pub(super) struct Needed {
 
 impl StoreState {
     pub(super) fn remove(&self, name: &ImageName) -> Result<Removed, StoreError> {
-        let text = name.to_string();
+        let full_name = name.to_string();
         let locked = self.root.lock()?;
         let (matching, others): (Vec<_>, Vec<_>) =
-            self.image_records()?.into_iter().partition(|p| p.name == text);
-        let Some(record) = matching.first() else { return Err(StoreError::NotFound { name: text }) };
+            self.image_records()?.into_iter().partition(|record| record.name == full_name);
+        let Some(record) = matching.first() else { return Err(StoreError::NotFound { name: full_name }) };
         let needed = self.needed(&others)?;
-        self.check_unused(&text, &(&self.diff_ids(record)? - &needed.layers))?;
-        files::remove_file(&self.root.by_name("names", text.as_bytes()))?;
+        // Only layers that no other name needs would be removed, so only those must be unused.
+        self.check_unused(&full_name, &(&self.diff_ids(record)? - &needed.layers))?;
+        files::remove_file(&self.root.by_name("names", full_name.as_bytes()))?;
         let (removed, moved) = self.sweep(&needed)?;
         drop(locked);
         moved.iter().try_for_each(|layer| layers::remove(layer))?;
         Ok(Removed { names: 1, ..removed })
     }
 
+    /// The layers, manifests and configurations that these records refer to.
     pub(super) fn needed(&self, records: &[ImageRecord]) -> Result<Needed, StoreError> {
         let mut needed = Needed::default();
         for record in records {
@@ -104,20 +106,20 @@ impl StoreState {
     /// Snapshots whose directory exists; records of others are removed.
     pub(super) fn snapshots(&self) -> Result<Vec<SnapshotRecord>, StoreError> {
         let dir = self.root.dir("snapshots");
-        let mut found = Vec::new();
+        let mut records = Vec::new();
         for file in files::names_in(&dir)? {
             let path = dir.join(file);
             match files::read_record::<SnapshotRecord>(&path)? {
-                Some(record) if record.dir.exists() => found.push(record),
+                Some(record) if record.dir.exists() => records.push(record),
                 _ => {
                     files::remove_file(&path)?;
                 }
             }
         }
-        Ok(found)
+        Ok(records)
     }
 
-    /// Records that `dir` uses the image's layers, before the snapshot is created in it.
+    /// Records that `dir` uses the image's layers, before the snapshot is created in it. Returns the path of the record.
     pub(super) fn reserve_snapshot(&self, image: &Image, dir: &Path) -> Result<PathBuf, StoreError> {
         files::make_dir(dir)?;
         let dir = std::fs::canonicalize(dir).map_err(|e| StoreError::io("open", dir, e))?;
@@ -150,13 +152,15 @@ impl StoreState {
         match std::os::unix::fs::symlink(&relative, &link) {
             Ok(()) => Ok(link),
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-                let same = std::fs::read_link(&link).is_ok_and(|target| target == relative);
-                Ok(if same { link } else { fs.to_path_buf() })
+                // Link names are shortened digests. If another layer has this one, the full path is used instead.
+                let is_same_layer = std::fs::read_link(&link).is_ok_and(|target| target == relative);
+                Ok(if is_same_layer { link } else { fs.to_path_buf() })
             }
             Err(error) => Err(StoreError::io("make the link", &link, error)),
         }
     }
 
+    /// Removes the layer's short link, unless it belongs to another layer whose digest begins the same way.
     fn remove_link(&self, diff_id: &Digest) -> Result<(), StoreError> {
         let link = self.link_path(diff_id);
         let is_link_to_layer =

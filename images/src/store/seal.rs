@@ -30,7 +30,7 @@ pub(super) fn has_seal(dir: &Path, seal: &str) -> Result<(bool, u64), Errno> {
     } else {
         SealHasher::Blake3(Box::default())
     };
-    hash_tree(dir, hasher).map(|(now, bytes)| (now == seal, bytes))
+    hash_tree(dir, hasher).map(|(actual, bytes)| (actual == seal, bytes))
 }
 
 enum SealHasher {
@@ -54,6 +54,7 @@ impl SealHasher {
     }
 }
 
+/// Returns the seal of the tree, and the number of content bytes that were hashed.
 fn hash_tree(dir: &Path, hasher: SealHasher) -> Result<(String, u64), Errno> {
     let root = tree::open_dir(rustix::fs::CWD, dir)?;
     let mut tree_hasher =
@@ -127,6 +128,7 @@ impl TreeHasher {
     }
 
     fn file(&mut self, dir: BorrowedFd<'_>, name: &std::ffi::CStr, stat: &Stat) -> Result<(), Errno> {
+        // Hard-linked inodes are numbered in order of appearance. For a further name, only that number is hashed.
         let next_number = self.seen.len() as u64;
         if stat.st_nlink > 1 {
             let number = *self.seen.entry(stat.st_ino).or_insert(next_number);

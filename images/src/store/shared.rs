@@ -58,28 +58,30 @@ impl StoreState {
     pub(super) fn shared_images(&self, limit: usize) -> Result<Vec<SharedImage>, StoreError> {
         let mut records = self.image_records()?;
         records.sort_by_cached_key(|record| Reverse(self.used_at(record)));
-        let mut found: Vec<SharedImage> = Vec::new();
+        let mut images: Vec<SharedImage> = Vec::new();
+        // Several names may refer to one image; their resolutions are merged into one entry.
         for record in records {
             let Some(id) = record.shared_id() else { continue };
-            if let Some(same) = found.iter_mut().find(|image| image.id == id) {
-                same.resolutions.extend(record.resolutions);
-            } else if found.len() < limit
+            if let Some(listed) = images.iter_mut().find(|image| image.id == id) {
+                listed.resolutions.extend(record.resolutions);
+            } else if images.len() < limit
                 && let Some(parts) = self.parts(&record)?
             {
                 let layers = parts.layers.iter();
-                let cached = layers.filter(|it| self.blob_path(&it.diff_id, &it.digest).exists()).count();
-                let is_complete = cached == parts.layers.len();
-                if cached > 0 {
-                    found.push(SharedImage { id, is_complete, resolutions: record.resolutions });
+                let cached_layers =
+                    layers.filter(|it| self.blob_path(&it.diff_id, &it.digest).exists()).count();
+                let is_complete = cached_layers == parts.layers.len();
+                if cached_layers > 0 {
+                    images.push(SharedImage { id, is_complete, resolutions: record.resolutions });
                 }
             }
         }
-        for image in &mut found {
+        for image in &mut images {
             image
                 .resolutions
                 .sort_by_cached_key(|it| (Reverse(it.resolved_at), it.tag.clone(), it.login.clone()));
             image.resolutions.dedup();
         }
-        Ok(found)
+        Ok(images)
     }
 }

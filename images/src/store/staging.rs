@@ -126,6 +126,7 @@ fn create_dir(parent: &File, name: &str) -> Result<OwnedFd, Errno> {
     crate::tree::open_dir(parent, name)
 }
 
+/// Creates a file and unlinks it at once, so that only the descriptor keeps it.
 fn new_file(dir: &File, name: &str) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)?;

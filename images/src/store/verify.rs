@@ -133,6 +133,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
+    /// Hashes each layer again and compares the result with its seal.
     fn check_layers(&mut self) -> Result<(), StoreError> {
         for diff_id in self.store.root.digests("layers")? {
             let dir = self.store.root.by_digest("layers", &diff_id);
@@ -145,9 +146,9 @@ impl Verifier<'_> {
                 continue;
             };
             self.report.layers += 1;
-            let sealed = files::read_small(&dir.join(layers::SEAL), 200)?;
-            let sealed = sealed.and_then(|text| String::from_utf8(text).ok());
-            let why = match sealed.map(|sealed| seal::has_seal(&dir.join("fs"), &sealed)) {
+            let stored_seal = files::read_small(&dir.join(layers::SEAL), 200)?;
+            let stored_seal = stored_seal.and_then(|text| String::from_utf8(text).ok());
+            let why = match stored_seal.map(|stored_seal| seal::has_seal(&dir.join("fs"), &stored_seal)) {
                 Some(Err(error)) => format!("its files can't be read ({})", std::io::Error::from(error)),
                 None => "its checksum record is missing".to_owned(),
                 Some(Ok((is_same, bytes))) => {
@@ -186,6 +187,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
+    /// Removes what each problem refers to, except layers that are in use, and records the outcome in the problem.
     fn repair(&mut self) -> Result<(), StoreError> {
         let locked = self.store.root.lock()?;
         let snapshots = self.store.snapshots()?;
@@ -201,12 +203,12 @@ impl Verifier<'_> {
                 }
                 ProblemLocation::Layer(diff_id) => {
                     let dir = self.store.root.by_digest("layers", diff_id);
-                    let user = snapshots.iter().find(|record| record.layers.contains(diff_id));
-                    if let Some(record) = user {
+                    let snapshot = snapshots.iter().find(|record| record.layers.contains(diff_id));
+                    if let Some(record) = snapshot {
                         problem.why += &format!("; in use by {}", record.dir.display());
                     }
                     if let Some(_lock) = layers::try_lock_unused(&dir)?
-                        && user.is_none()
+                        && snapshot.is_none()
                     {
                         moved.extend(self.store.move_to_staging(&dir)?);
                         true

@@ -43,6 +43,7 @@ impl UnpackError {
         Self::Malformed(why.into())
     }
 
+    /// A failed file system operation. The target directory is filled in later by [`Self::unpacking_to`].
     pub(super) fn write(operation: &'static str, path: &str, source: impl Into<io::Error>) -> Self {
         let (path, into) = (shorten(path.as_bytes()), PathBuf::new());
         Self::Write { operation, path, into, source: source.into() }
@@ -68,8 +69,8 @@ impl UnpackError {
 }
 
 /// Refuses a count that exceeds its limit.
-pub(crate) fn check_limit(count: u64, limit: u64, what: &'static str) -> Result<(), UnpackError> {
-    if count > limit { Err(UnpackError::TooMuch { what, limit }) } else { Ok(()) }
+pub(crate) fn check_limit(count: u64, limit: u64, unit: &'static str) -> Result<(), UnpackError> {
+    if count > limit { Err(UnpackError::TooMuch { what: unit, limit }) } else { Ok(()) }
 }
 
 fn shorten(path: &[u8]) -> String {

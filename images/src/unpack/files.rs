@@ -38,13 +38,13 @@ pub fn unpack_files(
 ) -> Result<Unpacked, UnpackError> {
     let unpacked = || {
         let length = archive.metadata().map_err(UnpackError::Read)?.len();
-        let whole = FileSection { file: archive, at: 0, left: length, is_cancelled };
+        let content = FileSection { file: archive, at: 0, left: length, is_cancelled };
         let unpacker = Unpacker::new(Dirs::beneath(open_root(into)?)?, limits);
-        if zip::is_zip(&whole)? {
-            return zip::unpack(&whole, unpacker);
+        if zip::is_zip(&content)? {
+            return zip::unpack(&content, unpacker);
         }
         let tar = Compression::at(archive, 0)
-            .and_then(|compression| compression.decoder(BufReader::with_capacity(BUFFER_SIZE, whole)))
+            .and_then(|compression| compression.decoder(BufReader::with_capacity(BUFFER_SIZE, content)))
             .map_err(UnpackError::Read)?;
         unpacker.unpack_tar(TarStream::new(BufReader::with_capacity(BUFFER_SIZE, tar)))
     };
@@ -62,12 +62,12 @@ pub fn unpack_gzip(
         return Err(UnpackError::malformed("it is not a gzip file"));
     }
     let left = compressed.metadata().map_err(UnpackError::Read)?.len();
-    let whole = FileSection { file: compressed, at: 0, left, is_cancelled };
-    let decoder = Compression::Gzip.decoder(BufReader::with_capacity(BUFFER_SIZE, whole));
-    let mut from = BufReader::with_capacity(BUFFER_SIZE, decoder.map_err(UnpackError::Read)?);
+    let content = FileSection { file: compressed, at: 0, left, is_cancelled };
+    let decoder = Compression::Gzip.decoder(BufReader::with_capacity(BUFFER_SIZE, content));
+    let mut reader = BufReader::with_capacity(BUFFER_SIZE, decoder.map_err(UnpackError::Read)?);
     let mut total = 0;
     loop {
-        let bytes = from.fill_buf().map_err(UnpackError::Read)?;
+        let bytes = reader.fill_buf().map_err(UnpackError::Read)?;
         let count = bytes.len();
         if count == 0 {
             return Ok(total);
@@ -75,7 +75,7 @@ pub fn unpack_gzip(
         total += count as u64;
         check_limit(total, limit, "bytes")?;
         into.write_all(bytes).map_err(|e| UnpackError::write("write", "", e))?;
-        from.consume(count);
+        reader.consume(count);
     }
 }
 
@@ -100,12 +100,12 @@ pub(super) struct FileSection<'a> {
 }
 
 impl Read for FileSection<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if (self.is_cancelled)() {
             return Err(io::Error::other("it was cancelled"));
         }
-        let length = usize::try_from(self.left).unwrap_or(usize::MAX).min(into.len());
-        let count = self.file.read_at(&mut into[..length], self.at)?;
+        let length = usize::try_from(self.left).unwrap_or(usize::MAX).min(buffer.len());
+        let count = self.file.read_at(&mut buffer[..length], self.at)?;
         self.at += count as u64;
         self.left -= count as u64;
         Ok(count)
@@ -147,6 +147,7 @@ impl Unpacker {
         self.count(created)
     }
 
+    /// Creates the deferred hard links and sets the times of directories. Refuses a link whose target never came.
     pub(super) fn finish(mut self) -> Result<Unpacked, UnpackError> {
         if let Some((_, name)) = self.link_deferred()?.first() {
             let why = "it is a hard link to a file that is missing from the archive";

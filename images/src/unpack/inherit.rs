@@ -92,6 +92,7 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
+    /// Records the directories below `dir` that have no tar entry, until `MAX_NAME_BYTES` is exceeded.
     fn directory(&mut self, dir: OwnedFd) -> Result<(), Errno> {
         let mut entries = Dir::read_from(&dir)?;
         while let Some(entry) = entries.read() {
@@ -100,8 +101,8 @@ impl Scan<'_> {
             if entry.file_type() != FileType::Directory || crate::tree::is_dot(name) {
                 continue;
             }
-            let (length, child) = (self.path.len(), crate::tree::open_dir(&dir, name)?);
-            if length > 0 {
+            let (parent_length, child) = (self.path.len(), crate::tree::open_dir(&dir, name)?);
+            if parent_length > 0 {
                 self.path.push(b'/');
             }
             self.path.extend_from_slice(name.to_bytes());
@@ -110,7 +111,7 @@ impl Scan<'_> {
                 self.found.insert(self.path.clone());
             }
             self.directory(child)?;
-            self.path.truncate(length);
+            self.path.truncate(parent_length);
         }
         Ok(())
     }

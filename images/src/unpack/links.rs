@@ -23,6 +23,7 @@ pub(super) struct DeferredLinks {
 }
 
 impl Unpacker {
+    /// Creates a hard link, or defers it to the end of the tar if its target doesn't exist yet.
     pub(super) fn hardlink(&mut self, name: &EntryPath, entry: &Entry) -> Result<(), UnpackError> {
         let target = EntryPath::parse(&entry.link)?;
         if target.is_root() {
@@ -41,11 +42,12 @@ impl Unpacker {
     /// of links whose target is not in the layer.
     pub(super) fn link_deferred(&mut self) -> Result<Vec<(EntryPath, EntryPath)>, UnpackError> {
         let mut pending = std::mem::take(&mut self.deferred.pending);
+        // A target may be another deferred link, so the rounds repeat until one makes no progress.
         for _ in 0..MAX_ROUNDS {
-            let (count, mut unresolved) = (pending.len(), Vec::new());
+            let (previous_count, mut unresolved) = (pending.len(), Vec::new());
             for (target, name) in pending {
                 let is_taken = match self.dirs.open_existing(name.parent()) {
-                    Ok(dir) => stat_entry(&*dir, name.last()).is_ok_and(|found| found.is_some()),
+                    Ok(dir) => stat_entry(&*dir, name.last()).is_ok_and(|stat| stat.is_some()),
                     Err(_) => false,
                 };
                 if !is_taken && !self.link(&target, &name)? {
@@ -53,7 +55,7 @@ impl Unpacker {
                 }
             }
             pending = unresolved;
-            if pending.is_empty() || pending.len() == count {
+            if pending.is_empty() || pending.len() == previous_count {
                 break;
             }
         }
@@ -70,23 +72,25 @@ impl Unpacker {
     /// Creates the link; `false` if the target doesn't exist.
     fn link(&mut self, target: &EntryPath, name: &EntryPath) -> Result<bool, UnpackError> {
         let failed = |e: Errno| UnpackError::write("make the hard link", &name.display(), e);
-        let from = match self.dirs.open_existing(target.parent()) {
+        let target_dir = match self.dirs.open_existing(target.parent()) {
             Ok(dir) => dir,
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(false),
             Err(error) => return Err(failed(error)),
         };
-        let Some(found) = stat_entry(&*from, target.last()).map_err(failed)? else { return Ok(false) };
-        if FileType::from_raw_mode(found.st_mode) == FileType::Directory {
+        let Some(target_stat) = stat_entry(&*target_dir, target.last()).map_err(failed)? else {
+            return Ok(false);
+        };
+        if FileType::from_raw_mode(target_stat.st_mode) == FileType::Directory {
             return Err(UnpackError::refuse(name.path(), "it is a hard link to a directory"));
         }
         let dir = self.dirs.open(name.parent())?;
         if let Some(existing) = stat_entry(&*dir, name.last()).map_err(failed)? {
-            if (existing.st_dev, existing.st_ino) == (found.st_dev, found.st_ino) {
+            if (existing.st_dev, existing.st_ino) == (target_stat.st_dev, target_stat.st_ino) {
                 return Ok(true);
             }
             self.remove_existing(&dir, name)?;
         }
-        match rustix::fs::linkat(&*from, target.last(), &*dir, name.last(), AtFlags::empty()) {
+        match rustix::fs::linkat(&*target_dir, target.last(), &*dir, name.last(), AtFlags::empty()) {
             Ok(()) => Ok(true),
             // The target was inside the directory that the link replaced.
             Err(Errno::NOENT) => Ok(false),

@@ -48,10 +48,10 @@ fn is_kept(key: &[u8], value: &[u8]) -> bool {
 
 /// The attributes of a file that a layer may set, sorted by name.
 pub(crate) fn kept_attributes(file: impl AsFd) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Errno> {
-    let mut found = BTreeMap::new();
+    let mut attributes = BTreeMap::new();
     // Most files have no attributes, and need no large buffer. The one-byte probe is too short for any attribute name.
     if matches!(rustix::fs::flistxattr(&file, &mut [0u8; 1][..]), Ok(0) | Err(Errno::OPNOTSUPP)) {
-        return Ok(found);
+        return Ok(attributes);
     }
     let mut names = vec![0u8; MAX_XATTR_SIZE];
     let length = rustix::fs::flistxattr(&file, &mut names[..])?;
@@ -63,10 +63,10 @@ pub(crate) fn kept_attributes(file: impl AsFd) -> Result<BTreeMap<Vec<u8>, Vec<u
         };
         value.truncate(size);
         if is_kept(name, &value) {
-            found.insert(name.to_vec(), value);
+            attributes.insert(name.to_vec(), value);
         }
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 pub(crate) fn times(mtime: Mtime) -> Timestamps {

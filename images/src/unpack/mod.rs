@@ -132,6 +132,7 @@ impl Unpacker {
         Self { dirs, limits, deferred, whiteouts, directory_times, unpacked: Unpacked::default() }
     }
 
+    /// Unpacks all entries, then does what must wait for the end of the tar: deferred links, whiteouts and directory times.
     fn unpack_layer<R: BufRead>(
         mut self,
         mut tar: TarStream<R>,
@@ -153,6 +154,7 @@ impl Unpacker {
         Ok((self.unpacked, inherited))
     }
 
+    /// Adds to the number of entries; fails above the limit.
     fn count(&mut self, entries: u64) -> Result<(), UnpackError> {
         self.unpacked.entries += entries;
         check_limit(self.unpacked.entries, self.limits.entries, "entries")
@@ -182,6 +184,7 @@ impl Unpacker {
             (Kind::Symlink, _) => self.symlink(&name, entry),
             (Kind::Hardlink, _) => self.hardlink(&name, entry),
             (Kind::Fifo, _) => self.fifo(&name, entry),
+            // A character device 0:0 is a whiteout in overlayfs' own format.
             (Kind::Character { major: 0, minor: 0 }, _) => self.hide(&name),
             (Kind::Character { .. } | Kind::Block | Kind::Label, _) => {
                 self.unpacked.dropped += 1;

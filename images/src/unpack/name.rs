@@ -35,6 +35,7 @@ impl EntryPath {
                     let start = starts.pop();
                     let start = start
                         .ok_or_else(|| UnpackError::refuse(raw, "its name escapes the root with \"..\""))?;
+                    // Drops the last component together with the slash before it.
                     path.truncate(start.saturating_sub(1));
                     continue;
                 }

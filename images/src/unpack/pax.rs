@@ -89,6 +89,7 @@ fn set_once<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), 
     Ok(())
 }
 
+/// Parses a decimal value; `None` if it is empty. `key` is for the error message.
 fn number(value: &[u8], key: &str) -> Result<Option<u64>, UnpackError> {
     if value.is_empty() {
         return Ok(None);
@@ -98,6 +99,7 @@ fn number(value: &[u8], key: &str) -> Result<Option<u64>, UnpackError> {
         .ok_or_else(|| UnpackError::malformed(format!("an extended header has a bad {key:?}")))
 }
 
+/// Parses a number of ASCII digits only; `str::parse` would also accept a `+`.
 pub(super) fn digits(text: &[u8]) -> Option<u64> {
     if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
         return None;
@@ -121,6 +123,7 @@ fn time(value: &[u8]) -> Result<Option<Mtime>, UnpackError> {
     if !fraction.iter().all(u8::is_ascii_digit) {
         return Err(invalid());
     }
+    // The fraction is padded or cut to nine digits.
     let nanos =
         fraction.iter().chain(std::iter::repeat(&b'0')).take(9).fold(0, |n, d| n * 10 + i64::from(d - b'0'));
     Ok(Some(match (negative, nanos) {
@@ -140,6 +143,7 @@ fn take_record<'a>(data: &mut &'a [u8]) -> Result<Record<'a>, UnpackError> {
 
 type Record<'a> = (&'a [u8], &'a [u8]);
 
+/// Splits `LENGTH key=value\n` off the front. The length covers the whole record, including its own digits.
 fn split_record(data: &[u8]) -> Option<(Record<'_>, &[u8])> {
     let space = data.iter().take(20).position(|b| *b == b' ')?;
     let length = usize::try_from(digits(&data[..space])?).ok()?;

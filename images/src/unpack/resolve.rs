@@ -144,16 +144,19 @@ impl Dirs {
     fn open_or_create(&mut self, path: &[u8]) -> Result<OwnedFd, UnpackError> {
         let refuse = |reason| UnpackError::refuse(path, reason);
         let failed = |e: Errno| UnpackError::write("open the directory", &String::from_utf8_lossy(path), e);
-        let mut wanted = path.to_vec();
+        let mut current_path = path.to_vec();
         for _ in 0..=MAX_LINKS {
-            let dir = match open_in(&self.root, &wanted, self.resolve) {
+            let dir = match open_in(&self.root, &current_path, self.resolve) {
                 // Without symlinks, the depth is that of the path, which has been checked already.
                 Ok((dir, false)) => return Ok(dir),
                 Ok((dir, true)) => dir,
-                Err(Errno::NOENT | Errno::NOTDIR) => match self.create_missing(&wanted).map_err(failed)? {
+                Err(Errno::NOENT | Errno::NOTDIR) => match self
+                    .create_missing(&current_path)
+                    .map_err(failed)?
+                {
                     Created::All(dir) => dir,
                     Created::Link(link_path) if is_bounded(&link_path) => {
-                        wanted = link_path;
+                        current_path = link_path;
                         continue;
                     }
                     Created::Link(_) => return Err(refuse("its path resolves through too many symlinks")),
@@ -175,11 +178,12 @@ impl Dirs {
 
     /// Creates the missing directories of `path`.
     fn create_missing(&mut self, path: &[u8]) -> Result<Created, Errno> {
-        let (mut dir, mut at) = self.open_deepest(path)?;
-        while let Some((component, component_end)) = component_at(path, at) {
+        let (mut dir, mut offset) = self.open_deepest(path)?;
+        while let Some((component, component_end)) = component_at(path, offset) {
+            // `..` is resolved from the root again, so that it can't lead out of it.
             if component == b".." {
                 dir = open_in(&self.root, &path[..component_end], self.resolve)?.0;
-                at = component_end;
+                offset = component_end;
                 continue;
             }
             let is_new = match rustix::fs::mkdirat(&dir, component, DIRECTORY_MODE) {
@@ -192,7 +196,7 @@ impl Dirs {
                             let target = rustix::fs::readlinkat(&dir, component, Vec::new())?;
                             return Ok(Created::Link(replace_link(
                                 path,
-                                at,
+                                offset,
                                 component_end,
                                 target.to_bytes(),
                             )));
@@ -204,11 +208,12 @@ impl Dirs {
             };
             dir = crate::tree::open_dir(&dir, component)?;
             if is_new {
+                // `mkdirat` has applied the umask.
                 rustix::fs::fchmod(&dir, DIRECTORY_MODE)?;
                 self.created += 1;
                 self.without_entry.insert(rustix::fs::fstat(&dir)?.st_ino);
             }
-            at = component_end;
+            offset = component_end;
         }
         Ok(Created::All(dir))
     }
@@ -226,7 +231,7 @@ impl Dirs {
         Ok((self.root.try_clone().map_err(|_| Errno::MFILE)?, 0))
     }
 
-    /// The depth of `dir` below the root.
+    /// The depth of `dir` below the root, found by walking up `..`; `MAX_DEPTH + 1` if it is deeper than allowed.
     fn depth(&self, dir: &OwnedFd) -> Result<usize, Errno> {
         let mut current = dir.try_clone().map_err(|_| Errno::MFILE)?;
         for depth in 0..=MAX_DEPTH {
@@ -288,16 +293,17 @@ fn component_at(path: &[u8], at: usize) -> Option<(&[u8], usize)> {
     }
 }
 
-/// `path` with the component between `at` and `next` replaced by the target of the link there.
-fn replace_link(path: &[u8], at: usize, next: usize, target: &[u8]) -> Vec<u8> {
-    let (before, rest) = (&path[..at], path.get(next..).unwrap_or_default());
-    let mut whole = if target.starts_with(b"/") { Vec::new() } else { before.to_vec() };
-    whole.extend_from_slice(target);
-    whole.push(b'/');
-    whole.extend_from_slice(rest);
-    whole
+/// `path` with the component between `start` and `end` replaced by the target of the link there.
+fn replace_link(path: &[u8], start: usize, end: usize, target: &[u8]) -> Vec<u8> {
+    let (parent, rest) = (&path[..start], path.get(end..).unwrap_or_default());
+    let mut resolved = if target.starts_with(b"/") { Vec::new() } else { parent.to_vec() };
+    resolved.extend_from_slice(target);
+    resolved.push(b'/');
+    resolved.extend_from_slice(rest);
+    resolved
 }
 
+/// Whether a path is within the limits on length and depth.
 fn is_bounded(path: &[u8]) -> bool {
     path.len() <= MAX_PATH_LENGTH && path.iter().filter(|b| **b == b'/').count() <= MAX_DEPTH
 }

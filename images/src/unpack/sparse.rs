@@ -37,7 +37,7 @@ impl PaxSparse {
             b"name" => self.name = Some(value.to_vec()),
             b"size" | b"realsize" => {
                 let size = parse_value()?;
-                if self.size.replace(size).is_some_and(|before| before != size) {
+                if self.size.replace(size).is_some_and(|previous| previous != size) {
                     return Err(invalid_map("has two sizes"));
                 }
             }
@@ -56,16 +56,16 @@ impl PaxSparse {
 }
 
 impl<R: BufRead> TarStream<R> {
-    /// The parts of a file in PAX format, and its real size. Version 1.0 stores the map before the data, and `stored`
+    /// The parts of a file in PAX format, and its real size. Version 1.0 stores the map before the data, and `stored_size`
     /// includes it.
     pub(super) fn pax_sparse(
         &mut self,
         sparse: PaxSparse,
-        stored: &mut u64,
+        stored_size: &mut u64,
     ) -> Result<(Parts, u64), UnpackError> {
         let real_size = sparse.size.ok_or_else(|| invalid_map("has no size"))?;
         let numbers = match sparse.version {
-            (Some(1), Some(0)) => self.map_before_data(stored)?,
+            (Some(1), Some(0)) => self.map_before_data(stored_size)?,
             (Some(0) | None, Some(0 | 1) | None) => sparse.numbers,
             _ => return Err(invalid_map("is of an unknown version")),
         };
@@ -74,16 +74,17 @@ impl<R: BufRead> TarStream<R> {
             return Err(invalid_map("has an offset without a length"));
         }
         let parts = pairs.iter().map(|[offset, length]| (*offset, *length)).collect();
-        Ok((check(parts, real_size, *stored)?, real_size))
+        Ok((check(parts, real_size, *stored_size)?, real_size))
     }
 
     /// Reads the map of version 1.0: lines with one number each, first the number of parts, then the offset and length
-    /// of each, padded to whole blocks.
-    fn map_before_data(&mut self, stored: &mut u64) -> Result<Vec<u64>, UnpackError> {
+    /// of each, padded to whole blocks. Subtracts the size of the map from `stored_size`.
+    fn map_before_data(&mut self, stored_size: &mut u64) -> Result<Vec<u64>, UnpackError> {
         let (mut numbers, mut digits_so_far) = (Vec::new(), Vec::new());
         let mut expected_count: Option<usize> = None;
         while expected_count.is_none_or(|expected_count| numbers.len() < expected_count) {
-            *stored = stored.checked_sub(BLOCK_SIZE).ok_or_else(|| invalid_map("ends too early"))?;
+            *stored_size =
+                stored_size.checked_sub(BLOCK_SIZE).ok_or_else(|| invalid_map("ends too early"))?;
             let mut block = [0; BLOCK_SIZE as usize];
             self.read_block(&mut block)?;
             for byte in block {
@@ -112,7 +113,11 @@ impl<R: BufRead> TarStream<R> {
     }
 
     /// The parts of a file in the oldest format, and its real size.
-    pub(super) fn gnu_sparse(&mut self, header: &Header, stored: u64) -> Result<(Parts, u64), UnpackError> {
+    pub(super) fn gnu_sparse(
+        &mut self,
+        header: &Header,
+        stored_size: u64,
+    ) -> Result<(Parts, u64), UnpackError> {
         let gnu = header.as_gnu().ok_or_else(|| invalid_map("is not in GNU format"))?;
         let mut parts = Vec::new();
         let max_parts = self.max_parts;
@@ -131,21 +136,21 @@ impl<R: BufRead> TarStream<R> {
             has_extension = extension.is_extended();
         }
         let real_size = number(&gnu.realsize)?;
-        Ok((check(parts, real_size, stored)?, real_size))
+        Ok((check(parts, real_size, stored_size)?, real_size))
     }
 }
 
 /// Checks that the parts are in order, inside the file, and add up to the stored size.
-fn check(parts: Parts, real_size: u64, stored: u64) -> Result<Parts, UnpackError> {
-    let (mut end, mut total) = (0u64, 0u64);
+fn check(parts: Parts, real_size: u64, stored_size: u64) -> Result<Parts, UnpackError> {
+    let (mut previous_end, mut total) = (0u64, 0u64);
     for (offset, length) in &parts {
         let part_end = offset.checked_add(*length).ok_or_else(|| invalid_map("overflows"))?;
-        if *offset < end || part_end > real_size {
+        if *offset < previous_end || part_end > real_size {
             return Err(invalid_map("overlaps or exceeds the file"));
         }
-        (end, total) = (part_end, total + length);
+        (previous_end, total) = (part_end, total + length);
     }
-    if total == stored { Ok(parts) } else { Err(invalid_map("does not match the stored size")) }
+    if total == stored_size { Ok(parts) } else { Err(invalid_map("does not match the stored size")) }
 }
 
 fn invalid_map(why: &str) -> UnpackError {

@@ -94,6 +94,7 @@ impl<R: BufRead> TarStream<R> {
                 };
             };
             let size = number(&header.as_old().size)?;
+            // `x` is a PAX header, `g` a global one; `L` and `K` are GNU's long name and long link target.
             match header.as_old().linkflag[0] {
                 b'x' => {
                     let data = self.read_small(size, MAX_EXTENDED_HEADER, "an extended header")?;
@@ -129,33 +130,35 @@ impl<R: BufRead> TarStream<R> {
         if (name.is_some() && pax.path.is_some()) || (link.is_some() && pax.linkpath.is_some()) {
             return Err(UnpackError::malformed("a member has a GNU and a PAX name"));
         }
-        let own_name = pax.sparse.as_mut().and_then(|sparse| sparse.name.take());
-        let path = own_name.or(pax.path).or(name).unwrap_or_else(|| header.path_bytes().into_owned());
+        let sparse_name = pax.sparse.as_mut().and_then(|sparse| sparse.name.take());
+        let path = sparse_name.or(pax.path).or(name).unwrap_or_else(|| header.path_bytes().into_owned());
         let link = pax.linkpath.or(link);
         let link = link.unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
         let kind = kind_of(header, flag, &path)?;
         // Directories and links may state a size, but no content follows them; Go's reader does the same.
-        let mut stored = if kind == Kind::Regular { member_size(header_size, pax.size)? } else { 0 };
+        let mut stored_size = if kind == Kind::Regular { member_size(header_size, pax.size)? } else { 0 };
+        // The flag `S` marks GNU's old sparse format, whose map is in the header.
         let sparse = match pax.sparse {
             Some(_) if kind != Kind::Regular || flag == b'S' => {
                 return Err(UnpackError::refuse(&path, "it has a sparse map but is not a regular file"));
             }
-            Some(sparse) => Some(self.pax_sparse(sparse, &mut stored)?),
-            None if flag == b'S' => Some(self.gnu_sparse(header, stored)?),
+            Some(sparse) => Some(self.pax_sparse(sparse, &mut stored_size)?),
+            None if flag == b'S' => Some(self.gnu_sparse(header, stored_size)?),
             None => None,
         };
-        let (parts, size) = sparse.map_or((None, stored), |(parts, size)| (Some(parts), size));
-        (self.left, self.padding) = (stored, stored.wrapping_neg() % BLOCK_SIZE);
-        let old = header.as_old();
+        let (parts, size) = sparse.map_or((None, stored_size), |(parts, size)| (Some(parts), size));
+        // The padding fills the last block.
+        (self.left, self.padding) = (stored_size, stored_size.wrapping_neg() % BLOCK_SIZE);
+        let fields = header.as_old();
         Ok(Entry {
             kind,
             link,
-            mode: u32::try_from(number(&old.mode)? & 0o7777).unwrap_or(0),
-            uid: owner(&path, pax.uid.map_or_else(|| number(&old.uid), Ok)?)?,
-            gid: owner(&path, pax.gid.map_or_else(|| number(&old.gid), Ok)?)?,
+            mode: u32::try_from(number(&fields.mode)? & 0o7777).unwrap_or(0),
+            uid: owner(&path, pax.uid.map_or_else(|| number(&fields.uid), Ok)?)?,
+            gid: owner(&path, pax.gid.map_or_else(|| number(&fields.gid), Ok)?)?,
             mtime: match pax.mtime {
                 Some(mtime) => mtime,
-                None => (time(&old.mtime)?, 0),
+                None => (time(&fields.mtime)?, 0),
             },
             size,
             parts,
@@ -179,6 +182,7 @@ impl<R: BufRead> TarStream<R> {
         self.left -= count as u64;
     }
 
+    /// Skips the unread content of the current member, and its padding.
     fn skip_rest(&mut self) -> Result<(), UnpackError> {
         while self.left > 0 {
             let count = self.content()?.len();
@@ -226,6 +230,7 @@ impl<R: BufRead> TarStream<R> {
         self.reader.read_exact(block).map_err(read_error)
     }
 
+    /// Reads a header's content of at most `limit` bytes. The padding up to the next block is left for `skip_rest`.
     fn read_small(&mut self, size: u64, limit: u64, what: &'static str) -> Result<Vec<u8>, UnpackError> {
         if size > limit {
             return Err(UnpackError::malformed(format!("{what} has more than {limit} bytes")));
@@ -245,15 +250,17 @@ impl<R: BufRead> TarStream<R> {
 }
 
 impl<R: Read + Seek> TarStream<BufReader<R>> {
-    /// Skips the current member's content without reading it, and returns its offset. `length` is that of the archive.
-    pub(crate) fn skip_content(&mut self, length: u64) -> Result<u64, UnpackError> {
-        let at = self.reader.stream_position().map_err(UnpackError::Read)?;
-        let end = at.saturating_add(std::mem::take(&mut self.left));
-        if end > length {
+    /// Skips the current member's content without reading it, and returns its offset.
+    pub(crate) fn skip_content(&mut self, archive_length: u64) -> Result<u64, UnpackError> {
+        let offset = self.reader.stream_position().map_err(UnpackError::Read)?;
+        let end = offset.saturating_add(std::mem::take(&mut self.left));
+        if end > archive_length {
             return Err(ends_inside_file());
         }
-        self.reader.seek_relative(i64::try_from(end - at).unwrap_or(i64::MAX)).map_err(UnpackError::Read)?;
-        Ok(at)
+        self.reader
+            .seek_relative(i64::try_from(end - offset).unwrap_or(i64::MAX))
+            .map_err(UnpackError::Read)?;
+        Ok(offset)
     }
 }
 
@@ -290,13 +297,13 @@ fn set_once<T>(slot: &mut Option<T>, value: T) -> Result<(), UnpackError> {
 
 /// The size of a member. Different sizes in header and PAX records are refused, because two readers would see two
 /// archives (CVE-2025-62518). A zero in the header means "see the extended header".
-fn member_size(header: u64, pax: Option<u64>) -> Result<u64, UnpackError> {
-    match pax {
-        _ if header.max(pax.unwrap_or(0)) > MAX_FILE_SIZE => {
+fn member_size(header_size: u64, pax_size: Option<u64>) -> Result<u64, UnpackError> {
+    match pax_size {
+        _ if header_size.max(pax_size.unwrap_or(0)) > MAX_FILE_SIZE => {
             Err(UnpackError::malformed("a member's size is out of range"))
         }
-        None => Ok(header),
-        Some(pax) if header == 0 || header == pax => Ok(pax),
+        None => Ok(header_size),
+        Some(pax_size) if header_size == 0 || header_size == pax_size => Ok(pax_size),
         Some(_) => Err(UnpackError::malformed("a header and its extended header disagree about the size")),
     }
 }
@@ -310,6 +317,7 @@ pub(super) fn number(raw: &[u8]) -> Result<u64, UnpackError> {
         let (high, low) = raw.split_at(raw.len().saturating_sub(8));
         let is_positive = high.iter().enumerate().all(|(i, b)| *b == if i == 0 { 0x80 } else { 0 });
         let value = low.iter().fold(0u64, |n, b| n << 8 | u64::from(*b));
+        // In a field of eight bytes, the marker is in the top byte of the value itself.
         if high.is_empty() {
             return if raw[0] == 0x80 { Ok(value & !(0x80 << 56)) } else { Err(bad()) };
         }
@@ -334,6 +342,7 @@ fn time(raw: &[u8; 12]) -> Result<i64, UnpackError> {
     Ok(i64::try_from(number(raw)?).unwrap_or(0))
 }
 
+/// Checks a user or group ID. `u32::MAX` is refused, because `chown` takes it for "no change".
 fn owner(path: &[u8], id: u64) -> Result<u32, UnpackError> {
     match u32::try_from(id) {
         Ok(id) if id != u32::MAX => Ok(id),

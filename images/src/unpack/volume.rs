@@ -81,6 +81,7 @@ struct Account<'a> {
 }
 
 impl Account<'_> {
+    /// Adds to the estimated disk usage; fails if the rules don't admit the total.
     fn charge(&self, bytes: u64) -> io::Result<()> {
         self.used.set(self.used.get().saturating_add(bytes));
         self.is_over.set(!(self.rules.admits)(self.used.get()));
@@ -96,6 +97,7 @@ struct Watched<'a> {
 
 impl Read for Watched<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // Charging nothing asks again whether there is still room.
         self.account.charge(0)?;
         let read = self.input.read(buffer);
         let is_at_end = match &read {
@@ -129,7 +131,7 @@ impl<R: BufRead> Read for PaddedGzip<R> {
     }
 }
 
-/// Returns whether anything follows.
+/// Skips at most `MAX_PADDING` zero bytes. Returns whether anything follows.
 fn skip_zeros(input: &mut impl BufRead) -> io::Result<bool> {
     let mut padding = input.by_ref().take(MAX_PADDING);
     loop {
@@ -140,18 +142,18 @@ fn skip_zeros(input: &mut impl BufRead) -> io::Result<bool> {
     }
 }
 
-/// `None` for an empty input.
+/// Wraps the input in the decoder that its first bytes call for; `None` for an empty input.
 fn decompress<'a>(input: &'a mut dyn Read) -> io::Result<Option<Box<dyn Read + 'a>>> {
-    let mut start = Vec::new();
-    if Read::take(&mut *input, MAGIC_LENGTH as u64).read_to_end(&mut start)? == 0 {
+    let mut magic = Vec::new();
+    if Read::take(&mut *input, MAGIC_LENGTH as u64).read_to_end(&mut magic)? == 0 {
         return Ok(None);
     }
-    let compression = Compression::of(&start);
-    let whole = BufReader::with_capacity(BUFFER_SIZE, io::Cursor::new(start).chain(input));
+    let compression = Compression::of(&magic);
+    let stream = BufReader::with_capacity(BUFFER_SIZE, io::Cursor::new(magic).chain(input));
     if compression == Compression::Gzip {
-        return Ok(Some(Box::new(PaddedGzip(Some(GzDecoder::new(whole))))));
+        return Ok(Some(Box::new(PaddedGzip(Some(GzDecoder::new(stream))))));
     }
-    compression.decoder(whole).map(Some)
+    compression.decoder(stream).map(Some)
 }
 
 /// Unpacks a tar stream in any supported compression into an empty directory that no other process can write to.
@@ -183,6 +185,7 @@ pub fn unpack_volume(
     })
 }
 
+/// The bytes that an entry takes on the disk: the blocks with data, at least one, plus its attributes.
 fn estimate_usage(entry: &Entry) -> u64 {
     let blocks = |(offset, length): &(u64, u64)| (offset + length).div_ceil(BLOCK) - offset / BLOCK;
     let content: u64 = entry.parts.as_deref().unwrap_or(&[(0, entry.size)]).iter().map(blocks).sum();
@@ -190,6 +193,7 @@ fn estimate_usage(entry: &Entry) -> u64 {
     content.max(1) * BLOCK + attributes as u64
 }
 
+/// Stricter than for a layer: absolute names and `..` are refused instead of normalized.
 fn parse_name(raw: &[u8]) -> Result<EntryPath, UnpackError> {
     if raw.starts_with(b"/") || raw.split(|byte| *byte == b'/').any(|part| part == b"..") {
         return Err(UnpackError::refuse(
@@ -220,6 +224,7 @@ impl VolumeUnpacker<'_> {
                 self.add(entry, &mut tar)?;
             }
         }
+        // The parser stops at the end marker, so it reaches the end of the input only if the marker is missing.
         if self.account.has_ended.get() {
             return Err(UnpackError::malformed("it has no end marker"));
         }
@@ -238,8 +243,8 @@ impl VolumeUnpacker<'_> {
             move |why: Errno| UnpackError::write(operation, &name.display(), why)
         };
         // Restore the parent's mtime after each entry: deferring that would need a list that grows with the volume.
-        let before = rustix::fs::fstat(&*parent).map_err(failed("look at the parent of"))?;
-        let mtime = (before.st_mtime, i64::try_from(before.st_mtime_nsec).unwrap_or(0));
+        let parent_stat = rustix::fs::fstat(&*parent).map_err(failed("look at the parent of"))?;
+        let mtime = (parent_stat.st_mtime, i64::try_from(parent_stat.st_mtime_nsec).unwrap_or(0));
         let attributes = std::mem::take(&mut entry.xattrs);
         self.create(&parent, &name, &entry, tar)?;
         rustix::fs::futimens(&*parent, &meta::times(mtime)).map_err(failed("set the time above"))?;
@@ -276,14 +281,17 @@ impl VolumeUnpacker<'_> {
         }
     }
 
-    /// Leaves out the labels of security modules, which belong to a host, and the attributes of other systems.
+    /// Sets an entry's extended attributes and ACLs, except the labels of security modules, which belong to a host, and the
+    /// attributes of other systems.
     fn set_attributes(
         &mut self,
         parent: &OwnedFd,
         name: &EntryPath,
         attributes: &[(Vec<u8>, Vec<u8>)],
     ) -> Result<(), Errno> {
+        // `lsetxattr` takes no directory handle, so the parent is reached through `/proc`.
         let path = [format!("/proc/self/fd/{}/./", parent.as_raw_fd()).as_bytes(), name.last()].concat();
+        // The entry may have inherited ACLs from its directory; only those in the archive count.
         if self.has_default_acls {
             for inherited in [ACCESS_ACL, DEFAULT_ACL] {
                 match rustix::fs::lremovexattr(path.as_slice(), inherited) {

@@ -88,6 +88,7 @@ impl Whiteouts {
 }
 
 impl Unpacker {
+    /// Records a whiteout; [`Self::create_whiteouts`] creates it at the end of the tar.
     pub(super) fn whiteout(&mut self, name: &EntryPath, whiteout: Whiteout<'_>) -> Result<(), UnpackError> {
         match whiteout {
             Whiteout::Name(hidden) => self.hide(&name.sibling(hidden)),
@@ -113,6 +114,7 @@ impl Unpacker {
     pub(super) fn create_whiteouts(&mut self) -> Result<BTreeSet<Vec<u8>>, UnpackError> {
         let pending = std::mem::take(&mut self.whiteouts).pending;
         let mut parents = BTreeSet::new();
+        // An opaque root already hides everything below.
         if self.unpacked.opaque_root {
             return Ok(parents);
         }
@@ -143,18 +145,18 @@ impl Unpacker {
 
     /// Creates a whiteout; `false` if none is needed, because the layer itself has an entry with this name, which hides
     /// those below.
-    fn create_whiteout(&mut self, parent: &[u8], last: &[u8]) -> Result<bool, UnpackError> {
-        let failed = |e: Errno| UnpackError::write("hide", &String::from_utf8_lossy(last), e);
+    fn create_whiteout(&mut self, parent: &[u8], name: &[u8]) -> Result<bool, UnpackError> {
+        let failed = |e: Errno| UnpackError::write("hide", &String::from_utf8_lossy(name), e);
         let Some(dir) = self.dirs.open_without_links(parent)? else { return Ok(false) };
-        match stat_entry(&*dir, last).map_err(failed)? {
+        match stat_entry(&*dir, name).map_err(failed)? {
             None => {
-                let nothing = rustix::fs::makedev(0, 0);
-                rustix::fs::mknodat(&*dir, last, FileType::CharacterDevice, Mode::empty(), nothing)
+                let device = rustix::fs::makedev(0, 0);
+                rustix::fs::mknodat(&*dir, name, FileType::CharacterDevice, Mode::empty(), device)
                     .map_err(failed)?;
                 Ok(true)
             }
             Some(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
-                let subdirectory = crate::tree::open_dir(&*dir, last).map_err(failed)?;
+                let subdirectory = crate::tree::open_dir(&*dir, name).map_err(failed)?;
                 set_opaque(&subdirectory).map_err(failed)?;
                 // The directory was deleted and created again: neither the content nor the attributes of the old one
                 // are visible.

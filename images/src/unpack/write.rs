@@ -30,10 +30,10 @@ impl Unpacker {
     pub(super) fn directory(&mut self, name: &EntryPath, entry: &Entry) -> Result<(), UnpackError> {
         let failed = |e: Errno| UnpackError::write("make the directory", &name.display(), e);
         let parent = self.dirs.open(name.parent())?;
-        let found = stat_entry(&*parent, name.last()).map_err(failed)?;
-        let found = found.map(|found| FileType::from_raw_mode(found.st_mode));
-        if found != Some(FileType::Directory) {
-            if found.is_some() {
+        let existing = stat_entry(&*parent, name.last()).map_err(failed)?;
+        let existing = existing.map(|existing| FileType::from_raw_mode(existing.st_mode));
+        if existing != Some(FileType::Directory) {
+            if existing.is_some() {
                 self.remove_existing(&parent, name)?;
             }
             rustix::fs::mkdirat(&*parent, name.last(), Mode::RWXU).map_err(failed)?;
@@ -44,6 +44,7 @@ impl Unpacker {
         self.directory_times.push(name, entry.mtime)
     }
 
+    /// Writes a regular file and sets its metadata. Of a sparse file only the parts with data are written.
     pub(super) fn regular<R: BufRead>(
         &mut self,
         name: &EntryPath,

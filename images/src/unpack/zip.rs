@@ -52,8 +52,8 @@ pub(super) fn unpack(archive: &FileSection<'_>, mut unpacker: Unpacker) -> Resul
 }
 
 fn has_signature(archive: &FileSection<'_>, at: u64, signature: &[u8; 4]) -> bool {
-    let mut found = [0; 4];
-    archive.file.read_exact_at(&mut found, at).is_ok() && found == *signature
+    let mut actual = [0; 4];
+    archive.file.read_exact_at(&mut actual, at).is_ok() && actual == *signature
 }
 
 fn read_error(error: io::Error) -> UnpackError {
@@ -83,6 +83,7 @@ struct EndRecord {
 }
 
 impl EndRecord {
+    /// Searches backwards for the record's signature. A comment of up to 0xffff bytes follows, whose length is at offset 20.
     fn find(archive: &FileSection<'_>) -> Result<Option<Self>, UnpackError> {
         let size = archive.left.min((END_SIZE + 0xffff) as u64);
         let begin = archive.left - size;
@@ -165,6 +166,7 @@ struct Member {
 }
 
 impl Member {
+    /// Reads the next entry of the central directory. The offsets are those of section 4.3.12 of the zip specification.
     fn read(listing: &mut impl Read) -> Result<Self, UnpackError> {
         let mut fixed = [0; ENTRY_SIZE];
         listing.read_exact(&mut fixed).map_err(read_error)?;
@@ -211,13 +213,14 @@ impl Member {
     fn unpack(self, archive: &FileSection<'_>, unpacker: &mut Unpacker) -> Result<(), UnpackError> {
         let Self { mut entry, method, crc, compressed, header_at } = self;
         let path = entry.path.clone();
-        let from = Self::content(archive, header_at, compressed)?;
+        let raw = Self::content(archive, header_at, compressed)?;
+        // Method 0 stores the content uncompressed.
         let unpacked: Box<dyn Read + '_> = match method {
-            0 => Box::new(from),
-            8 => Box::new(DeflateDecoder::new(from)),
-            12 => Compression::Bzip2.decoder(from).map_err(UnpackError::Read)?,
-            93 => Compression::Zstd.decoder(from).map_err(UnpackError::Read)?,
-            95 => Compression::Xz.decoder(from).map_err(UnpackError::Read)?,
+            0 => Box::new(raw),
+            8 => Box::new(DeflateDecoder::new(raw)),
+            12 => Compression::Bzip2.decoder(raw).map_err(UnpackError::Read)?,
+            93 => Compression::Zstd.decoder(raw).map_err(UnpackError::Read)?,
+            95 => Compression::Xz.decoder(raw).map_err(UnpackError::Read)?,
             _ => return Err(UnpackError::refuse(&path, "its compression method is not supported")),
         };
         let mut content = BufReader::with_capacity(BUFFER_SIZE, CrcReader::new(unpacked));
@@ -226,10 +229,10 @@ impl Member {
             content.by_ref().take(4096).read_to_end(&mut entry.link).map_err(UnpackError::Read)?;
             entry.size = 0;
         }
-        let is_read = matches!(entry.kind, Kind::Regular | Kind::Symlink);
+        let has_content = matches!(entry.kind, Kind::Regular | Kind::Symlink);
         let size = entry.size;
         unpacker.unpack_member(entry, &mut TarStream::of_content(&mut content, size))?;
-        if !is_read {
+        if !has_content {
             return Ok(());
         }
         if !content.fill_buf().map_err(UnpackError::Read)?.is_empty() {
@@ -252,6 +255,7 @@ impl Member {
         if !header.starts_with(b"PK\x03\x04") {
             return Err(UnpackError::malformed("a member's offset does not match the central directory"));
         }
+        // Offsets 26 and 28 have the lengths of the name and the extra field, which precede the content.
         let at = at + HEADER_SIZE as u64 + field::<2>(&header, 26) + field::<2>(&header, 28);
         Ok(BufReader::with_capacity(BUFFER_SIZE, FileSection { at, left: compressed, ..*archive }))
     }
@@ -268,6 +272,7 @@ fn with_slashes(mut name: Vec<u8>, made_by: u8) -> Vec<u8> {
 /// Type and mode of a member.
 fn kind_and_mode(path: &[u8], made_by: u8, attributes: u64) -> (Kind, u32) {
     let mode = if UNIX_SYSTEMS.contains(&made_by) { attributes >> 16 } else { 0 };
+    // The file type bits of `st_mode` (`S_IFMT`). Both types of devices count as `Block`.
     let kind = match mode & 0o170000 {
         _ if path.ends_with(b"/") => Kind::Directory,
         0o040000 => Kind::Directory,
@@ -282,12 +287,12 @@ fn kind_and_mode(path: &[u8], made_by: u8, attributes: u64) -> (Kind, u32) {
 }
 
 /// The extra field with this id.
-fn extra_field(mut extra: &[u8], wanted: u64) -> Option<&[u8]> {
+fn extra_field(mut extra: &[u8], field_id: u64) -> Option<&[u8]> {
     loop {
         let (id, length) = (number::<2>(extra, 0)?, number::<2>(extra, 2)?);
         let end = 4 + usize::try_from(length).ok()?;
         let content = extra.get(4..end)?;
-        if id == wanted {
+        if id == field_id {
             return Some(content);
         }
         extra = &extra[end..];
@@ -296,6 +301,7 @@ fn extra_field(mut extra: &[u8], wanted: u64) -> Option<&[u8]> {
 
 /// The modification time from the extra field, in seconds since 1970.
 fn extended_mtime(extra: &[u8]) -> Option<i64> {
+    // The "extended timestamp" field: one byte of flags, then the time.
     let stamp = extra_field(extra, 0x5455)?;
     let seconds = number::<4>(stamp, 1)?;
     let has_mtime = stamp[0] & 1 != 0;

@@ -158,9 +158,10 @@ impl DockerConfig {
 
     /// Adds the `auths` of another configuration for the keys that this one lacks.
     #[must_use]
-    pub fn or(mut self, mut other: Self) -> Self {
-        other.auths.append(&mut self.auths);
-        Self { auths: other.auths, ..self }
+    pub fn or(mut self, mut fallback: Self) -> Self {
+        // `append` overwrites equal keys, so the entries of `self` win.
+        fallback.auths.append(&mut self.auths);
+        Self { auths: fallback.auths, ..self }
     }
 
     /// Drops the helper programs: a configuration that comes with a task must not start programs on this host.
@@ -191,10 +192,13 @@ impl DockerConfig {
         self.stored_for_path(image).or_else(|| self.auths.get(&image.registry))
     }
 
+    /// The entry for the longest prefix of `registry/repository` that is more than the host: `host/a/b`, then `host/a`.
     fn stored_for_path(&self, image: &RegistryRef) -> Option<&StoredCredential> {
-        let (whole, host_length) = (format!("{}/{}", image.registry, image.repository), image.registry.len());
-        let ends = std::iter::once(whole.len()).chain(whole.rmatch_indices('/').map(|(at, _)| at));
-        ends.take_while(|end| *end > host_length).find_map(|end| self.auths.get(&whole[..end]))
+        let (full_name, host_length) =
+            (format!("{}/{}", image.registry, image.repository), image.registry.len());
+        let prefix_ends =
+            std::iter::once(full_name.len()).chain(full_name.rmatch_indices('/').map(|(at, _)| at));
+        prefix_ends.take_while(|end| *end > host_length).find_map(|end| self.auths.get(&full_name[..end]))
     }
 
     /// The helper program for this repository. Docker: a registry's own helper takes precedence over `credsStore`. The
@@ -295,6 +299,7 @@ fn normalized_key(key: &str) -> String {
     format!("{}/{path}", canonical_registry(host))
 }
 
+/// The canonical registry in a key, without scheme and path.
 fn host_of(key: &str) -> String {
     let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
     canonical_registry(rest.split('/').next().unwrap_or_default())

@@ -215,6 +215,7 @@ fn status_advice(status: u16) -> &'static str {
     if status == 407 { "; that is a proxy's answer: check the user and password in HTTP_PROXY" } else { "" }
 }
 
+/// Advice for a manifest that was not found. `target` is a tag or a digest; only a digest has a colon.
 fn missing_advice(registry: &str, target: &str) -> &'static str {
     if registry == super::CLUSTER_REGISTRY {
         "it was deleted, pruned or never pushed; `tepui image list --cluster` shows the images, and `tepui apply` builds again"
@@ -252,8 +253,8 @@ fn advice(registry: &str, proxy: Option<&str>, error: &reqwest::Error) -> String
     }
 }
 
-fn untrusted_advice(registry: &str, trusts_any: bool) -> String {
-    let cause = if trusts_any {
+fn untrusted_advice(registry: &str, trusts_any_ca: bool) -> String {
+    let cause = if trusts_any_ca {
         "this host doesn't trust the CA that signed its certificate:"
     } else {
         "this host trusts no CA at all: install the package ca-certificates; for a private CA,"
@@ -271,6 +272,7 @@ fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
     causes(error).find_map(|cause| cause.downcast_ref())
 }
 
+/// The error itself, followed by its chain of causes.
 pub(super) fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
