@@ -37,6 +37,7 @@ pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, SyntaxError> {
     values.collect::<Result<_, _>>().map_err(|error| explain(&text, &error))
 }
 
+/// Decodes UTF-8 or UTF-16, and drops a byte order mark.
 fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
     match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -64,20 +65,20 @@ fn utf8(bytes: &[u8]) -> Result<String, SyntaxError> {
     let text = String::from_utf8(bytes.to_vec());
     text.map_err(|error| {
         let at = error.utf8_error().valid_up_to();
-        let before = String::from_utf8_lossy(&bytes[..at]);
+        let valid_part = String::from_utf8_lossy(&bytes[..at]);
         let byte = bytes[at];
         let cause = format!(
             "the byte 0x{byte:02X} is not valid UTF-8. In Latin-1 it would be '{}': save the file as UTF-8",
             char::from(byte)
         );
-        error_after(&before, cause)
+        error_after(&valid_part, cause)
     })
 }
 
 /// An error at the position after the end of `text`.
 fn error_after(text: &str, cause: String) -> SyntaxError {
-    let last = text.rsplit('\n').next().unwrap_or_default();
-    SyntaxError::At { line: text.matches('\n').count() + 1, column: last.chars().count() + 1, cause }
+    let last_line = text.rsplit('\n').next().unwrap_or_default();
+    SyntaxError::At { line: text.matches('\n').count() + 1, column: last_line.chars().count() + 1, cause }
 }
 
 /// The position of a syntax error, and its most likely cause.
@@ -105,8 +106,8 @@ fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<
     // The parser reports the column of the unexpected character, counted from 1.
     let at = column.saturating_sub(1);
     let rest = line.get(at.min(line.len())..).unwrap_or_default();
-    let from_before = line.get(at.saturating_sub(1).min(line.len())..).unwrap_or_default();
-    let is_at_error = |mark: &str| rest.starts_with(mark) || from_before.starts_with(mark);
+    let from_previous = line.get(at.saturating_sub(1).min(line.len())..).unwrap_or_default();
+    let is_at_error = |mark: &str| rest.starts_with(mark) || from_previous.starts_with(mark);
     if ["//", "/*", "#"].iter().any(|mark| is_at_error(mark)) {
         return Some("JSON has no comments: remove them".to_owned());
     }
@@ -149,14 +150,15 @@ fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<
     causes.iter().find(|(start, _)| parser_message.starts_with(start)).map(|(_, cause)| (*cause).to_owned())
 }
 
+/// Guesses what a text is that doesn't even begin like JSON: a file name, or YAML.
 fn no_json_at_all(text: &str) -> String {
-    let first = text.lines().next().unwrap_or_default();
+    let first_line = text.lines().next().unwrap_or_default();
     let is_file = !text.contains(char::is_whitespace) && text.ends_with(".json");
     if is_file {
         return format!("this is the name of a file; to send its content, write '-d @{text}' with curl");
     }
-    let is_yaml =
-        first.starts_with("---") || first.split_once(": ").is_some_and(|(key, _)| !key.contains(' '));
+    let is_yaml = first_line.starts_with("---")
+        || first_line.split_once(": ").is_some_and(|(key, _)| !key.contains(' '));
     if is_yaml {
         return "this looks like YAML; only JSON is understood".to_owned();
     }

@@ -35,7 +35,7 @@ impl Rule {
         let Some(value) = value else { return matches!(self, Rule::Unlike(_)) };
         match self {
             Rule::Present => true,
-            Rule::Is(wanted) => value == wanted,
+            Rule::Is(required) => value == required,
             Rule::Like(expression) => expression.is_match(value),
             Rule::Unlike(expression) => !expression.is_match(value),
         }
@@ -82,7 +82,7 @@ impl Expression {
             let why = why.to_string();
             why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
-        let whole = format!("^(?:{text})$");
+        let anchored = format!("^(?:{text})$");
         let linear = |text: &str| RegexBuilder::new(text).size_limit(MAX_EXPRESSION_SIZE).build();
         let backtracking = |text: &str| {
             let mut builder = fancy_regex::RegexBuilder::new(text);
@@ -93,10 +93,10 @@ impl Expression {
             builder.build()
         };
         // The expression is compiled by itself first: `a)|(b` must not become valid by the group around it.
-        match linear(&text).and_then(|_| linear(&whole)) {
+        match linear(&text).and_then(|_| linear(&anchored)) {
             Ok(expression) => Ok(Expression(Engine::Linear(expression))),
             Err(why @ regex::Error::CompiledTooBig(_)) => Err(refused(why).into()),
-            Err(why) => match backtracking(&text).and_then(|_| backtracking(&whole)) {
+            Err(why) => match backtracking(&text).and_then(|_| backtracking(&anchored)) {
                 Ok(expression) => Ok(Expression(Engine::Backtracking(Box::new(expression)))),
                 Err(_) => Err(refused(why).into()),
             },
@@ -112,7 +112,7 @@ impl Expression {
     }
 }
 
-/// Java: text between `\Q` and `\E` is literal.
+/// Replaces Java's `\Q…\E`, whose content is literal, by the escaped content.
 fn without_quotations(text: &str) -> String {
     let mut parts = text.split(r"\Q");
     let mut plain = parts.next().unwrap_or_default().to_owned();

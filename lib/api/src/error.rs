@@ -38,10 +38,11 @@ impl ErrorCode {
     /// The code of an error response with this [header](Self::HEADER) and body, if it has a known one.
     pub fn read(header: Option<&[u8]>, body: &[u8]) -> Option<ErrorCode> {
         let body = String::from_utf8_lossy(body);
-        let found = CODES.iter().find(|(_, name, text)| {
+        // The body is searched only if there is no header, as from servers that send no codes.
+        let entry = CODES.iter().find(|(_, name, text)| {
             header.map_or_else(|| body.contains(text), |header| header == name.as_bytes())
         });
-        found.map(|(code, ..)| *code)
+        entry.map(|(code, ..)| *code)
     }
 }
 
@@ -53,6 +54,7 @@ crate::responses! {
 }
 
 impl ErrorBody {
+    /// The errors for each field; empty if `details` is a plain text.
     pub fn by_field(&self) -> Vec<ErrorDetail> {
         view(&self.details)
     }

@@ -134,6 +134,7 @@ impl Uuid {
 
     /// The epoch of the leader that created an instance with this id.
     pub fn epoch(self) -> u64 {
+        // The epoch is in the lowest 32 bits.
         u64::try_from(self.0 & u128::from(u32::MAX)).unwrap_or_default()
     }
 }
@@ -191,13 +192,13 @@ impl InstanceId {
 
     /// The instance of a task, and the container if the instance is a pod's.
     pub fn read_task_id(task: &str) -> Option<(InstanceId, Option<&str>)> {
-        let (start, end) = task.rsplit_once('.')?;
+        let (head, suffix) = task.rsplit_once('.')?;
         // No container has a UUID as its name.
-        if let Ok(uuid) = end.parse() {
-            return Some((InstanceId::new(start, uuid)?, None));
+        if let Ok(uuid) = suffix.parse() {
+            return Some((InstanceId::new(head, uuid)?, None));
         }
-        let (app, uuid) = start.rsplit_once(INSTANCE_PREFIX)?;
-        Some((InstanceId::new(app, uuid.parse().ok()?)?, Some(end)))
+        let (app, uuid) = head.rsplit_once(INSTANCE_PREFIX)?;
+        Some((InstanceId::new(app, uuid.parse().ok()?)?, Some(suffix)))
     }
 
     /// `app` is the path with underscores for slashes.

@@ -63,14 +63,14 @@ impl fmt::Debug for JobName {
 }
 
 impl Serialize for JobName {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&self.0)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
     }
 }
 
 impl<'de> Deserialize<'de> for JobName {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<JobName, D::Error> {
-        Ok(JobName(String::deserialize(from)?.into()))
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<JobName, D::Error> {
+        Ok(JobName(String::deserialize(deserializer)?.into()))
     }
 }
 

@@ -88,10 +88,11 @@ impl NewNetwork {
             return Err(NetworkError::Vni(request.vni));
         }
         let labels = request.labels.clone();
-        let is_long = |(key, value): (&String, &String)| key.len().max(value.len()) > MAX_LABEL_BYTES;
-        if labels.len() > MAX_LABELS || labels.iter().any(is_long) {
+        let is_too_long = |(key, value): (&String, &String)| key.len().max(value.len()) > MAX_LABEL_BYTES;
+        if labels.len() > MAX_LABELS || labels.iter().any(is_too_long) {
             return Err(NetworkError::Labels);
         }
+        // 0 means that the request names no VNI.
         let vni = Some(request.vni).filter(|vni| *vni > 0);
         Ok(NewNetwork { name: request.name.clone(), vni, subnet, gateway, range, labels })
     }

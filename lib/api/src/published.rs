@@ -58,13 +58,17 @@ pub fn of_mappings(mappings: &[Port]) -> Vec<Published> {
 
 /// The published port or fixed host port of one port mapping, once for each of its protocols.
 pub fn of_mapping(mapping: &Port) -> Vec<Published> {
-    let number = |field: Option<&u16>| field.copied().filter(|port| *port > 0);
-    let label = |key: &str| mapping.label(key).and_then(Publication::parse);
-    let fixed = number(mapping.host_port.get())
+    // Port 0 counts as not set.
+    let port_of = |field: Option<&u16>| field.copied().filter(|port| *port > 0);
+    let publication_in = |key: &str| mapping.label(key).and_then(Publication::parse);
+    let fixed = port_of(mapping.host_port.get())
         .map(|port| Publication { port, address: Some(Ipv4Addr::UNSPECIFIED) });
-    let Some(Publication { port, address }) = label(PUBLISH_LABEL).or(fixed) else { return Vec::new() };
-    let requested = label(REQUESTED_LABEL).map_or(port, |requested| requested.port);
-    let target = number(mapping.container_port.get()).unwrap_or(port);
+    let Some(Publication { port, address }) = publication_in(PUBLISH_LABEL).or(fixed) else {
+        return Vec::new();
+    };
+    let requested = publication_in(REQUESTED_LABEL).map_or(port, |requested| requested.port);
+    let target = port_of(mapping.container_port.get()).unwrap_or(port);
+    // A missing protocol gives one empty name, which counts as TCP.
     let protocols = mapping.protocol.as_str().split(',');
     protocols.map(|name| Published { port, address, target, is_udp: name == "udp", requested }).collect()
 }

@@ -14,11 +14,12 @@ const POOLS: [(Ipv4Addr, u8); 3] = [
 ];
 
 /// The first subnet of the pools with this prefix length that overlaps none of `taken`.
-pub fn first_free(taken: &[Subnet], length: u8) -> Option<Subnet> {
-    let mut candidates = POOLS.into_iter().flat_map(|(first, prefix)| {
-        let starts =
-            (0..1 << (length - prefix)).map(move |index: u32| first.to_bits() + (index << (32 - length)));
-        starts.map(move |start| Subnet::around(Ipv4Addr::from_bits(start), length))
+pub fn first_free(taken: &[Subnet], prefix_length: u8) -> Option<Subnet> {
+    // Each pool is split into subnets of the requested size, in ascending order.
+    let mut candidates = POOLS.into_iter().flat_map(|(pool_start, pool_prefix)| {
+        let starts = (0..1 << (prefix_length - pool_prefix))
+            .map(move |index: u32| pool_start.to_bits() + (index << (32 - prefix_length)));
+        starts.map(move |start| Subnet::around(Ipv4Addr::from_bits(start), prefix_length))
     });
     candidates.find(|candidate| !taken.iter().any(|other| other.overlaps(*candidate)))
 }

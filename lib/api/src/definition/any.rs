@@ -50,8 +50,8 @@ macro_rules! each {
 }
 
 impl serde::Serialize for Definition {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.to_json().serialize(to)
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_json().serialize(serializer)
     }
 }
 
@@ -84,6 +84,7 @@ impl Definition {
         if let Definition::Network(network) = self { Some(network) } else { None }
     }
 
+    /// The pod, also if it is presented as an app, as in Marathon's lists.
     fn pod(&self) -> Option<&PodDefinition> {
         if let Definition::Pod(pod) = self { Some(pod) } else { self.app()?.pod.get() }
     }
@@ -124,7 +125,7 @@ impl Definition {
         }
     }
 
-    /// The number of instances, 1 by default.
+    /// The number of instances: from `INSTANCES_LABEL` if that is set, else from the field; 1 by default.
     pub fn count(&self) -> Count {
         let field_count = self.instances().and_then(|field| field.text().parse().ok());
         self.label(INSTANCES_LABEL)
@@ -218,7 +219,7 @@ impl Definition {
     }
 
     pub fn forces_pull(&self) -> bool {
-        let field = |container: &Container| {
+        let force_pull_flag = |container: &Container| {
             container
                 .docker
                 .get()
@@ -226,7 +227,7 @@ impl Definition {
                 .get()
                 .copied()
         };
-        self.container().and_then(field) == Some(true)
+        self.container().and_then(force_pull_flag) == Some(true)
     }
 
     pub fn parameters(&self) -> &[Parameter] {
@@ -263,6 +264,7 @@ impl Definition {
         self.volume_paths(External::is_provisional)
     }
 
+    /// The full paths of the named volumes that pass the filter. Invalid names are skipped.
     fn volume_paths(&self, is_wanted: fn(&External) -> bool) -> Vec<String> {
         let path = self.path();
         let top_group = path.top().unwrap_or_else(PathId::root);
@@ -333,6 +335,7 @@ impl Definition {
             }
             Definition::Job(job) => {
                 let secrets = job.secrets.edit();
+                // Secrets that are not files stay, after the new ones.
                 secrets.retain(|secret| secret.file.as_str().is_empty());
                 let file_secrets = files.iter().map(|(target, file)| JobSecret {
                     source: file.source.as_str().into(),

@@ -132,6 +132,7 @@ impl External {
         self.options.edit().insert(format!("dvdi/{name}"), value.to_string().into());
     }
 
+    /// A boolean option of the driver; `None` if it is missing or not a boolean.
     fn option(&self, name: &str) -> Option<bool> {
         self.options.get()?.get(&format!("dvdi/{name}"))?.as_str()?.parse().ok()
     }

@@ -74,6 +74,7 @@ impl JobSecret {
         }
     }
 
+    /// Where the secret goes. One with neither a variable nor a file counts as pull credentials.
     pub fn target(&self) -> SecretTarget {
         let variable = self.variable.get().cloned().map(SecretTarget::Variable);
         variable

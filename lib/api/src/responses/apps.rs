@@ -190,7 +190,7 @@ crate::responses! {
 impl App {
     /// Whether this version has the current definition, not one from before a change.
     pub fn is_current(&self, version: &str) -> bool {
-        self.version_info.last_config_change_at.as_deref().is_none_or(|config| config == version)
+        self.version_info.last_config_change_at.as_deref().is_none_or(|changed_at| changed_at == version)
     }
 
     /// The instances of the current definition.
@@ -203,6 +203,7 @@ impl App {
         self.tasks.len() - self.new_instances().count()
     }
 
+    /// Whether too few instances of the current definition run. Those that have exited and aren't restarted count too.
     pub fn lacks_instances(&self) -> bool {
         self.new_instances().filter(|task| task.is_running()).count() as u64 + self.progress.finished
             < self.instances
@@ -218,6 +219,7 @@ impl App {
 
     /// The last failure of an instance, if it happened after `version`, the time of a change.
     pub fn failure_since(&self, version: &str) -> Option<&Failure> {
+        // The timestamps have a fixed width, so they sort as strings.
         self.last_task_failure.as_ref().filter(|failure| failure.timestamp.as_str() > version)
     }
 }

@@ -36,9 +36,12 @@ pub trait Response: DeserializeOwned + Default {}
 
 impl<T: DeserializeOwned + Default> Response for T {}
 
-/// Only for reading from a [`Value`]: a text parser can't continue after an error.
-pub fn lenient<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
-    Ok(T::deserialize(from).unwrap_or_default())
+/// Deserializes a field, or gives its default if that fails. Only for reading from a [`Value`]: a text parser can't
+/// continue after an error.
+pub fn lenient<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// Reads JSON of any shape; the default value if it doesn't fit.
@@ -68,8 +71,8 @@ impl<T> Deref for WithJson<T> {
 }
 
 impl<'de, T: Response> Deserialize<'de> for WithJson<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let json = Value::deserialize(from)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(deserializer)?;
         Ok(WithJson { typed: view(&json), json })
     }
 }
