@@ -97,6 +97,7 @@ impl<'a> AtomicFile<'a> {
         }
     }
 
+    /// Sets the mode and renames the temporary file into place, with the syncs that the durability requires.
     fn commit(&self, temporary: &Path, file: &File) -> io::Result<()> {
         if file.metadata()?.permissions().mode() & 0o7777 != self.mode {
             file.set_permissions(Permissions::from_mode(self.mode))?;
