@@ -87,6 +87,7 @@ impl FromStr for ServerAddress {
             Some(rest) => (rest.trim_end_matches('/'), Some(443)),
             None => (text.as_str(), None),
         };
+        // The whole text is tried as a host first, so that the end of a bare IPv6 address is not taken for a port.
         if let Ok(host) = canonical_name(text) {
             return Ok(ServerAddress { host, port });
         }

@@ -87,14 +87,14 @@ impl fmt::Display for Names {
 }
 
 /// Normalizes an IP address or host name.
-pub fn canonical_name(word: &str) -> Result<String, InvalidName> {
-    let word = word.trim();
-    if let Ok(address) = word.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+pub fn canonical_name(text: &str) -> Result<String, InvalidName> {
+    let text = text.trim();
+    if let Ok(address) = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return Ok(address.to_canonical().to_string());
     }
-    let name = word.strip_suffix('.').unwrap_or(word).to_ascii_lowercase();
+    let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     if name.len() > MAX_NAME_LENGTH || DnsName::try_from(name.as_str()).is_err() {
-        return Err(InvalidName::Malformed(word.to_owned()));
+        return Err(InvalidName::Malformed(text.to_owned()));
     }
     Ok(name)
 }
@@ -172,6 +172,7 @@ impl PublicKey {
         x509::p256_point(info).map(|point| PublicKey(URL_SAFE_NO_PAD.encode(point)))
     }
 
+    /// The key in the form that `rcgen` takes.
     pub(crate) fn raw(&self) -> impl PublicKeyData {
         RawKey(self.bytes())
     }
@@ -226,6 +227,7 @@ pub(crate) fn authority_name(key: &KeyPair) -> String {
     format!("tepui ca {}", &hash(key.der_bytes())[..12])
 }
 
+/// The content of a CA's certificate. Its path length of 0 allows no intermediate CAs.
 pub(crate) fn authority_params(name: &str, now: u64) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     let period = Validity { from: now.saturating_sub(MAX_BACKDATING), until: now + AUTHORITY_LIFETIME };

@@ -53,8 +53,8 @@ impl CiToken {
         let ca = servers.fetch_ca(&self.fingerprint).await.map_err(|error| error.suggest_address(remedy))?;
         let client = HttpClient::secured(Some(ClientTls::for_any_server_of(&ca)?), Some(header));
         let expiry = Expiry::of(&self.jwt, false);
-        let found = servers.fetch_view(&client).await;
-        let (gateway, view) = found.map_err(|error| match error.explain_expiry(expiry.as_ref()) {
+        let fetched = servers.fetch_view(&client).await;
+        let (gateway, view) = fetched.map_err(|error| match error.explain_expiry(expiry.as_ref()) {
             ClusterError::Unauthenticated => ClusterError::CiTokenRefused,
             other => other,
         })?;
@@ -83,6 +83,7 @@ impl FromStr for CiToken {
         let parse = || {
             let (servers, rest) = text.strip_prefix(PREFIX)?.split_once('/')?;
             let (fingerprint, jwt) = rest.split_once('.').filter(|(hash, _)| hash.len() == PART_LENGTH)?;
+            // Only the form of the JWT is checked here: readable claims, and a signature of full length.
             jwt::unverified_claims(jwt)?;
             jwt.rsplit('.').next().filter(|signature| signature.len() == PART_LENGTH)?;
             let servers = ServerAddress::parse_list(servers).ok()?;

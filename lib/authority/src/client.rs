@@ -34,18 +34,19 @@ fn unreachable(server: &HostPort, cause: impl std::fmt::Display) -> ClusterError
 /// Sends a request. Any status but success is an error.
 async fn send(
     client: &HttpClient,
-    to: &HostPort,
+    server: &HostPort,
     request: &HttpRequest,
 ) -> Result<HttpResponse, ClusterError> {
-    let response = client.send_request(to, request).await.map_err(|error| match &error {
-        _ if error.is_timeout() => unreachable(to, "timed out"),
-        HttpError::Connect { source, .. } | HttpError::Broken { source, .. } => unreachable(to, source),
-        _ => unreachable(to, &error),
+    let response = client.send_request(server, request).await.map_err(|error| match &error {
+        _ if error.is_timeout() => unreachable(server, "timed out"),
+        HttpError::Connect { source, .. } | HttpError::Broken { source, .. } => unreachable(server, source),
+        _ => unreachable(server, &error),
     })?;
-    if response.status.is_success() { Ok(response) } else { Err(response_error(to, &response)) }
+    if response.status.is_success() { Ok(response) } else { Err(response_error(server, &response)) }
 }
 
-fn response_error(to: &HostPort, response: &HttpResponse) -> ClusterError {
+/// Translates an error response. One that is not a known form of refusal counts as an unreachable server.
+fn response_error(server: &HostPort, response: &HttpResponse) -> ClusterError {
     if let Ok(refusal) = serde_json::from_slice::<Refusal>(&response.body) {
         return refusal.into();
     }
@@ -59,19 +60,19 @@ fn response_error(to: &HostPort, response: &HttpResponse) -> ClusterError {
             ClusterError::RateLimited(message.replace(char::is_control, " "))
         }
         (StatusCode::UNAUTHORIZED, _) => ClusterError::Unauthenticated,
-        (status, _) => unreachable(to, format!("HTTP {status} {}", response.message().escape_debug())),
+        (status, _) => unreachable(server, format!("HTTP {status} {}", response.message().escape_debug())),
     }
 }
 
 /// Sends a request and parses its JSON response.
 pub async fn exchange<T: DeserializeOwned>(
     client: &HttpClient,
-    to: &HostPort,
+    server: &HostPort,
     request: &HttpRequest,
 ) -> Result<T, ClusterError> {
-    let response = send(client, to, request).await?;
+    let response = send(client, server, request).await?;
     // The parser's error could quote a key.
-    serde_json::from_slice(&response.body).map_err(|_| unreachable(to, "invalid response"))
+    serde_json::from_slice(&response.body).map_err(|_| unreachable(server, "invalid response"))
 }
 
 /// The servers to ask, in order of preference.
@@ -97,29 +98,32 @@ impl Servers {
             // During a rotation the cluster has two CAs.
             format!("{CA_PATH}?fingerprint={}", wire::query::encode(fingerprint))
         };
-        let fetch = |to: HostPort| {
+        let fetch = |address: HostPort| {
             let client = client.clone();
             let fingerprint = fingerprint.to_owned();
             let path = path.clone();
             async move {
                 let request =
                     HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(path) };
-                let response = send(&client, &to, &request).await.map_err(|error| match error {
+                let response = send(&client, &address, &request).await.map_err(|error| match error {
                     // The CA certificate is public, and no credentials were sent.
-                    ClusterError::Unauthenticated => unreachable(&to, "this port belongs to another service"),
+                    ClusterError::Unauthenticated => {
+                        unreachable(&address, "this port belongs to another service")
+                    }
                     other => other,
                 })?;
                 let pem = String::from_utf8_lossy(&response.body).into_owned();
                 if crate::fingerprint(&pem) != Some(fingerprint) {
-                    return Err(ClusterError::WrongCa(to));
+                    return Err(ClusterError::WrongCa(address));
                 }
                 let time =
                     response.headers.get(TIME_HEADER).and_then(|time| time.to_str().ok()?.parse().ok());
-                check_clock(&to.host, now(), time)?;
-                Ok((to, pem))
+                check_clock(&address.host, now(), time)?;
+                Ok((address, pem))
             }
         };
         let (server, pem) = self.race(fetch).await?;
+        // `false` sorts first, so this moves the server to the front and keeps the order of the others.
         self.addresses.sort_by_key(|address| *address != server);
         Ok(pem)
     }
@@ -129,10 +133,10 @@ impl Servers {
         &self,
         client: &HttpClient,
     ) -> Result<(HostPort, ClusterView), ClusterError> {
-        let fetch = |to: HostPort| {
+        let fetch = |address: HostPort| {
             let client = client.clone();
             let request = HttpRequest { timeout: CONTACT_TIMEOUT, ..HttpRequest::get(USER_VIEW_PATH) };
-            async move { exchange(&client, &to, &request).await.map(|view| (to, view)) }
+            async move { exchange(&client, &address, &request).await.map(|view| (address, view)) }
         };
         self.race(fetch).await
     }
@@ -147,6 +151,7 @@ impl Servers {
         self.request(ca_file, &json_request(path, body)).await
     }
 
+    /// As [`Self::post`], for any request.
     pub(crate) async fn request<T: DeserializeOwned + Send + 'static>(
         &self,
         ca_file: &Path,
@@ -156,10 +161,10 @@ impl Servers {
         let tls =
             if self.is_standalone { ClientTls::load(settings) } else { ClientTls::for_any_server(settings) };
         let client = HttpClient::secured(Some(tls?), None);
-        self.race(|to| {
+        self.race(|address| {
             let client = client.clone();
             let request = request.clone();
-            async move { exchange(&client, &to, &request).await }
+            async move { exchange(&client, &address, &request).await }
         })
         .await
     }
@@ -196,6 +201,7 @@ impl Servers {
     }
 }
 
+/// Fails if the two Unix times differ by more than the allowed skew. A server that states no time passes.
 fn check_clock(server: &str, local_time: u64, server_time: Option<u64>) -> Result<(), ClusterError> {
     match server_time {
         Some(server_time) if local_time.abs_diff(server_time) > model::problems::MAX_CLOCK_SKEW => {
@@ -221,6 +227,7 @@ pub async fn check_in(member: &Membership, addresses: Vec<HostPort>) -> Result<A
     if member.is_server() {
         request.certificate = None;
     }
+    // A failed TLS handshake looks like an unreachable server, so a different CA is the better explanation.
     servers.post(&dir.join(CA_FILE), RENEW_PATH, &request).await.map_err(|error| match error {
         ClusterError::Unreachable { .. } => wrong_ca.unwrap_or(error),
         other => other,

@@ -16,6 +16,7 @@ pub const PRIVATE: u32 = 0o600;
 /// Mode of certificates.
 pub const PUBLIC: u32 = 0o644;
 
+/// A function for `map_err` that adds the action and the path to an I/O error.
 pub fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CaError + use<> {
     let path = path.to_owned();
     move |source| CaError::File { action, path, source }
@@ -48,6 +49,7 @@ pub fn read_optional(path: &Path) -> Result<Option<String>, CaError> {
     }
 }
 
+/// Reads a JSON file; `None` if it doesn't exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CaError> {
     let parse = |text: String| serde_json::from_str(&text).map_err(|why| invalid(path, why));
     read_optional(path)?.map(parse).transpose()

@@ -134,6 +134,7 @@ impl TryFrom<BTreeMap<String, String>> for Keys {
 }
 
 impl Keys {
+    /// Builds the set from the content of each required file.
     fn collect(content: impl Fn(KeyFile) -> Result<String, ClusterError>) -> Result<Keys, ClusterError> {
         let entries = KeyFile::ALL.into_iter().map(|file| Ok((file.name().to_owned(), content(file)?)));
         entries.collect::<Result<_, _>>().map(Keys)
@@ -172,20 +173,21 @@ impl Keys {
         Ok(files::replace(&layout.key(KeyFile::CaKey), key, files::PRIVATE)?)
     }
 
-    /// Writes a phase of the rotation to the token key `new`. It can be repeated after a crash.
-    pub fn rotate_token_key(layout: &Layout, new: &str, phase: Phase) -> Result<(), ClusterError> {
+    /// Writes a phase of the rotation to the token key `new_key`. It can be repeated after a crash.
+    pub fn rotate_token_key(layout: &Layout, new_key: &str, phase: Phase) -> Result<(), ClusterError> {
         let path = layout.key(KeyFile::Jwt);
-        let accepted = security::jwt::Key::accepted_file(&path);
-        let current = files::read(&path)?;
-        if current != new {
-            let both = format!("{}\n{}\n", hex::encode(&current), hex::encode(new));
-            files::replace(&accepted, &both, files::PRIVATE)?;
+        let accepted_file = security::jwt::Key::accepted_file(&path);
+        let current_key = files::read(&path)?;
+        // Both keys become accepted before the new one signs. While it is only distributed, the old key keeps signing.
+        if current_key != new_key {
+            let both = format!("{}\n{}\n", hex::encode(&current_key), hex::encode(new_key));
+            files::replace(&accepted_file, &both, files::PRIVATE)?;
             if phase != Phase::Distributing {
-                files::replace(&path, new, files::PRIVATE)?;
+                files::replace(&path, new_key, files::PRIVATE)?;
             }
         }
-        if phase == Phase::Retiring && accepted.exists() {
-            files::remove(&accepted)?;
+        if phase == Phase::Retiring && accepted_file.exists() {
+            files::remove(&accepted_file)?;
         }
         Ok(())
     }

@@ -52,13 +52,13 @@ pub async fn find_gateway(
     ca_file: &Path,
 ) -> Result<(HostPort, ClusterView), ClusterError> {
     let mut servers = Servers::of_cluster(addresses);
-    let found = servers.fetch_view(client).await;
+    let outcome = servers.fetch_view(client).await;
     // A failed handshake doesn't say whether the CA or a clock is wrong.
-    if matches!(found, Err(ClusterError::Unreachable { .. }))
+    if matches!(outcome, Err(ClusterError::Unreachable { .. }))
         && let Some(fingerprint) = crate::fingerprints(&files::read(ca_file)?).into_iter().next()
         && let Ok(Err(cause)) = tokio::time::timeout(DIAGNOSIS_TIMEOUT, servers.fetch_ca(&fingerprint)).await
     {
         return Err(cause);
     }
-    found
+    outcome
 }

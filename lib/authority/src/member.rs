@@ -85,7 +85,7 @@ pub struct HostCertificate {
 pub fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaError> {
     let path = dir.join(CA_FILE);
     match files::read_optional(&path)? {
-        Some(pem) if !fingerprints(&pem).iter().any(|known| known == fingerprint) => Err(files::invalid(
+        Some(pem) if !fingerprints(&pem).iter().any(|trusted| trusted == fingerprint) => Err(files::invalid(
             &path,
             "this is the certificate of another authority; use a different --ssl_dir, or append \
              the ca.pem of `tepui ca` to this file to trust both",
@@ -104,11 +104,12 @@ pub async fn join(dir: &Path, token: &JoinToken) -> Result<HostCertificate, Clus
         let ca = servers.fetch_ca(&token.fingerprint).await.map_err(about_authority)?;
         files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
     }
-    let new_key = dir.join(NEW_KEY_FILE);
-    let key = HostKey(certificates::read_or_create_key(&new_key)?);
+    // The key gets its final name only after the certificate is stored. A retry finds it here and reuses it.
+    let new_key_path = dir.join(NEW_KEY_FILE);
+    let key = HostKey(certificates::read_or_create_key(&new_key_path)?);
     let request = json_request(JOIN_PATH, &JoinRequest::signed(token, Claim::Key(key.public()), &key)?);
     let stored = enroll(dir, &servers.addresses[0], &request_certificate(dir, &servers, request).await?)?;
-    fs::rename(&new_key, dir.join(KEY_FILE)).map_err(files::failed("rename", &new_key))?;
+    fs::rename(&new_key_path, dir.join(KEY_FILE)).map_err(files::failed("rename", &new_key_path))?;
     Ok(stored)
 }
 
@@ -189,6 +190,7 @@ pub fn check_interval(lifetime: u64) -> Duration {
     Duration::from_secs((lifetime / 100).clamp(1, MAX_CHECK_INTERVAL))
 }
 
+/// The interval between renewal checks for the certificate in `dir`; the maximum if it can't be read.
 fn current_interval(dir: &Path) -> Duration {
     check_interval(current_validity(dir).map_or(u64::MAX, |validity| validity.until - validity.from))
 }
@@ -197,8 +199,9 @@ fn current_interval(dir: &Path) -> Duration {
 fn begin_attempt(dir: &Path) -> Result<bool, CaError> {
     let path = dir.join(ATTEMPT_FILE);
     let _lock = files::lock(dir)?;
-    let last = files::read_optional(&path)?.and_then(|text| text.trim().parse::<u64>().ok());
-    if last.is_some_and(|last| last.abs_diff(now()) < current_interval(dir).as_secs()) {
+    let last_attempt = files::read_optional(&path)?.and_then(|text| text.trim().parse::<u64>().ok());
+    if last_attempt.is_some_and(|last_attempt| last_attempt.abs_diff(now()) < current_interval(dir).as_secs())
+    {
         return Ok(false);
     }
     files::replace(&path, &now().to_string(), files::PUBLIC)?;
@@ -228,6 +231,7 @@ pub fn renew_if_due(dir: &Path) {
     }
 }
 
+/// Runs `work` on a temporary runtime. `dir` is only for the error message.
 pub(crate) fn block_on<T>(
     dir: &Path,
     work: impl Future<Output = Result<T, ClusterError>>,
@@ -271,10 +275,10 @@ pub(crate) fn repeat(
 /// Sleeps for `delay`, or until shortly after the wall clock is set, which may have made the certificate invalid.
 fn pause(mut delay: Duration, clock: impl Fn() -> u64, sleep: impl Fn(Duration)) {
     while !delay.is_zero() {
-        let part = delay.min(CLOCK_CHECK_INTERVAL);
-        let expected = clock() + part.as_secs();
-        sleep(part);
-        delay -= part;
+        let step = delay.min(CLOCK_CHECK_INTERVAL);
+        let expected = clock() + step.as_secs();
+        sleep(step);
+        delay -= step;
         if clock().abs_diff(expected) > MAX_CHECK_INTERVAL {
             // The servers need this long to replace their own certificates.
             delay = delay.min(2 * CLOCK_CHECK_INTERVAL);

@@ -47,7 +47,7 @@ impl Membership {
         }))
     }
 
-    /// Reads the work directory, and checks it against the command.
+    /// As [`Membership::read`], but fails if the directory belongs to another kind of host.
     pub fn reopen(layout: &Layout, kind: HostKind) -> Result<Option<Membership>, ClusterError> {
         let Some(member) = Membership::read(layout)? else { return Ok(None) };
         if member.kind != kind {
@@ -84,6 +84,7 @@ impl Membership {
         Ok(())
     }
 
+    /// Writes the trusted CAs, on an agent the servers to renew from, and last `cluster.json`, which completes a join.
     pub fn write(&self) -> Result<(), ClusterError> {
         self.write_authorities()?;
         if !self.is_server() {

@@ -32,6 +32,7 @@ impl Claim {
         }
     }
 
+    /// The text that the joining host signs.
     fn message(&self, secret: &str) -> String {
         match self {
             Claim::Host(host) => format!("tepui join {} {secret}", host.address),
@@ -86,6 +87,7 @@ impl RenewRequest {
     /// The same proof of identity for another purpose. Unlike a TLS handshake, it still works after a revocation.
     pub fn with_message(dir: &Path, name: &str, message: &str) -> Result<RenewRequest, CaError> {
         let chain = files::read(&dir.join(CERT_FILE)).unwrap_or_default();
+        // The host's own certificate is the first in the file.
         let leaf = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
         Ok(RenewRequest {
             name: name.to_owned(),
@@ -95,6 +97,7 @@ impl RenewRequest {
     }
 }
 
+/// The text that a host signs to renew its certificate.
 pub fn renew_message(name: &str) -> String {
     format!("tepui ca renew {name}")
 }

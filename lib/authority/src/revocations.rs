@@ -39,6 +39,7 @@ pub fn follow_removals(dir: PathBuf) -> Result<(), CaError> {
     let mut has_failed = false;
     member::repeat("removals", dir, move |dir| {
         let outcome = member::block_on(dir, refresh(dir));
+        // Only the first failure in a row is logged.
         if !has_failed && let Err(error) = &outcome {
             tracing::warn!(
                 "failed to fetch the list of removed hosts; the last list stays in force: {}",

@@ -68,6 +68,7 @@ impl Rotation {
         (self.phase == Phase::Overlap).then(|| self.since.saturating_add(self.overlap))
     }
 
+    /// Whether all servers have applied the phase and, for the overlap, its time is up.
     pub fn is_phase_over(&self, view: &ClusterView, now: u64) -> bool {
         self.awaited(view).is_empty() && self.overlap_end().is_none_or(|end| end <= now)
     }

@@ -79,6 +79,7 @@ impl Signer {
         certificates::self_signed(&certificates::read_or_create_key(path)?, now)
     }
 
+    /// Parses a key file. That of a rotated CA also has a line with its name, and cross-certificates after the key.
     pub fn from_pem(text: &str) -> Result<Signer, CaError> {
         let key = KeyPair::from_pem(text)?;
         let name = text.lines().find_map(|line| line.strip_prefix(NAME_PREFIX));
@@ -97,12 +98,12 @@ impl Signer {
             params.use_authority_key_identifier_extension = true;
             Ok::<_, CaError>(params)
         };
-        let cross = params()?.signed_by(&key, &self.issuer(now)?)?.pem();
+        let cross_certificate = params()?.signed_by(&key, &self.issuer(now)?)?.pem();
         let earlier: String =
             self.cross_certificates.iter().take(MAX_CROSS_CERTIFICATES - 1).cloned().collect();
         Ok(KeyAndCertificate {
             certificate: params()?.self_signed(&key)?.pem(),
-            key: format!("{NAME_PREFIX}{}\n{}{cross}{earlier}", self.name, key.serialize_pem()),
+            key: format!("{NAME_PREFIX}{}\n{}{cross_certificate}{earlier}", self.name, key.serialize_pem()),
         })
     }
 
@@ -150,6 +151,7 @@ impl Signer {
         Ok(KeyAndCertificate { key: key.serialize_pem(), certificate })
     }
 
+    /// Certifies `key`. Returns the certificate followed by the CA's cross-certificates, in PEM.
     fn sign(&self, params: &CertificateParams, key: &PublicKey, now: u64) -> Result<String, CaError> {
         Ok(params.signed_by(&key.raw(), &self.issuer(now)?)?.pem() + &self.cross_certificates.concat())
     }

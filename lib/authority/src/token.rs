@@ -59,6 +59,7 @@ impl TokenKind {
         }
     }
 
+    /// The command that takes such a token, with its flag, for messages.
     pub(crate) fn redeemer(self) -> String {
         format!("{}{}", self.command(), if self == TokenKind::Certificate { "" } else { " --join" })
     }
@@ -170,6 +171,7 @@ pub fn hash(secret: &str) -> String {
     hex::encode(digest(&SHA256, secret.as_bytes()))
 }
 
+/// A token's public ID: the start of the hash of its secret.
 pub fn id_of(hash: &str) -> &str {
     hash.get(..ID_LENGTH).unwrap_or(hash)
 }
@@ -186,6 +188,7 @@ impl FromStr for JoinToken {
 
     fn from_str(text: &str) -> Result<JoinToken, ClusterError> {
         let mut text = without_noise(text);
+        // An invitation link is rewritten into the plain form of a user's token.
         if let Some((url, rest)) = text.split_once(&format!("{INVITATION_PATH}#")) {
             let gateway: ServerAddress = url.parse().map_err(|_| ClusterError::InvalidToken)?;
             text = format!("tepui-user@{gateway}/{rest}");
