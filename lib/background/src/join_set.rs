@@ -81,6 +81,7 @@ impl<T: Send + 'static> JoinSet<T> {
     /// The outputs of all tasks, in the order in which they finish. Panics if a task has panicked or was aborted.
     pub async fn join_all(self) -> Vec<T> {
         let outputs = self.tasks.0.join_all().await;
+        // `restore` can't fail for an `Ok`, so `flat_map` drops nothing.
         outputs.into_iter().flat_map(|output| erased::restore(Ok(output))).collect()
     }
 
