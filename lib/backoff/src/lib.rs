@@ -40,6 +40,7 @@ impl Backoff {
         let mut delay = self.first();
         for _ in 0..retries {
             let next = self.after(delay);
+            // The delay no longer changes, as at the maximum.
             if next == delay {
                 break;
             }
