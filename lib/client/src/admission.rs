@@ -19,6 +19,7 @@ impl AgentClient {
             }
             let mut answers: Vec<Vec<Refusal>> =
                 parse(&response.body).map_err(|why| Error::unexpected(ROUTE, why))?;
+            // Keeps the results aligned with the workloads, even if the agent's list has another length.
             answers.resize_with(batch.len(), Vec::new);
             refusals.extend(answers);
         }

@@ -42,6 +42,7 @@ impl AgentClient {
         AgentClient { http, leader, id: id.to_owned(), address }
     }
 
+    /// A client that sends requests through the master at a fixed address.
     pub fn of_master(http: HttpClient, master: HostPort, id: &str, address: HostPort) -> AgentClient {
         AgentClient::new(http, Standalone::at(master).leader(), id, address)
     }
@@ -60,6 +61,7 @@ impl AgentClient {
     pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let Some(master) = self.master() else { return Ok(self.http.forward(&self.address, request).await?) };
         let answer = self.http.send_request(&master, &with_prefix(&self.path_at_master(), request)).await;
+        // The master has forwarded the request, so this is the agent's own response, whatever its status.
         if answer.as_ref().is_ok_and(|reply| !is_from_master(reply)) {
             return Ok(answer?);
         }
@@ -100,21 +102,21 @@ impl AgentClient {
     /// Checks with a harmless request whether the master forwards requests, because the requests that follow can't be
     /// repeated.
     async fn find_route(&self) -> Route {
-        let direct = |refusal| Route {
+        let direct_route = |refusal| Route {
             http: self.http.without_login(),
             to: self.address.clone(),
             path: String::new(),
             refusal,
         };
-        let Some(master) = self.master() else { return direct(None) };
+        let Some(master) = self.master() else { return direct_route(None) };
         let path = self.path_at_master();
         let health = HttpRequest { timeout: ROUTE_TIMEOUT, ..HttpRequest::get(format!("{path}/health")) };
         match self.http.send_request(&master, &health).await {
             Ok(reply) if reply.headers.contains_key(FROM_AGENT) => {
                 Route { http: self.http.clone(), to: reply.from, path, refusal: None }
             }
-            Ok(reply) => direct(Some(refusal(&reply))),
-            Err(error) => direct(Some(error_chain(&error))),
+            Ok(reply) => direct_route(Some(refusal(&reply))),
+            Err(error) => direct_route(Some(error_chain(&error))),
         }
     }
 }
@@ -154,8 +156,8 @@ pub fn call_request(path: &str, call: &Call) -> HttpRequest {
     HttpRequest::post(path, media::PROTOBUF, body).header(ACCEPT, media::PROTOBUF)
 }
 
-fn with_prefix(path: &str, request: &HttpRequest) -> HttpRequest {
-    HttpRequest { path: format!("{path}{}", request.path), ..request.clone() }
+fn with_prefix(prefix: &str, request: &HttpRequest) -> HttpRequest {
+    HttpRequest { path: format!("{prefix}{}", request.path), ..request.clone() }
 }
 
 /// The error message of a master that doesn't forward requests.

@@ -44,10 +44,10 @@ impl AuditServers {
 
     /// Searches the log of the agent with this id.
     pub async fn search_agent(&self, id: &str, filter: &AuditFilter) -> Result<AuditResults, RequestError> {
-        let found = self.master.get_within(&agent_path(id, filter), TIMEOUT).await?;
+        let entries = self.master.get_within(&agent_path(id, filter), TIMEOUT).await?;
         let source = LogSource { host: id.to_owned(), address: String::new(), component: "agent" };
         let mut results = AuditResults::default();
-        results.add(&source, Ok(found), filter);
+        results.add(&source, Ok(entries), filter);
         Ok(results)
     }
 
@@ -57,23 +57,24 @@ impl AuditServers {
         let mut results = AuditResults::default();
         if let Some(cluster) = &self.cluster {
             match cluster.get_within::<AuditResults>(&format!("/cluster{path}"), TIMEOUT).await {
-                Ok(found) if found.is_filtered => return Ok(found),
+                Ok(response) if response.is_filtered => return Ok(response),
                 Err(why) if is_refusal(&why) => return Err(why),
-                found => results.add(&source_at(cluster, "cluster"), found.map_err(failure), filter),
+                response => results.add(&source_at(cluster, "cluster"), response.map_err(failure), filter),
             }
         }
         match self.master.get_within(&path, TIMEOUT).await {
             // A 404 only means that the master's audit log is turned off; any other error fails the search.
             Err(why) if why.status() != StatusCode::NOT_FOUND => return Err(why),
-            found => results.add(&source_at(&self.master, "master"), found.map_err(failure), filter),
+            response => results.add(&source_at(&self.master, "master"), response.map_err(failure), filter),
         }
         for (name, scheduler) in &self.schedulers {
-            let found = scheduler.get_within(&path, TIMEOUT).await;
-            results.add(&source_at(scheduler, name), found.map_err(failure), filter);
+            let response = scheduler.get_within(&path, TIMEOUT).await;
+            results.add(&source_at(scheduler, name), response.map_err(failure), filter);
         }
         Ok(results)
     }
 
+    /// Reads all pages of the master's list of agents. `found` in a page is the total number.
     async fn agents(&self) -> Result<Vec<Agent>, RequestError> {
         let mut agents = Vec::new();
         loop {
@@ -87,12 +88,15 @@ impl AuditServers {
         }
     }
 
+    /// Searches the active agents in parallel. The others are reported as not answering.
     async fn search_agents(&self, agents: &[Agent], filter: &AuditFilter, results: &mut AuditResults) {
         let (active, absent): (Vec<&Agent>, Vec<&Agent>) =
             agents.iter().partition(|agent| agent.state == "active");
         // An agent that has come back with a new id still has its log.
-        let is_back = |gone: &Agent| {
-            active.iter().any(|agent| agent.hostname == gone.hostname && agent.address == gone.address)
+        let is_back = |absent_agent: &Agent| {
+            active
+                .iter()
+                .any(|agent| agent.hostname == absent_agent.hostname && agent.address == absent_agent.address)
         };
         for agent in absent.into_iter().filter(|agent| !is_back(agent)) {
             results.add(&source_of(agent), Err(SearchFailure::NoAnswer), filter);
@@ -109,8 +113,8 @@ impl AuditServers {
                 requests.spawn(async move { (source, master.get_within(&path, TIMEOUT).await) });
             }
             let Some(finished) = requests.join_next().await else { break };
-            if let Ok((source, found)) = finished {
-                results.add(&source, found.map_err(failure), filter);
+            if let Ok((source, response)) = finished {
+                results.add(&source, response.map_err(failure), filter);
             }
         }
         results.missing.sort_by(|a, b| a.host.cmp(&b.host));
@@ -135,6 +139,7 @@ fn is_refusal(error: &RequestError) -> bool {
     matches!(error.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }
 
+/// Classifies why one log could not be searched.
 fn failure(error: RequestError) -> SearchFailure {
     match error {
         RequestError::NoLeader

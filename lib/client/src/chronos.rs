@@ -58,16 +58,18 @@ impl Chronos {
         let began = tokio::time::Instant::now();
         loop {
             let history = outage.tolerate(self.history(job).await)?;
-            if let Some(found) = history.and_then(|history| find(&history)) {
-                return Ok(found);
+            if let Some(value) = history.and_then(|history| find(&history)) {
+                return Ok(value);
             }
+            // The interval grows with the time waited, so that a short run is noticed quickly.
             tokio::time::sleep(POLL_INTERVAL.min(began.elapsed() / 10)).await;
+            // Sleeping under the lock spaces out the polls of all jobs that this process follows.
             let _turn = POLL_TURN.lock().await;
             tokio::time::sleep(POLL_SPACING).await;
         }
     }
 
-    /// `masters` overrides those that Chronos reports.
+    /// Chronos' registration as a framework. `masters` overrides those that Chronos reports.
     pub async fn registration(&self, masters: Option<Masters>) -> Result<Registration> {
         let info: Info = self.get("/info").await?;
         self.0.registration(info.framework_id, &info.master, masters).await
@@ -86,6 +88,7 @@ fn successful(response: HttpResponse) -> Result<HttpResponse> {
     }
 }
 
+/// The message for users about an error response.
 fn refusal(response: &HttpResponse) -> String {
     let HttpResponse { status, body, .. } = response;
     if *status == StatusCode::UNAUTHORIZED {

@@ -132,12 +132,12 @@ impl Server {
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
         request.headers.push((HeaderName::from_static(name), HeaderValue::from_static(value)));
-        let answer =
+        let response =
             self.client.send_request(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
-        match answer.status {
-            status if status.is_success() => Ok(answer),
+        match response.status {
+            status if status.is_success() => Ok(response),
             StatusCode::UNAUTHORIZED => Err(RequestError::Unauthorized),
-            status => Err(RequestError::Refused(status, message(&answer))),
+            status => Err(RequestError::Refused(status, message(&response))),
         }
     }
 
@@ -152,8 +152,8 @@ impl Server {
         path: &str,
         timeout: Duration,
     ) -> Result<T, RequestError> {
-        let answer = self.send(HttpRequest { limit: MAX_BODY, timeout, ..HttpRequest::get(path) }).await?;
-        serde_json::from_slice(&answer.body).map_err(|why| RequestError::InvalidResponse(why.to_string()))
+        let response = self.send(HttpRequest { limit: MAX_BODY, timeout, ..HttpRequest::get(path) }).await?;
+        serde_json::from_slice(&response.body).map_err(|why| RequestError::InvalidResponse(why.to_string()))
     }
 
     /// Sends a request that changes something.
@@ -174,14 +174,13 @@ impl Server {
     /// Requests a response that is streamed.
     pub async fn open(&self, mut request: HttpRequest) -> Result<StreamingResponse, RequestError> {
         request.headers.extend(self.user_headers());
-        let opening =
-            self.client.open(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
-        match opening.status {
-            status if status.is_success() => Ok(opening),
+        let stream = self.client.open(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
+        match stream.status {
+            status if status.is_success() => Ok(stream),
             StatusCode::UNAUTHORIZED => Err(RequestError::Unauthorized),
             status => {
-                let answer = opening.into_whole(64 << 10).await.map_err(RequestError::Unreachable)?;
-                Err(RequestError::Refused(status, message(&answer)))
+                let response = stream.into_whole(64 << 10).await.map_err(RequestError::Unreachable)?;
+                Err(RequestError::Refused(status, message(&response)))
             }
         }
     }
@@ -189,10 +188,10 @@ impl Server {
 
 /// The message of an error response. Marathon's errors are JSON; if they have details by field, only these are
 /// returned.
-fn message(answer: &HttpResponse) -> String {
-    let error: ErrorBody = parse(&answer.body).unwrap_or_default();
+fn message(response: &HttpResponse) -> String {
+    let error: ErrorBody = parse(&response.body).unwrap_or_default();
     if error.message.is_empty() {
-        return answer.message();
+        return response.message();
     }
     let details = error.by_field().into_iter();
     let details = details
@@ -202,8 +201,8 @@ fn message(answer: &HttpResponse) -> String {
 }
 
 /// The text of a header such as `Warning: 299 - "text"`, which Marathon adds to some successful responses.
-pub fn warning_of(answer: &HttpResponse) -> Option<String> {
-    let header = String::from_utf8_lossy(answer.headers.get(WARNING)?.as_bytes()).into_owned();
+pub fn warning_of(response: &HttpResponse) -> Option<String> {
+    let header = String::from_utf8_lossy(response.headers.get(WARNING)?.as_bytes()).into_owned();
     Some(warning_text(&header).to_owned())
 }
 

@@ -26,6 +26,7 @@ pub(super) async fn wrong_server(http: &HttpClient, address: &HostPort, expected
         return None;
     }
     let expected_kind = KINDS.iter().find(|kind| kind.name == expected)?;
+    // A server that knows the expected kind's own path is of that kind, so the 404 has another cause.
     if status(http, address, expected_kind).await? != StatusCode::NOT_FOUND {
         return None;
     }

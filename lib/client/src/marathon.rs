@@ -67,6 +67,7 @@ impl Marathon {
         self.plan(body, "force=true&embed=blocker").await
     }
 
+    /// Sends a dry run of many definitions. The inner `Err` has Marathon's reasons for rejecting them.
     async fn plan(&self, body: &Value, query: &str) -> Result<Result<StackDiff, Vec<Rejected>>> {
         let path = format!("/v2/apps?dryRun=true&partialUpdate=false&{query}");
         let response = self.0.send(Method::POST, &path, Some(body)).await?;
@@ -115,7 +116,7 @@ impl Marathon {
         info.is_ok_and(|info| !info.policy.networks.is_empty())
     }
 
-    /// `masters` overrides those that Marathon reports.
+    /// Marathon's registration as a framework. `masters` overrides those that Marathon reports.
     pub async fn registration(&self, masters: Option<Masters>) -> Result<Registration> {
         let info: Info = self.get("/v2/info").await?;
         self.0.registration(info.framework_id, &info.marathon_config.master, masters).await
@@ -145,14 +146,16 @@ pub fn group_path(id: &PathId) -> String {
     format!("/v2/groups{}", escape(id.as_str()))
 }
 
+/// Fills in a missing `deployment_id` from the response header, or else from the first listed deployment.
 fn with_deployment(mut change: Accepted, header: Option<&str>) -> Accepted {
     if change.deployment_id.is_empty() {
-        let in_app = change.deployments.first().map(|deployment| deployment.id.as_str());
-        change.deployment_id = header.or(in_app).unwrap_or_default().to_owned();
+        let first_listed = change.deployments.first().map(|deployment| deployment.id.as_str());
+        change.deployment_id = header.or(first_listed).unwrap_or_default().to_owned();
     }
     change
 }
 
+/// The message for users about an error response, with Marathon's details for each field.
 fn refusal(status: StatusCode, body: &[u8]) -> String {
     if status == StatusCode::UNAUTHORIZED {
         return needs_credentials("Marathon");

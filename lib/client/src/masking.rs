@@ -22,6 +22,7 @@ fn is_secret(variable: &str) -> bool {
 
 /// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.
 pub fn has_credentials(value: &Value) -> bool {
+    // The JSON text is searched, so that URLs in lists and objects are found too.
     let text = value.to_string();
     let mut hosts = text.split("://").skip(1).filter_map(|rest| rest.split(['/', '?', '#', ' ', '"']).next());
     hosts.any(|host| host.contains('@'))
@@ -99,6 +100,7 @@ impl Passwords {
         }
     }
 
+    /// Whether any string in the value, at any depth, contains one of the passwords.
     fn is_in(&self, value: &Value) -> bool {
         match value {
             Value::String(text) => self.0.iter().any(|password| text.contains(password)),
@@ -110,6 +112,7 @@ impl Passwords {
 
     /// Whether a change has one of these passwords, or variables of a pod or a job, which its field may not name.
     pub fn may_be_in(&self, change: &FieldChange) -> bool {
+        // `"environment` begins the JSON keys of variables in pods (`environment`) and jobs (`environmentVariables`).
         let is_hidden = |value: &Value| value.to_string().contains("\"environment") || self.is_in(value);
         change.field.contains("environment") || is_hidden(&change.old) || is_hidden(&change.new)
     }

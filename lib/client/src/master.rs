@@ -88,6 +88,7 @@ impl Master {
         let from = &reply.from;
         let message = visible(&reason(&reply));
         match reply.status {
+            // A 404 without a message means that the master doesn't have the route at all.
             StatusCode::NOT_FOUND if message.is_empty() => {
                 Err(Error::OldMaster { address: from.clone(), feature: feature.to_owned() })
             }
@@ -161,8 +162,8 @@ impl Master {
     }
 
     pub async fn agent(&self, id: &str) -> Result<AgentClient> {
-        let found: AgentList = self.get(&format!("/slaves?slave_id={}", escape(id))).await?;
-        match found.slaves.iter().find(|agent| agent.id == id) {
+        let list: AgentList = self.get(&format!("/slaves?slave_id={}", escape(id))).await?;
+        match list.slaves.iter().find(|agent| agent.id == id) {
             Some(agent) => self.client_for(agent),
             None => Err(Error::AgentNotRegistered(id.to_owned())),
         }
@@ -177,6 +178,7 @@ impl Master {
         };
         let agents = self.agents().await?;
         let mut on_host = agents.iter().filter(|agent| agent.hostname == host);
+        // The host identifies an agent only if it has exactly one.
         match (on_host.next(), on_host.next()) {
             (Some(agent), None) => self.client_for(agent),
             _ => Err(error),

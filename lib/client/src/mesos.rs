@@ -212,7 +212,7 @@ impl TaskList {
 
 impl Task {
     pub fn is_terminal(&self) -> bool {
-        model::TaskState::ALL.iter().any(|known| known.name() == self.state && known.is_terminal())
+        model::TaskState::ALL.iter().any(|state| state.name() == self.state && state.is_terminal())
     }
 
     /// None before the task runs.
@@ -228,8 +228,8 @@ impl Task {
     }
 }
 
-pub fn has_label(labels: &[Label], wanted: (&str, &str)) -> bool {
-    labels.iter().any(|label| (label.key.as_str(), label.value.as_str()) == wanted)
+pub fn has_label(labels: &[Label], key_and_value: (&str, &str)) -> bool {
+    labels.iter().any(|label| (label.key.as_str(), label.value.as_str()) == key_and_value)
 }
 
 /// Resources by name: scalars as numbers, ranges and sets as text. Displays as `cpus:4 mem:1024`, without zeros.

@@ -35,10 +35,11 @@ impl Agent {
 
     /// The amount of a resource that new tasks of these roles can get.
     pub fn room(&self, resource: &str, roles: &[&str]) -> f64 {
+        // A role may also use the reservations of its ancestors. `Path` compares whole components.
         let is_usable =
             |reserved: &str| roles.iter().any(|role| std::path::Path::new(role).starts_with(reserved));
-        let foreign = self.reserved_resources.iter().filter(|(role, _)| !is_usable(role));
-        let reserved: f64 = foreign.map(|(_, resources)| resources.amount(resource)).sum();
+        let unusable = self.reserved_resources.iter().filter(|(role, _)| !is_usable(role));
+        let reserved: f64 = unusable.map(|(_, resources)| resources.amount(resource)).sum();
         // Usage and other roles' reservations may overlap, so only the larger of the two is subtracted.
         (self.resources.amount(resource) - self.used_resources.amount(resource).max(reserved)).max(0.0)
     }

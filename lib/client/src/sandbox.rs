@@ -75,6 +75,7 @@ impl Sandbox {
             }
             // Log rotation has removed the bytes at this offset.
             StatusCode::GONE => {
+                // With `skip_removed`, the response has the first offset that still exists.
                 let first_kept =
                     self.read_text(file, &format!("&offset={offset}&length=0&skip_removed=true")).await?;
                 let removed = first_kept
@@ -114,6 +115,7 @@ impl Sandbox {
         Err(Error::refused(&reply, message))
     }
 
+    /// Calls `/files/read` with more parameters in `query`, each beginning with `&`. `None` if the file doesn't exist.
     async fn read_text(&self, file: &str, query: &str) -> Result<Option<TextChunk>> {
         let path = escape(&format!("{}/{file}", self.path));
         let reply = self.agent.send(&HttpRequest::get(format!("/files/read?path={path}{query}"))).await?;

@@ -103,6 +103,7 @@ pub enum SchedulerLocator {
 }
 
 impl SchedulerLocator {
+    /// Parses a ZooKeeper URL or a comma-separated list of `host:port`.
     pub fn parse(text: &str) -> Option<SchedulerLocator> {
         let text = text.trim();
         if let Ok(ensemble @ MasterLocator::Ensemble(_)) = text.parse() {
@@ -124,7 +125,8 @@ impl SchedulerClient {
         SchedulerClient { http, locator, last_address: Mutex::default(), name, warning, warn }
     }
 
-    /// For callers that take the warnings from a dry run, where they can name the workload.
+    /// Silences the warnings in responses, for callers that take them from a dry run, where they can name the workload.
+    /// The client's own warning about its address is printed now.
     #[must_use]
     pub fn without_warnings(self) -> SchedulerClient {
         self.warning.iter().for_each(|warning| (self.warn)(warning));
@@ -140,19 +142,20 @@ impl SchedulerClient {
         let mut connect_errors = Vec::new();
         for address in self.addresses().await? {
             match self.http.send_request(&address, &request).await {
-                Ok(answer) => {
-                    let is_first = self.last_address().is_none();
-                    if is_first
-                        && answer.status == StatusCode::NOT_FOUND
+                Ok(response) => {
+                    let is_first_response = self.last_address().is_none();
+                    if is_first_response
+                        && response.status == StatusCode::NOT_FOUND
                         && let Some(why) = wrong_server(&self.http, &address, self.name).await
                     {
                         return Err(Error::WrongServer(why));
                     }
+                    // The warning about the address is printed at the first response.
                     if self.last_address().replace(address).is_none() {
                         self.warning.iter().for_each(|warning| (self.warn)(warning));
                     }
-                    report_warnings(&answer, self.warn);
-                    return Ok(answer);
+                    report_warnings(&response, self.warn);
+                    return Ok(response);
                 }
                 // The request was not sent, so the next address can get it.
                 Err(HttpError::Connect { source, .. }) => connect_errors.push((address, source)),
@@ -202,12 +205,12 @@ impl SchedulerClient {
     /// The problem that stops the scheduler from working, as it reports it. None if there is no problem, or if its
     /// version doesn't report problems.
     pub async fn problem(&self) -> Option<String> {
-        let answer = self.send(Method::GET, "/v2/info?embed=problem", None).await.ok()?;
-        let Info { problem, .. } = parse(&answer.body).ok()?;
+        let response = self.send(Method::GET, "/v2/info?embed=problem", None).await.ok()?;
+        let Info { problem, .. } = parse(&response.body).ok()?;
         (!problem.is_empty()).then(|| format!("{}: {}", self.name, visible(&problem)))
     }
 
-    /// `masters` overrides `reported`, the address of the masters that the scheduler uses.
+    /// Finds the scheduler's leading master. `masters` overrides `reported`, the masters' address that the scheduler uses.
     pub async fn registration(
         &self,
         framework: String,
@@ -215,6 +218,7 @@ impl SchedulerClient {
         masters: Option<Masters>,
     ) -> Result<Registration> {
         let reported = || {
+            // With a gateway, the masters are reached through it too, whatever address the scheduler reports.
             let locator = match self.http.gateway() {
                 Some(gateway) => Ok(MasterLocator::At(gateway.clone())),
                 None => reported.parse::<MasterLocator>().map_err(|why| Error::UnknownMaster(why.into())),
@@ -225,15 +229,15 @@ impl SchedulerClient {
         Ok(Registration { master: masters.leader().await?, framework })
     }
 
-    pub fn parse<T: Response>(&self, answer: &HttpResponse) -> Result<T> {
-        parse(&answer.body).map_err(|why| {
-            Error::unexpected(format_args!("{} is not a {} server", answer.from, self.name), why)
+    pub fn parse<T: Response>(&self, response: &HttpResponse) -> Result<T> {
+        parse(&response.body).map_err(|why| {
+            Error::unexpected(format_args!("{} is not a {} server", response.from, self.name), why)
         })
     }
 }
 
-fn report_warnings(answer: &HttpResponse, warn: fn(&str)) {
-    for warning in answer.headers.get_all(WARNING).iter().filter_map(|value| value.to_str().ok()) {
+fn report_warnings(response: &HttpResponse, warn: fn(&str)) {
+    for warning in response.headers.get_all(WARNING).iter().filter_map(|value| value.to_str().ok()) {
         warn(&format!("warning: {}", visible(warning_text(warning))));
     }
 }

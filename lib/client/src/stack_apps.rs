@@ -59,6 +59,7 @@ pub fn stop_change(app: &App) -> Option<Value> {
 /// The body of the PUT that starts a stopped app again; none if the app wasn't stopped.
 pub fn start_change(app: &App) -> Option<Value> {
     let count = stopped_count(app)?;
+    // A count that is not a number, such as `all`, is sent as a string.
     Some(scale_change(app, count.parse::<u32>().map_or_else(|_| json!(count), Value::from), None))
 }
 

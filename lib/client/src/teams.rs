@@ -71,6 +71,7 @@ impl Team {
     fn new(name: &str, grants: &AccessRecord, roles: &[RoleRow], networks: &Networks) -> Team {
         let path = Path::of(name);
         let role = roles.iter().find(|role| role.name == name).cloned().unwrap_or_default();
+        // At the team's own path, these grants are already shown as its members and admins.
         let is_implied = |row: &Grant| match &row.who {
             Who::Team(team) => team == name && row.role == Role::Edit,
             Who::Name(_) => row.role == Role::Admin,
@@ -98,7 +99,7 @@ impl Team {
                 .map(|network| network.subnet.clone()),
             policy: grants.restrictions_at(&path).map_or_else(
                 || WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
-                |found| found.policy.clone(),
+                |restrictions| restrictions.policy.clone(),
             ),
             path,
         }

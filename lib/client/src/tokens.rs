@@ -114,6 +114,7 @@ impl TokenList {
         let mut list: TokenList = master.get(ISSUED_TOKENS).await?;
         let Some(cluster) = cluster else { return Ok(list) };
         list.mark_old_ca(&cluster.get(USER_VIEW_PATH).await?);
+        // A user who may not list join tokens still gets the others.
         let mut tokens: Vec<Token> = match cluster.get(JOIN_TOKENS).await {
             Err(RequestError::Refused(StatusCode::FORBIDDEN, _)) => Vec::new(),
             tokens => tokens?,
@@ -126,6 +127,7 @@ impl TokenList {
     /// Marks the CI tokens that predate the current CA. They embed the old CA's fingerprint, which the master doesn't know.
     pub fn mark_old_ca(&mut self, view: &ClusterView) {
         for token in self.tokens.iter_mut().filter(|token| token.kind == "ci") {
+            // An unknown creation time counts as old: `None` is less than any `Some`.
             if token.state.as_deref() == Some("valid") && token.created < Some(view.keys.ca_since) {
                 token.state = Some("old-ca".to_owned());
             }

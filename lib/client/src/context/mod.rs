@@ -49,15 +49,17 @@ impl Profile {
         let mut gateways = ServerAddress::endpoints(&self.external, self.port());
         gateways.extend(self.view.endpoints(self.port()));
         let preferred = self.preferred.map(|server| ServerAddress::from(server).or_port(self.port()));
+        // `false` sorts first, so the preferred gateway moves to the front.
         gateways.sort_by_key(|gateway| Some(gateway) != preferred.as_ref());
         gateways
     }
 
     /// Records the gateway that has answered, so that it is tried first next time.
     fn prefer(&mut self, gateway: HostPort) {
-        let is_own = self.view.endpoints(self.port()).contains(&gateway);
-        self.preferred = if is_own { gateway.host.parse().ok() } else { None };
+        let is_server_address = self.view.endpoints(self.port()).contains(&gateway);
+        self.preferred = if is_server_address { gateway.host.parse().ok() } else { None };
         let gateway = ServerAddress::from(gateway);
+        // If the gateway is an external address, it moves to the front of those.
         self.external.sort_by_key(|address| *address != gateway);
     }
 }
@@ -133,6 +135,7 @@ impl ClusterContext {
         Ok(self.direct_client(credentials)?.via_gateways(self.profile.gateways()))
     }
 
+    /// A client with the context's CA and credentials that sends each request to the given address, not to any gateway.
     fn direct_client(&self, credentials: Option<AuthHeader>) -> Result<HttpClient, ContextError> {
         let damaged = |source| ContextError::Credentials { name: self.name.clone(), source };
         if let Some(session) = &self.session {
@@ -168,11 +171,11 @@ impl ClusterContext {
         }
         let has_other_credentials = credentials.is_some();
         let client = self.direct_client(credentials)?;
-        let found = authority::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
+        let outcome = authority::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
         let remedy = format!("run `tepui context use {} --server=HOST[:PORT]`", self.name);
         let expiry = if has_other_credentials { None } else { self.expiry() };
-        let found = found.map_err(|error| error.suggest_address(&remedy).explain_expiry(expiry.as_ref()));
-        let (gateway, view) = found.map_err(|error| ContextError::Refresh {
+        let outcome = outcome.map_err(|error| error.suggest_address(&remedy).explain_expiry(expiry.as_ref()));
+        let (gateway, view) = outcome.map_err(|error| ContextError::Refresh {
             name: self.name.clone(),
             has_other_credentials,
             source: Box::new(error),

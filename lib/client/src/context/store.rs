@@ -44,6 +44,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Contex
     move |source| ContextError::File { action, path, source }
 }
 
+/// The file's text, trimmed and without a byte order mark; `None` if it doesn't exist.
 fn read_optional(path: &Path) -> Result<Option<String>, ContextError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())),
@@ -142,6 +143,7 @@ impl ContextStore {
         self.root.join("current-context")
     }
 
+    /// The selected context; `None` for the local cluster, or if none is selected.
     pub fn current(&self) -> Result<Option<ContextName>, ContextError> {
         let path = self.selection();
         // After `su`, HOME may still be that of another user, whose contexts are not this user's.

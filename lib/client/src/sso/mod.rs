@@ -60,8 +60,8 @@ impl SignInClient {
     /// The host name of the provider; none if the master has none, or doesn't answer.
     pub async fn provider(&self) -> Option<String> {
         let request = HttpRequest { timeout: NAME_TIMEOUT, ..HttpRequest::get(PROVIDER_PATH) };
-        let answer = self.client.send_request(&self.master, &request).await.ok()?;
-        read(&answer).ok().map(|name: ProviderName| name.provider)
+        let response = self.client.send_request(&self.master, &request).await.ok()?;
+        read(&response).ok().map(|name: ProviderName| name.provider)
     }
 
     /// Starts a sign-in for a command.
@@ -70,12 +70,13 @@ impl SignInClient {
     }
 
     pub async fn poll(&self, code: &DeviceCode) -> Result<DevicePoll, SignInError> {
-        let answer = self.post(TOKEN_PATH, &Proof::Device { device_code: code.device_code.clone() }).await?;
-        match answer.status {
+        let response =
+            self.post(TOKEN_PATH, &Proof::Device { device_code: code.device_code.clone() }).await?;
+        match response.status {
             StatusCode::ACCEPTED => {
-                read(&answer).map(|Pending { slow_down }| DevicePoll::Pending { slow_down })
+                read(&response).map(|Pending { slow_down }| DevicePoll::Pending { slow_down })
             }
-            _ => read(&answer).map(DevicePoll::Done),
+            _ => read(&response).map(DevicePoll::Done),
         }
     }
 
@@ -86,21 +87,22 @@ impl SignInClient {
     ) -> Result<HttpResponse, SignInError> {
         let body = serde_json::to_vec(body).expect("the bodies contain only strings");
         let request = HttpRequest::post(path, wire::media::JSON, body.into());
-        let answer = self.client.send_request(&self.master, &request).await;
-        answer.map_err(|why| SignInError::Unreachable(error_chain(&why)))
+        let response = self.client.send_request(&self.master, &request).await;
+        response.map_err(|why| SignInError::Unreachable(error_chain(&why)))
     }
 }
 
-pub fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, SignInError> {
-    let master = &answer.from;
-    match answer.status {
+/// Parses the JSON response of an SSO endpoint, or turns its status into an error.
+pub fn read<T: DeserializeOwned>(response: &HttpResponse) -> Result<T, SignInError> {
+    let master = &response.from;
+    match response.status {
         status if status.is_success() => {
-            serde_json::from_slice(&answer.body).map_err(|_| SignInError::InvalidResponse(master.clone()))
+            serde_json::from_slice(&response.body).map_err(|_| SignInError::InvalidResponse(master.clone()))
         }
         // The console has all other paths below /ui.
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED | StatusCode::UNAUTHORIZED => {
             Err(SignInError::NotConfigured(master.clone()))
         }
-        _ => Err(SignInError::Failed(answer.message())),
+        _ => Err(SignInError::Failed(response.message())),
     }
 }
