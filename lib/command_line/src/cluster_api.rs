@@ -46,6 +46,7 @@ pub struct ClusterApi {
 }
 
 impl ClusterApi {
+    /// A client for the command's context or, without one, for the server on this host. Sends no request yet.
     pub fn connect(flags: &Flags) -> Result<ClusterApi, CommandError> {
         let ClusterApiFlags { work_dir, .. } = flags.typed();
         if let Some(context) = &flags.context {
@@ -115,7 +116,9 @@ impl ClusterApi {
     /// The shell command that installs the binary of one of these servers. None if this server is too old to hand it
     /// out, or doesn't answer.
     pub async fn install_command(&self, servers: &[HostPort]) -> Option<String> {
+        // This request only checks that the server has the script.
         self.send(HttpRequest::get(SCRIPT_PATH)).await.ok()?;
+        // During a rotation the cluster has two CAs, so the fingerprint selects one.
         let path = match self.view.keys.rotation(RotatedKey::Ca) {
             Some(_) => format!("{CA_PATH}?fingerprint={}", self.fingerprint),
             None => CA_PATH.to_owned(),

@@ -103,6 +103,7 @@ impl Connection<'_> {
         .map(Chronos)
     }
 
+    /// A client for a scheduler: through the context, else on the local server, else at the address in `flag`.
     /// `prefix` is the scheduler's path at a gateway, and `port` selects its port on a server.
     fn scheduler(
         self,
@@ -142,6 +143,7 @@ impl Connection<'_> {
             (None, Some(server)) => HostPort { host: server.master.host.clone(), port: server.ports.cluster },
             (None, None) => return Ok(None),
         };
+        // The empty prefix replaces that of the master, which `http` sets for a gateway.
         Ok(Some((self.http()?.with_prefix(""), address)))
     }
 
@@ -162,7 +164,8 @@ impl Connection<'_> {
         Ok(text.parse().map_err(invalid)?)
     }
 
-    /// A server on this host may belong to another cluster than the one that the user has named.
+    /// A warning if `flag` has its default while another flag or variable names a remote host: a server on this host may
+    /// belong to another cluster.
     fn local_default_warning(self, flag: &Setting<String>) -> Option<String> {
         let source = remote_address_source(self.flags)?;
         if flag.is_given() {

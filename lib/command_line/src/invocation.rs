@@ -92,6 +92,7 @@ impl Invocation {
             arguments[0] = "tepui".into();
             arguments.insert(1, command.into());
         }
+        // From here on, index 0 is the program and index 1 the command, so flags begin at 2.
         if needs_execute_resources {
             arguments.insert(2, EXECUTE_RESOURCES.into());
         }
@@ -124,8 +125,8 @@ impl Invocation {
     #[must_use]
     pub fn with_last_as_typed(&self, count: usize) -> Option<Invocation> {
         let mut invocation = self.clone();
-        let last = invocation.arguments.iter_mut().rev().zip(self.typed.iter().rev()).take(count);
-        last.for_each(|(argument, typed)| argument.clone_from(typed));
+        let last_pairs = invocation.arguments.iter_mut().rev().zip(self.typed.iter().rev()).take(count);
+        last_pairs.for_each(|(argument, typed)| argument.clone_from(typed));
         (invocation.arguments != self.arguments).then_some(invocation)
     }
 
@@ -153,6 +154,7 @@ impl Invocation {
                 assignment.1.as_ref().map(OsString::from)
             })
         };
+        // For a scheduler, a lookup of `MESOS_X` reads `MARATHON_X` or `CHRONOS_X` instead.
         let variable = |name: &str| match (name.strip_prefix("MESOS_"), &scheduler_prefix) {
             (Some(flag), Some(prefix)) => scheduler_variable(&format!("{prefix}_{flag}"))
                 .or_else(|| scheduler_variable(&format!("{prefix}_CMD_{flag}")))
@@ -202,6 +204,7 @@ impl Invocation {
     }
 }
 
+/// Warns about `MESOS_*` variables that are in `/etc/default` but not in the environment.
 /// Mesos: the start script of its packages exports the variables in these files, and the daemons don't read them.
 fn warn_of_unread_defaults(legacy: Option<Legacy>) {
     let files: &[&str] = match legacy {
@@ -247,11 +250,13 @@ fn variable_in_any_case(name: &str) -> Option<OsString> {
     })
 }
 
+/// Whether `--resources` is among the arguments before a lone `--`.
 fn names_resources(arguments: &[OsString]) -> bool {
     let mut words = arguments.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
     words.any(|word| word.split('=').next() == Some("--resources"))
 }
 
+/// The configuration directories of a legacy name, and its single files with the flag that each one sets.
 fn legacy_places(legacy: Option<Legacy>) -> (Vec<PathBuf>, Vec<(PathBuf, &'static str)>) {
     let zk = PathBuf::from("/etc/mesos/zk");
     match legacy {

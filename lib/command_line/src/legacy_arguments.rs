@@ -23,34 +23,34 @@ const SHORT: [(&str, &str); 3] = [("-f", "--failover_timeout"), ("-u", "--user")
 
 /// Separates the flags of Marathon or Chronos from the other arguments, of which only the names are returned.
 pub fn of_scheduler(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
-    let (mut flags, mut others) = (Vec::new(), Vec::new());
+    let (mut flags, mut ignored) = (Vec::new(), Vec::new());
     let mut arguments = arguments.into_iter().peekable();
     while let Some(function) =
         arguments.next_if(|word| word.to_str().is_some_and(|word| FUNCTIONS.contains(&word)))
     {
-        others.push(function.to_string_lossy().into_owned());
+        ignored.push(function.to_string_lossy().into_owned());
     }
     while let Some(argument) = arguments.next() {
         // Drop the part after `=`: ignored options are logged, and their value may be a password.
         let option = argument.to_str().unwrap_or_default().split('=').next().unwrap_or_default();
         let name = option.strip_prefix("--").or_else(|| option.strip_prefix('-')).unwrap_or_default();
-        let has_value = WITH_VALUE.contains(&name);
+        let takes_value = WITH_VALUE.contains(&name);
         let has_inline_value = argument.len() != option.len();
-        if has_value && !has_inline_value {
+        if takes_value && !has_inline_value {
             arguments.next();
         }
-        if has_value
+        if takes_value
             || SCRIPT_OPTIONS.contains(&option)
-            || JAVA_OPTIONS.iter().any(|start| option.starts_with(start))
+            || JAVA_OPTIONS.iter().any(|prefix| option.starts_with(prefix))
         {
-            others.push(option.to_owned());
+            ignored.push(option.to_owned());
         } else if let Some((_, flag)) = SHORT.iter().find(|(short, _)| argument == *short) {
             flags.push(flag.into());
         } else {
             flags.push(argument);
         }
     }
-    (flags, others)
+    (flags, ignored)
 }
 
 /// A variable's name and value; no value if only a shell could evaluate it.
@@ -69,7 +69,7 @@ pub fn read_variables(path: &str) -> Result<Vec<Variable>, BadUsage> {
 }
 
 /// Parses the lines of the form `[export ]NAME=VALUE`, with optional quotes around the value.
-fn variables(file: &str) -> Vec<Variable> {
+fn variables(text: &str) -> Vec<Variable> {
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let variable = |line: &str| {
         let line = line.trim();
@@ -80,7 +80,7 @@ fn variables(file: &str) -> Vec<Variable> {
         let is_literal = quote == Some('\'') || !value.contains(['$', '`', '\\']);
         is_name(name).then(|| (name.to_owned(), is_literal.then(|| value.to_owned())))
     };
-    file.lines().filter_map(variable).collect()
+    text.lines().filter_map(variable).collect()
 }
 
 /// The flags in a command line of Mesos-DNS. They have one dash or two, and without `-config` the file is in the

@@ -17,6 +17,7 @@ pub enum Level {
     Command,
 }
 
+/// Installs the global logger. `format` is `text` or `json`; `RUST_LOG` overrides the level.
 pub fn start(format: &str, level: Level) -> Result<(), String> {
     let default = match level {
         Level::Service => "info,h2=warn,hyper=warn,tonic=warn,zookeeper_client=warn",
@@ -107,12 +108,12 @@ impl Write for OneLine {
 
 /// Escapes the control characters in an event, except for tabs, the final newline and, if `coloured`, colour sequences.
 fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
-    let (mut text, end) = match event {
+    let (mut text, newline) = match event {
         [text @ .., b'\n'] => (text, &b"\n"[..]),
         text => (text, &b""[..]),
     };
-    let plain = |byte: &u8| !byte.is_ascii_control() || *byte == b'\t';
-    if text.iter().all(plain) {
+    let is_plain = |byte: &u8| !byte.is_ascii_control() || *byte == b'\t';
+    if text.iter().all(is_plain) {
         return Cow::Borrowed(event);
     }
     let mut line = Vec::with_capacity(event.len() + 16);
@@ -123,14 +124,14 @@ fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
             text = rest;
             continue;
         }
-        if plain(byte) {
+        if is_plain(byte) {
             line.push(*byte);
         } else {
             line.extend(byte.escape_ascii());
         }
         text = rest;
     }
-    line.extend(end);
+    line.extend(newline);
     Cow::Owned(line)
 }
 
@@ -138,6 +139,7 @@ fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
 fn colour(text: &[u8]) -> Option<usize> {
     let inner = text.strip_prefix(b"\x1b[")?;
     let length = inner.iter().position(|byte| !byte.is_ascii_digit() && *byte != b';')?;
+    // The 3 more bytes are `ESC [` and the final `m`.
     (inner[length] == b'm').then_some(length + 3)
 }
 
@@ -145,9 +147,10 @@ type LevelSwitch = Box<dyn Fn(u32) -> Result<(), reload::Error> + Send + Sync>;
 
 static LEVEL_SWITCH: OnceLock<LevelSwitch> = OnceLock::new();
 
-fn install_level_switch<S: 'static>(initial: String, log: Handle<EnvFilter, S>) {
+/// Lets [`set_level`] replace the log's filter. `initial_filter` is restored for level 0.
+fn install_level_switch<S: 'static>(initial_filter: String, log: Handle<EnvFilter, S>) {
     LEVEL_SWITCH.get_or_init(|| {
-        Box::new(move |level| log.reload(EnvFilter::new(directives(level).unwrap_or(&initial))))
+        Box::new(move |level| log.reload(EnvFilter::new(directives(level).unwrap_or(&initial_filter))))
     });
 }
 

@@ -72,7 +72,7 @@ pub fn verb(name: &'static str) -> Command {
 
 /// Replaces alternative names by those of the commands. The first argument is the program's name.
 pub fn resolve(arguments: &mut Vec<OsString>) {
-    let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();
+    let word = |index: usize| arguments.get(index).and_then(|word| word.to_str()).unwrap_or_default();
     let (command, next_word) = (word(1), word(2));
     let lacks_subcommand = next_word.is_empty() || (next_word.starts_with('-') && !HELP.contains(&next_word));
     if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| *short == command) {

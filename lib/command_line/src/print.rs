@@ -22,6 +22,7 @@ const GAP: usize = 2;
 #[error("the output pipe was closed")]
 struct ClosedOutput;
 
+/// Tags a broken pipe as [`ClosedOutput`], so that [`is_closed_pipe`] can tell it from a broken connection.
 fn mark_closed(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::BrokenPipe => io::Error::new(io::ErrorKind::BrokenPipe, ClosedOutput),
@@ -102,8 +103,8 @@ impl TextTable {
         let width =
             |i: usize| self.rows.iter().filter_map(|r| r.get(i)).map(|c| c.width()).max().unwrap_or(0);
         let mut widths: Vec<usize> = (0..columns).map(width).collect();
-        let cut_columns = columns - usize::from(self.whole_last_column);
-        fit(&mut widths[..cut_columns], room);
+        let cuttable_columns = columns - usize::from(self.whole_last_column);
+        fit(&mut widths[..cuttable_columns], room);
         let mut text = String::new();
         for row in &self.rows {
             let mut line = String::new();
@@ -138,6 +139,7 @@ fn cut(text: &str, width: usize) -> String {
     let mut used = 0;
     let fits = |c: &char| {
         used += c.width().unwrap_or(0);
+        // The last column is kept for the ellipsis.
         used < width
     };
     text.chars().take_while(fits).chain(['…']).collect()
@@ -176,9 +178,9 @@ pub fn note(text: impl Display) {
 }
 
 /// Writes bytes unchanged, on a thread that may block until they are read.
-pub async fn output(data: Vec<u8>, is_error: bool) -> io::Result<()> {
+pub async fn output(data: Vec<u8>, to_stderr: bool) -> io::Result<()> {
     let write = move || {
-        if is_error {
+        if to_stderr {
             return io::stderr().write_all(&data).map_err(mark_closed);
         }
         Stdout.write_all(&data).and_then(|()| Stdout.flush())
@@ -200,6 +202,7 @@ pub fn bytes(count: u64) -> String {
 
 /// Formats an amount of the resources `mem` and `disk` like [`bytes`].
 pub fn mebibytes(amount: f64) -> String {
+    // The size of each unit in MiB, as a power of two.
     const UNITS: [(&str, i32); 4] = [("TiB", 20), ("GiB", 10), ("MiB", 0), ("KiB", -10)];
     let (unit, exponent) =
         UNITS.into_iter().find(|(_, power)| amount >= 2_f64.powi(*power)).unwrap_or(("B", -20));

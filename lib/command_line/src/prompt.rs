@@ -16,10 +16,10 @@ pub fn read_hidden(prompt: &str, file_flag: &'static str) -> Result<Vec<u8>, Com
     block_on(async {
         // Ctrl-C must not leave the terminal without its echo.
         let mut stop = ShutdownSignal::listen_in_terminal().map_err(failed)?;
-        let usual = tcgetattr(io::stdin()).map_err(failed)?;
-        let mut silent = usual.clone();
-        silent.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(io::stdin(), OptionalActions::Now, &silent).map_err(failed)?;
+        let original_modes = tcgetattr(io::stdin()).map_err(failed)?;
+        let mut without_echo = original_modes.clone();
+        without_echo.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(io::stdin(), OptionalActions::Now, &without_echo).map_err(failed)?;
         print::note(prompt);
         let (send, line) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || send.send(read_line(file_flag)));
@@ -28,7 +28,7 @@ pub fn read_hidden(prompt: &str, file_flag: &'static str) -> Result<Vec<u8>, Com
             () = stop.received() => Err(failed(anyhow::anyhow!("interrupted; nothing was changed"))),
         };
         // This also drops further pasted lines, which the shell would run.
-        tcsetattr(io::stdin(), OptionalActions::Flush, &usual).map_err(failed)?;
+        tcsetattr(io::stdin(), OptionalActions::Flush, &original_modes).map_err(failed)?;
         line
     })
 }
@@ -36,6 +36,7 @@ pub fn read_hidden(prompt: &str, file_flag: &'static str) -> Result<Vec<u8>, Com
 fn read_line(file_flag: &str) -> io::Result<Vec<u8>> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
+    // Input that is still pending means that several lines were pasted.
     if line.len() > MAX_TYPED || rustix::io::ioctl_fionread(io::stdin())? > 0 {
         let why = format!("the value has several lines or is too long to type; give {file_flag}=FILE");
         return Err(io::Error::other(why));

@@ -8,6 +8,7 @@ pub struct Signals([(Signal, u8); 3]);
 impl Signals {
     /// Starts catching the signals.
     pub fn new() -> std::io::Result<Signals> {
+        // As in shells, the exit code is 128 plus the signal's number.
         let listen = |kind: SignalKind, number: u8| Ok::<_, std::io::Error>((signal(kind)?, 128 + number));
         Ok(Signals([
             listen(SignalKind::interrupt(), 2)?,

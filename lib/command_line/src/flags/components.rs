@@ -34,11 +34,13 @@ impl FlagSet {
         self.components.map_or(&[], |components| &components().accepted)
     }
 
+    /// The refused names with their reasons, except those that the command has as flags.
     fn refused(&self) -> impl Iterator<Item = (&'static String, &'static String)> {
         let refusals = self.components.into_iter().flat_map(|components| &components().refused);
         refusals.filter(|(name, _)| self.row(name).is_none())
     }
 
+    /// Whether a `MESOS_*` variable may set this flag. A command with components allows that only for the listed flags.
     pub(super) fn reads_mesos_variable(&self, name: &str) -> bool {
         self.components.is_none_or(|components| {
             !name.contains('.')
@@ -51,21 +53,22 @@ impl FlagSet {
         if self.components.is_none() {
             return command;
         }
-        let place = |arg: Arg| match self.component_flags().iter().find(|row| arg.get_id() == row.flag.name) {
-            Some(row) => arg.help_heading(row.heading).hide_short_help(!row.is_important),
-            None => arg,
-        };
+        let with_heading =
+            |arg: Arg| match self.component_flags().iter().find(|row| arg.get_id() == row.flag.name) {
+                Some(row) => arg.help_heading(row.heading).hide_short_help(!row.is_important),
+                None => arg,
+            };
         let refused = self
             .refused()
             .map(|(name, _)| Arg::new(name).long(name).alias(negated(name)).hide(true).num_args(0..=1));
-        let help = |name: &'static str| Arg::new(name).long(name);
+        let help_arg = |name: &'static str| Arg::new(name).long(name);
         command
-            .mut_args(place)
+            .mut_args(with_heading)
             .args(refused)
             .disable_help_flag(true)
-            .arg(help("help").short('h').action(ArgAction::HelpShort).help("Print help"))
+            .arg(help_arg("help").short('h').action(ArgAction::HelpShort).help("Print help"))
             .arg(
-                help("help_all")
+                help_arg("help_all")
                     .action(ArgAction::HelpLong)
                     .help("Print help with all flags of all components"),
             )

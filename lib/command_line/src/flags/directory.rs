@@ -52,6 +52,7 @@ pub fn read(directory: &Path, must_exist: bool) -> Result<Vec<Entry>, DirError> 
     Ok(entries)
 }
 
+/// Whether the path is a directory that holds one flag's value, with a file for each part.
 fn is_in_parts(path: &Path, name: &str) -> bool {
     path.is_dir() && SPLIT_FLAGS.contains(&name)
 }
@@ -86,11 +87,12 @@ pub fn warnings(directory: &Path) -> Vec<String> {
 /// The flag's name; none for files that editors and package managers leave behind.
 fn name_of(path: &Path) -> Option<String> {
     let name = path.file_name()?.to_str()?;
-    let left_behind =
+    let is_leftover =
         name.starts_with('.') || name.ends_with('~') || name.contains(".dpkg-") || name.contains(".rpm");
-    (!left_behind).then(|| name.to_owned())
+    (!is_leftover).then(|| name.to_owned())
 }
 
+/// Reads one flag's file. A file named `?NAME` or `?no-NAME` sets a boolean by its name alone.
 fn entry(name: String, path: PathBuf) -> Result<Entry, DirError> {
     let failed = |source| DirError::File { path: path.clone(), source };
     if fs::metadata(&path).map_err(failed)?.len() > MAX_VALUE {

@@ -196,6 +196,7 @@ impl FlagSet {
         for flag in self.rows() {
             command = command.arg(arg(flag)).args(flag.aliases.iter().map(|older| older_arg(flag, older)));
             if flag.form == FlagType::Bool {
+                // Aliases with a component's prefix, as in `--chronos.NAME`, can be negated too.
                 let prefixed = flag.aliases.iter().filter(|name| name.contains('.'));
                 command = command.arg(negation(flag.name).aliases(prefixed.map(|name| negated(name))));
             }
@@ -230,6 +231,7 @@ impl FlagSet {
             notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
             notes.extend(directory::warnings(&directory).into_iter().map(Note::Ignored));
         }
+        // The single files are those of Mesos' packages.
         found.is_reading_mesos = true;
         self.single_files(sources, &mut found, &mut notes);
         self.check_refused(&found)?;
@@ -245,6 +247,7 @@ impl FlagSet {
         Ok(flags)
     }
 
+    /// Records the flags that were given on the command line, including `--no_NAME` and ignored ones.
     fn command_line(&self, matches: &ArgMatches, found: &mut FoundValues) {
         let is_on_command_line = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
         for flag in self.rows() {
@@ -268,10 +271,12 @@ impl FlagSet {
         }
     }
 
+    /// Records the flags that environment variables set, unless an earlier source has set them.
     fn environment(&self, sources: &FlagSources<'_>, found: &mut FoundValues) -> Result<(), BadUsage> {
         // Mesos sets up TLS only by variables, LIBPROCESS_SSL_…; formerly SSL_…. Other programs use some of the older
         // names, so they count only if SSL_ENABLED is set.
         let legacy_prefix = (sources.variable)("SSL_ENABLED").map(|_| ("", "ssl_"));
+        // Each pair has a prefix of variables, and the start that a flag's name must have to be read with it.
         let prefixes = [("TEPUI_", ""), ("MESOS_", ""), (security::tls::flags::PREFIX, "ssl_")];
         for (prefix, flag_prefix) in prefixes.into_iter().chain(legacy_prefix) {
             found.is_reading_mesos = prefix != "TEPUI_";
@@ -313,6 +318,7 @@ impl FlagSet {
         }
     }
 
+    /// Records the flags from the files of a configuration directory. A file with an unknown name is refused.
     fn directory(&self, entries: &[directory::Entry], found: &mut FoundValues) {
         for entry in entries {
             let name = spelling::underscored(&entry.name);
@@ -351,20 +357,20 @@ impl FlagSet {
         let rows: Vec<Flag> = self.rows().copied().collect();
         let mut flags = Flags { values: FlagValues::defaults(&rows), ..Flags::default() };
         for flag in rows {
-            let Some((name, text)) = found.values.get(flag.name) else { continue };
+            let Some((given_name, text)) = found.values.get(flag.name) else { continue };
             let (value, file) = content(&flag, text)?;
             let file = file.or_else(|| found.files.get(flag.name).cloned());
             if let Some(file) = file
                 && is_secret(&flag, &value)
                 && let Ok(metadata) = std::fs::metadata(&file)
             {
-                let warning = security::readable_secret(name, &file, &metadata);
+                let warning = security::readable_secret(given_name, &file, &metadata);
                 flags.notes.extend(warning.map(Note::ReadableSecret));
             }
-            if name == flag.name {
+            if given_name == flag.name {
                 flags.values.set(flag.name, value);
             } else {
-                flags.values.set_under(flag.name, name, value);
+                flags.values.set_under(flag.name, given_name, value);
             }
         }
         Ok(flags)
@@ -398,6 +404,7 @@ struct FoundValues {
 }
 
 impl FoundValues {
+    /// Records a Mesos flag that has no effect.
     fn ignore(&mut self, name: &str, value: &str) {
         // A boolean flag without a value is switched on.
         let value = if value.is_empty() { "true" } else { value };
@@ -405,18 +412,20 @@ impl FoundValues {
         self.ignored.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
 
-    fn value(&mut self, flag: &str, name: &str, value: &str) {
+    /// Records the value of `flag` unless it has one already. `given_name` is the name or alias that was used.
+    fn value(&mut self, flag: &str, given_name: &str, value: &str) {
         if self.is_reading_mesos && !self.values.contains_key(flag) {
             self.from_mesos.insert(flag.to_owned());
         }
-        self.values.entry(flag.to_owned()).or_insert_with(|| (name.to_owned(), value.to_owned()));
+        self.values.entry(flag.to_owned()).or_insert_with(|| (given_name.to_owned(), value.to_owned()));
     }
 
-    fn value_in(&mut self, file: &Path, flag: &str, name: &str, value: &str) {
+    /// As `value`, and remembers the file that the value came from.
+    fn value_in(&mut self, file: &Path, flag: &str, given_name: &str, value: &str) {
         if !self.values.contains_key(flag) {
             self.files.insert(flag.to_owned(), file.to_owned());
         }
-        self.value(flag, name, value);
+        self.value(flag, given_name, value);
     }
 }
 
@@ -462,10 +471,10 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
 
 /// Whether a value contains a password or another secret.
 fn is_secret(flag: &Flag, value: &str) -> bool {
-    let is_login = coordination::ZooKeeperUrl::is_one(value) && value.contains('@');
+    let has_zookeeper_credentials = coordination::ZooKeeperUrl::is_one(value) && value.contains('@');
     // Some secret flags accept the path of a file instead. Its permissions are checked when it is read.
     let is_inline_secret = SECRETS.contains(&flag.name) && !value.is_empty() && !value.starts_with('/');
-    is_login || is_inline_secret
+    has_zookeeper_credentials || is_inline_secret
 }
 
 /// Removes surrounding whitespace, and the byte order mark that some editors write.
@@ -525,12 +534,13 @@ fn heading(flag: &str) -> Option<&'static str> {
 
 /// A former name is an argument of its own, because `/flags` shows the name that was given. Mesos: both at once are an
 /// error.
-fn older_arg(flag: &Flag, older: &'static str) -> Arg {
-    let others = names(flag).filter(|name| *name != older).map(str::to_owned);
-    let arg = with_value(Arg::new(older).long(older).hide(true).conflicts_with_all(others), flag);
+fn older_arg(flag: &Flag, former_name: &'static str) -> Arg {
+    let others = names(flag).filter(|name| *name != former_name).map(str::to_owned);
+    let arg = with_value(Arg::new(former_name).long(former_name).hide(true).conflicts_with_all(others), flag);
     if flag.form == FlagType::Bool { arg.conflicts_with(negated(flag.name)) } else { arg }
 }
 
+/// Makes the argument take one value. For a boolean the value is optional, and must follow a `=`.
 fn with_value(arg: Arg, flag: &Flag) -> Arg {
     let arg = arg.action(ArgAction::Set);
     match flag.form {

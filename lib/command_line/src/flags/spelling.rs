@@ -15,6 +15,7 @@ pub fn normalise(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString>
     arguments.into_iter().map(rewrite).collect()
 }
 
+/// Normalises the name in one argument that begins with `--`; the value stays as it is.
 fn flag(text: &str) -> String {
     let (name, value) = text.split_at(text.find('=').unwrap_or(text.len()));
     let name = underscored(&name[2..]);

@@ -24,11 +24,12 @@ impl FlagSet {
             return format!("{source}: --{name} {why}");
         }
         match nearest(name, self.names()) {
-            Some(near) => format!("{source}: there is no flag '{name}'; did you mean '{near}'?"),
+            Some(suggestion) => format!("{source}: there is no flag '{name}'; did you mean '{suggestion}'?"),
             None => format!("{source}: there is no flag '{name}'; remove it, or see --help for the names"),
         }
     }
 
+    /// Fails if any flag was refused, and then also lists the unsupported ones.
     pub(super) fn check_refused(&self, found: &FoundValues) -> Result<(), BadUsage> {
         if found.refused.is_empty() {
             return Ok(());

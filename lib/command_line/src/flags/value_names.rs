@@ -46,6 +46,7 @@ const NOUNS: &[&str] = &[
 
 /// The name for the longest known end of the flag's name. A test of the binary refuses flags that get `TEXT`.
 pub(super) fn of(flag: &str) -> &'static str {
+    // `a.b_c` gives `a.b_c`, `b_c` and `c`.
     let mut ends = std::iter::successors(Some(flag), |name| Some(name.split_once(['_', '.'])?.1));
     ends.find_map(of_end).unwrap_or("TEXT")
 }
