@@ -63,6 +63,7 @@ impl Checker<'_> {
         files::clean(&self.scope.directory.join(path)).to_string_lossy().into_owned()
     }
 
+    /// Rewrites a value to the form of `shape`. Returns an error about the value itself; errors of children go to the report.
     fn convert(&mut self, node: &mut Node, shape: &Shape) -> Result<(), Problem> {
         match shape {
             Shape::Any => {}
@@ -96,6 +97,7 @@ impl Checker<'_> {
         Ok(())
     }
 
+    /// Parses a scalar by its shape, and returns it in canonical form.
     fn scalar(&self, node: &Node, shape: &Shape) -> Result<Value, Problem> {
         let text = node.scalar();
         let word = text.as_deref().unwrap_or_default().trim();
@@ -136,6 +138,7 @@ impl Checker<'_> {
                     self.keys.push(key.clone());
                     self.field(&key, &mut child, shape);
                     self.keys.pop();
+                    // A plain null counts as absent. A tagged one stays: it resets an earlier value, or marks an error.
                     if !child.is_null() || child.tag != Tag::Merge {
                         checked.insert(key, child);
                     }
@@ -148,6 +151,7 @@ impl Checker<'_> {
                         similar.map(|known| format!("; did you mean {known:?}?")).unwrap_or_default();
                     self.error(&child.at, &format!("unknown key {}{advice}", quote(&key)));
                     child.clear(Tag::Invalid);
+                    // The invalid entry takes the suggested key, so that this key isn't also reported as missing.
                     checked.entry(similar.map_or(key, str::to_owned)).or_insert(child);
                 }
             }
@@ -162,6 +166,7 @@ impl Checker<'_> {
         node.value = Value::Map(checked);
     }
 
+    /// Checks one entry of a record.
     /// Compose: an empty string or a size of zero is the same as no value, and a null command restores the image's.
     fn field(&mut self, key: &str, node: &mut Node, shape: &Shape) {
         if node.tag == Tag::Invalid {
@@ -202,15 +207,16 @@ impl Checker<'_> {
 
 /// The error for a value of the wrong type.
 pub(crate) fn expected(description: &str, node: &Node) -> Problem {
-    let found = match &node.value {
+    let actual = match &node.value {
         Value::Null => "nothing".to_owned(),
         Value::List(_) => "a list".to_owned(),
         Value::Map(_) => "a mapping".to_owned(),
         _ => quote(&node.scalar().unwrap_or_default()),
     };
-    node.at.problem(format!("expected {description}, found {found}"))
+    node.at.problem(format!("expected {description}, found {actual}"))
 }
 
+/// Whether a space-separated list has this word. `contains` is only a quick first test.
 fn has_word(words: &str, word: &str) -> bool {
     words.contains(word) && words.split(' ').any(|known| known == word)
 }
@@ -226,7 +232,7 @@ fn parse_flag(word: &str) -> Option<bool> {
 /// The known key that a misspelt one probably stands for.
 fn most_similar<'a>(key: &str, known: &mut dyn Iterator<Item = &'a str>) -> Option<&'a str> {
     let key = key.to_ascii_lowercase();
-    let close = known.filter(|known| known.len().abs_diff(key.len()) <= 2);
-    let (distance, nearest) = close.map(|known| (strsim::osa_distance(&key, known), known)).min()?;
+    let candidates = known.filter(|known| known.len().abs_diff(key.len()) <= 2);
+    let (distance, nearest) = candidates.map(|known| (strsim::osa_distance(&key, known), known)).min()?;
     (distance <= 2 && distance * 2 < key.len()).then_some(nearest)
 }

@@ -22,8 +22,8 @@ pub(crate) struct EnvFile<'a> {
 }
 
 impl EnvFiles {
-    /// Adds a file's variables. In references, `outer` wins over the files.
-    pub fn add(&mut self, file: &EnvFile<'_>, outer: &[&Variables], report: &mut Report) {
+    /// Adds a file's variables. In references, `outer_variables` win over the files.
+    pub fn add(&mut self, file: &EnvFile<'_>, outer_variables: &[&Variables], report: &mut Report) {
         let text = files::decode(&file.at, file.bytes)
             .map_err(|problem| report.abandon(problem))
             .unwrap_or_default();
@@ -36,7 +36,7 @@ impl EnvFiles {
             line += consumed.matches('\n').count();
             rest = statement.rest;
             report.spend(&at, consumed.len());
-            let sources = [outer, &[&self.values]].concat();
+            let sources = [outer_variables, &[&self.values]].concat();
             let value = match statement.value {
                 Assigned::Nothing => None,
                 Assigned::Inherited => lookup(&sources, statement.name).map(str::to_owned),
@@ -73,6 +73,7 @@ struct Statement<'a> {
 }
 
 impl Statement<'_> {
+    /// Parses the first statement of `text`.
     fn split(text: &str, is_raw: bool) -> Statement<'_> {
         let (line, mut rest) = text.split_once('\n').unwrap_or((text, ""));
         let content = line.trim_start();
@@ -89,6 +90,7 @@ impl Statement<'_> {
             None => Assigned::Inherited,
             Some(value) if is_raw => Assigned::Literal(value.to_owned()),
             Some(value) if value.trim_start().starts_with(['"', '\'']) => {
+                // A quoted value may span lines, so it is read from `text`, starting at its opening quote.
                 let assigned;
                 (assigned, rest) = unquote(&text[line.len() - value.trim_start().len()..]);
                 assigned
@@ -106,12 +108,15 @@ impl Statement<'_> {
 fn unquote(text: &str) -> (Assigned, &str) {
     let mut chars = text.chars();
     let quote = chars.next();
-    let is_double = quote == Some('"');
+    let is_double_quoted = quote == Some('"');
     let mut value = String::new();
     while let Some(c) = chars.next() {
         if Some(c) == quote {
             let rest = chars.as_str().split_once('\n').map_or("", |(_, rest)| rest);
-            return (if is_double { Assigned::Template(value) } else { Assigned::Literal(value) }, rest);
+            return (
+                if is_double_quoted { Assigned::Template(value) } else { Assigned::Literal(value) },
+                rest,
+            );
         }
         if c != '\\' {
             value.push(c);
@@ -119,8 +124,10 @@ fn unquote(text: &str) -> (Assigned, &str) {
         }
         match chars.next() {
             escaped if escaped == quote => value.extend(escaped),
-            Some('$') if is_double => value.push_str("$$"),
-            Some(escaped) if is_double && let Some(index) = "abfnrtv\\".find(escaped) => {
+            // The value is interpolated later, which turns `$$` into a literal `$`.
+            Some('$') if is_double_quoted => value.push_str("$$"),
+            // C's escapes: the letter's position selects the character from the second string.
+            Some(escaped) if is_double_quoted && let Some(index) = "abfnrtv\\".find(escaped) => {
                 value.push(char::from(b"\x07\x08\x0c\n\r\t\x0b\\"[index]));
             }
             other => value.extend([c].into_iter().chain(other)),

@@ -15,11 +15,13 @@ use crate::{Location, Map, Node, schema};
 pub(crate) fn resolve(services: &mut Map, variables: &Variables, source: &mut Source<'_>) {
     let extending = services.iter().filter(|(_, service)| service.entry("extends").is_some());
     let names: Vec<String> = extending.map(|(name, _)| name.clone()).collect();
+    // The key `None` stands for the current document.
     let files = BTreeMap::from([(None, Some(std::mem::take(services)))]);
     let mut resolver = Resolver { source, variables, files, resolved: BTreeMap::new(), chain: Vec::new() };
     for name in names {
         resolver.resolve(&ServiceId { file: None, name }, &Location::default());
     }
+    // Resolving has moved services from `files` to `resolved`, so the document's services are collected from both.
     *services = resolver.files.remove(&None).flatten().unwrap_or_default();
     services.extend(
         resolver.resolved.into_iter().filter(|(id, _)| id.file.is_none()).map(|(id, node)| (id.name, node)),
@@ -73,6 +75,7 @@ impl Resolver<'_, '_> {
                     merge("", &mut base, service);
                     service = base;
                 }
+                // A reset `extends` has no base; otherwise the base has failed to load.
                 None => self.source.report.is_incomplete |= extends.tag != Tag::Reset,
             }
             self.chain.pop();
@@ -110,6 +113,7 @@ impl Resolver<'_, '_> {
                 .abandon(referrer.problem(format!("extends: {place} has no service {}", quote(&id.name))));
             return None;
         };
+        // A service from another file is interpolated and checked now; those of the current document already are.
         if !service.is_null()
             && let Some(directory) = id.file.as_deref().and_then(Path::parent)
         {

@@ -20,9 +20,10 @@ const OVERRIDE_NAMES: [&str; 4] = [
 
 /// The default Compose file of a directory, followed by its override file. Empty if there is none.
 pub fn default_files(directory: &Path) -> Vec<PathBuf> {
-    let first = |names: [&str; 4]| names.iter().map(|name| directory.join(name)).find(|path| path.is_file());
-    first(DEFAULT_NAMES)
-        .map_or_else(Vec::new, |main| [main].into_iter().chain(first(OVERRIDE_NAMES)).collect())
+    let first_existing =
+        |names: [&str; 4]| names.iter().map(|name| directory.join(name)).find(|path| path.is_file());
+    first_existing(DEFAULT_NAMES)
+        .map_or_else(Vec::new, |main| [main].into_iter().chain(first_existing(OVERRIDE_NAMES)).collect())
 }
 
 /// Reads a file, or standard input for `-`.
@@ -47,6 +48,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Problem> {
 
 /// Decodes UTF-8 or UTF-16, drops a byte order mark, and turns all line endings into LF.
 pub(crate) fn decode(file: &Location, bytes: &[u8]) -> Result<String, Problem> {
+    // UTF-16 is recognized by its byte order mark, or by the zero byte in an initial ASCII character.
     let text = match bytes {
         [0xFF, 0xFE, ..] | [1..=0xFF, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0xFE, 0xFF, ..] | [0, 1..=0xFF, ..] => utf16(bytes, u16::from_be_bytes),
@@ -54,8 +56,8 @@ pub(crate) fn decode(file: &Location, bytes: &[u8]) -> Result<String, Problem> {
     };
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
     match text.find('\0') {
-        Some(at) => {
-            let line = 1 + text[..at].matches('\n').count();
+        Some(nul_offset) => {
+            let line = 1 + text[..nul_offset].matches('\n').count();
             Err(file.with_line(line).problem("the text is not valid UTF-8 or UTF-16; save the file as UTF-8"))
         }
         None => Ok(text),
@@ -63,8 +65,8 @@ pub(crate) fn decode(file: &Location, bytes: &[u8]) -> Result<String, Problem> {
 }
 
 /// Invalid input becomes NUL, which [`decode`] refuses.
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units = bytes.chunks(2).map(|pair| pair.try_into().map_or(0, unit));
+fn utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> String {
+    let units = bytes.chunks(2).map(|pair| pair.try_into().map_or(0, to_code_unit));
     char::decode_utf16(units).map(|decoded| decoded.unwrap_or('\0')).collect()
 }
 

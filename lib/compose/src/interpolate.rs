@@ -42,6 +42,7 @@ struct Template<'a> {
 }
 
 impl Template<'_> {
+    /// Substitutes all variables in `text`; `None` after an error. `depth` counts the enclosing `${…}`.
     fn expand(&mut self, text: &str, depth: usize) -> Option<String> {
         if depth > MAX_DEPTH {
             return self.fail(format!("variables are nested more than {MAX_DEPTH} levels deep"));
@@ -52,15 +53,16 @@ impl Template<'_> {
         let mut expanded = String::new();
         let mut rest = text;
         let mut is_valid = true;
-        while let Some((before, after)) = rest.split_once('$') {
-            expanded.push_str(before);
-            let (name, tail) = split_name(after);
+        while let Some((literal, after_dollar)) = rest.split_once('$') {
+            expanded.push_str(literal);
+            let (name, tail) = split_name(after_dollar);
             let value;
-            (value, rest) = if let Some(inner) = after.strip_prefix('{') {
+            // The cases are `${…}`, a literal `$` (written as `$$` or without a name), and `$NAME`.
+            (value, rest) = if let Some(inner) = after_dollar.strip_prefix('{') {
                 let Some(end) = closing_brace(inner) else { return self.invalid() };
                 (self.evaluate(&inner[..end], depth), &inner[end + 1..])
             } else if name.is_empty() {
-                (Some("$".to_owned()), after.strip_prefix('$').unwrap_or(after))
+                (Some("$".to_owned()), after_dollar.strip_prefix('$').unwrap_or(after_dollar))
             } else {
                 (self.evaluate(name, depth), tail)
             };
@@ -103,7 +105,7 @@ impl Template<'_> {
         }
     }
 
-    /// The message doesn't repeat the text, which is often a password.
+    /// Reports a syntax error and returns `None`. The message doesn't repeat the text, which is often a password.
     fn invalid(&mut self) -> Option<String> {
         self.fail("invalid variable: write ${NAME} or ${NAME:-default}, or $$ for a literal $".to_owned())
     }
@@ -114,6 +116,7 @@ impl Template<'_> {
     }
 }
 
+/// Splits a variable's name off the front. The name is empty if the text doesn't begin with one.
 fn split_name(text: &str) -> (&str, &str) {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return ("", text);
@@ -123,10 +126,10 @@ fn split_name(text: &str) -> (&str, &str) {
 
 /// The brace that balances an opening one before the text, or else the last one.
 fn closing_brace(text: &str) -> Option<usize> {
-    let mut open = 1;
+    let mut depth = 1;
     let balanced = text.bytes().position(|byte| {
-        open += i32::from(byte == b'{') - i32::from(byte == b'}');
-        open == 0
+        depth += i32::from(byte == b'{') - i32::from(byte == b'}');
+        depth == 0
     });
     balanced.or_else(|| text.rfind('}'))
 }

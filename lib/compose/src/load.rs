@@ -154,7 +154,7 @@ impl Loader<'_> {
             return current_dir
                 .ancestors()
                 .map(default_files)
-                .find(|found| !found.is_empty())
+                .find(|files| !files.is_empty())
                 .or_else(|| report_missing(current_dir));
         }
         let mut paths = Vec::new();
@@ -165,7 +165,7 @@ impl Loader<'_> {
             } else if absolute.is_dir() {
                 paths.extend(
                     Some(default_files(&absolute))
-                        .filter(|found| !found.is_empty())
+                        .filter(|files| !files.is_empty())
                         .or_else(|| report_missing(&absolute))?,
                 );
             } else {
@@ -256,7 +256,10 @@ impl Loader<'_> {
         for (_, resource) in model.map("secrets").chain(model.map("configs")) {
             let variable = resource.text("environment").and_then(|name| variables.get_key_value(name));
             if let Some((name, value)) = variable
-                && self.inherited.insert(name.clone(), value.clone()).is_some_and(|other| other != *value)
+                && self
+                    .inherited
+                    .insert(name.clone(), value.clone())
+                    .is_some_and(|previous| previous != *value)
             {
                 let message =
                     format!("the variable {name} has another value in another included project; rename one");

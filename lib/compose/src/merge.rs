@@ -10,28 +10,29 @@ fn is_command(key: &str) -> bool {
     matches!(key, "command" | "entrypoint" | "test")
 }
 
-/// Merges `over` into `base`, the value of `key`. `!reset` and `!override` tags are kept, because a service's tags apply
+/// Merges `overlay` into `base`, the value of `key`. `!reset` and `!override` tags are kept, because a service's tags apply
 /// both to the service that it extends and to earlier files.
-pub(crate) fn merge(key: &str, base: &mut Node, over: Node) {
+pub(crate) fn merge(key: &str, base: &mut Node, overlay: Node) {
+    // With another logging driver, the old driver's options are replaced instead of merged.
     let has_other_driver = key == "logging"
         && base.get("options").is_some()
-        && base.get("driver").zip(over.get("driver")).is_some_and(|(old, new)| old != new);
-    if over.tag != Tag::Merge || has_other_driver {
-        *base = over;
+        && base.get("driver").zip(overlay.get("driver")).is_some_and(|(old, new)| old != new);
+    if overlay.tag != Tag::Merge || has_other_driver {
+        *base = overlay;
         return;
     }
-    match (&mut base.value, over.value) {
-        (Value::Map(entries), Value::Map(others)) => {
-            for (key, node) in others {
+    match (&mut base.value, overlay.value) {
+        (Value::Map(entries), Value::Map(additions)) => {
+            for (key, node) in additions {
                 match entries.get_mut(&key) {
                     Some(existing) => merge(&key, existing, node),
                     None => drop(entries.insert(key, node)),
                 }
             }
         }
-        (Value::List(items), Value::List(others)) if !is_command(key) => items.extend(others),
+        (Value::List(items), Value::List(additions)) if !is_command(key) => items.extend(additions),
         (Value::Map(_), Value::Null) => {}
-        (_, value) => *base = Node::new(&over.at, value),
+        (_, value) => *base = Node::new(&overlay.at, value),
     }
 }
 
@@ -43,6 +44,7 @@ pub(crate) fn settle(key: &str, node: &mut Node) {
             entries.iter_mut().for_each(|(key, entry)| settle(key, entry));
         }
         Value::List(items) => {
+            // The index of each identity in the new list. A duplicate takes the place of the first item.
             let mut positions = BTreeMap::new();
             for mut item in std::mem::take(items).into_iter().filter(|item| item.tag != Tag::Reset) {
                 settle("", &mut item);

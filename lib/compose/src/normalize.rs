@@ -54,8 +54,8 @@ fn add_env_files(
     source: &mut Source<'_>,
 ) {
     let Some(files) = service.remove(files_key) else { return };
-    let text = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
-    let inline_variables: Variables = service.map(key).filter_map(text).collect();
+    let to_variable = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
+    let inline_variables: Variables = service.map(key).filter_map(to_variable).collect();
     let mut env_files = EnvFiles::default();
     for file in files.items() {
         let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
@@ -69,6 +69,7 @@ fn add_env_files(
     }
 }
 
+/// Adds the default network, build context and Dockerfile, copies `scale` into an existing `deploy`, and sorts `extra_hosts`.
 fn add_defaults(service: &mut Node, directory: &Path) {
     if service.entry("network_mode").is_none() && service.map("networks").next().is_none() {
         service.or_insert("networks", Value::Null).or_insert("default", Value::Null);
@@ -100,6 +101,7 @@ struct Implied {
 fn add_dependencies(service: &mut Node) {
     let mut implied = Vec::new();
     let mut imply = |node: &Node, text: Option<&str>, restart: bool| {
+        // The service's name may be followed by `:ALIAS` or `:MODE`.
         let name = text.and_then(|text| text.split(':').next());
         implied.extend(name.map(|name| Implied { at: node.at.clone(), service: name.to_owned(), restart }));
     };

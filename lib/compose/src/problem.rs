@@ -159,6 +159,7 @@ impl Report {
         if !self.errors.is_empty() {
             // An unset variable on the line of an error is its likely cause.
             let explain = |mut error: Problem| {
+                // Problems sort by location first, so the range begins with those on the error's line.
                 let unset =
                     self.unset.range(error.at.problem("")..).next().filter(|unset| unset.at == error.at);
                 if let Some(unset) = unset {
@@ -168,6 +169,7 @@ impl Report {
             };
             return Err(Problems(self.errors.into_iter().map(explain).collect()));
         }
+        // Each unset variable gets only one warning.
         let mut seen = BTreeSet::new();
         for Problem { at, message: name } in self.unset.iter().filter(|unset| seen.insert(&unset.message)) {
             self.warnings

@@ -57,13 +57,14 @@ impl Project {
         file
     }
 
+    /// Each section of [`RESOURCES`] with its entries.
     pub(crate) fn resources(&self) -> [(&'static str, &Map); 4] {
         let maps = [&self.networks, &self.volumes, &self.secrets, &self.configs];
         std::array::from_fn(|index| (RESOURCES[index], maps[index]))
     }
 }
 
-/// Compose also escapes keys, although it never interpolates them.
+/// Doubles each `$`. Compose also escapes keys, although it never interpolates them.
 fn escape(value: Json) -> Json {
     match value {
         Json::String(text) => text.replace('$', "$$").into(),
@@ -85,5 +86,6 @@ pub(crate) fn references<'a>(service: &'a Node, section: &str) -> Vec<(&'a str, 
     let build_references =
         build_items.filter_map(|item| Some((item.as_str().or(item.text("source"))?, item)));
     let mounts = mounts.filter_map(|mount| Some((mount.text("source")?, mount)));
+    // A service has its networks in a mapping, and volumes, secrets and configs in lists.
     service.map(section).chain(mounts).chain(build_references).collect()
 }

@@ -64,6 +64,7 @@ pub(crate) fn refuse_url(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Pro
     }
 }
 
+/// Checks the policy, and rewrites its alias `if_not_present` to `missing`.
 pub(crate) fn pull_policy(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     match node.as_str().unwrap_or_default() {
         "if_not_present" => node.value = "missing".into(),
@@ -74,6 +75,7 @@ pub(crate) fn pull_policy(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
     Ok(())
 }
 
+/// Checks a ulimit: one number, or a mapping with `soft` and `hard`.
 pub(crate) fn ulimit(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     checker.check(node, if node.as_map().is_some() { &schema::ULIMIT } else { &Shape::Integer });
     Ok(())
@@ -94,7 +96,7 @@ pub(crate) fn external(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Probl
         let name = external.remove("name");
         external.value = Value::Bool(true);
         if let Some(name) = name {
-            if node.get("name").is_some_and(|other| *other != name) {
+            if node.get("name").is_some_and(|outer_name| *outer_name != name) {
                 return Err(name.at.problem("name and external.name differ; keep only name"));
             }
             node.make_map().insert("name".to_owned(), name);
@@ -115,6 +117,7 @@ pub(crate) fn names(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
     Ok(())
 }
 
+/// Turns a list of services into a mapping, and gives each dependency the defaults of `condition` and `required`.
 pub(crate) fn depends_on(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     names(checker, node)?;
     node.for_children(&mut |dependency| {
@@ -166,10 +169,12 @@ fn pairs(checker: &mut Checker<'_>, node: &mut Node, default: &dyn Fn(&str) -> V
     Ok(())
 }
 
+/// Rewrites labels to a mapping of strings; a name alone gets an empty value.
 pub(crate) fn labels(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     pairs(checker, node, &|_| "".into())
 }
 
+/// Rewrites variables to a mapping of strings; a name alone takes the project's variable, or stays null.
 pub(crate) fn environment(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let variables = checker.scope.variables;
     pairs(checker, node, &|name| variables.get(name).cloned().map_or(Value::Null, Value::Text))
@@ -195,6 +200,7 @@ pub(crate) fn extra_hosts(checker: &mut Checker<'_>, node: &mut Node) -> Result<
     Ok(())
 }
 
+/// Normalizes one item to `HOST=ADDRESS`, without the brackets of an IPv6 address.
 fn extra_host(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let text = node.as_str().unwrap_or_default();
     let pair = text.split_once('=').or_else(|| text.split_once(':')).filter(|(host, _)| !host.is_empty());
@@ -203,6 +209,7 @@ fn extra_host(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Turns a string into `[CMD-SHELL, string]`, and checks the first item of a list.
 pub(crate) fn health_test(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     if let Some(command) = node.scalar() {
         set_texts(node, vec!["CMD-SHELL".to_owned(), command]);
@@ -217,6 +224,7 @@ pub(crate) fn health_test(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
     }
 }
 
+/// Splits a command that is given as one string into a list of words.
 pub(crate) fn command(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let Some(text) = node.scalar() else { return Ok(()) };
     let words = split_command(&text, &node.at, |warning| checker.warn(&node.at, warning))?;
@@ -251,6 +259,7 @@ pub fn split_command(
                 });
             }
             ('"' | '\'', None) => {
+                // Starts a word, so that empty quotes give an empty argument.
                 word.get_or_insert_default();
                 closing = Some(c);
             }
@@ -265,6 +274,7 @@ pub fn split_command(
             }
             _ => {
                 let word = word.get_or_insert_default();
+                // A command substitution is kept as text, but spaces in it don't end the word.
                 closing = match (c, closing) {
                     ('`', None) => Some('`'),
                     ('(', None) if word.ends_with('$') => Some(')'),

@@ -17,6 +17,7 @@ fn has_drive(text: &str) -> bool {
 /// Rewrites `[SOURCE:]TARGET[:OPTIONS]`.
 pub(crate) fn volume(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let Some(text) = node.scalar() else { return Ok(()) };
+    // The colon of a Windows drive is not a separator if a target follows.
     let drive_length = if has_drive(&text) && text[2..].contains(":/") { 2 } else { 0 };
     let (source, rest) = match text[drive_length..].split_once(':') {
         Some((source, rest)) => (Some(&text[..drive_length + source.len()]), rest),
@@ -96,6 +97,7 @@ pub(crate) fn config(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem
     Ok(())
 }
 
+/// Turns a name into `source`, and adds the default target below `/run/secrets`.
 pub(crate) fn secret(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     wrap(node, "source");
     if node.get("target").is_none()

@@ -10,6 +10,7 @@ use crate::{Node, Problem, Value};
 /// What one port in the long syntax counts against the size limit.
 const PORT_SIZE: usize = 6 * NODE_SIZE;
 
+/// Parses `PORT` or `FIRST-LAST`.
 fn parse_range(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
@@ -31,10 +32,11 @@ pub(crate) fn expand(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), P
 fn expand_item(checker: &mut Checker<'_>, item: &Node, text: &str) -> Result<Vec<Node>, Problem> {
     let invalid = || expected("[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL] with ports up to 65535", item);
     let (text, protocol) = text.split_once('/').unwrap_or((text, ""));
+    // Split from the right, since an IPv6 address has colons too.
     let mut parts = text.rsplitn(3, ':');
     let targets = parts.next().and_then(parse_range).ok_or_else(invalid)?;
-    let host = parts.next().filter(|host| !host.is_empty());
-    let published = host.map(|host| parse_range(host).ok_or_else(invalid)).transpose()?;
+    let host_ports = parts.next().filter(|host_ports| !host_ports.is_empty());
+    let published = host_ports.map(|host_ports| parse_range(host_ports).ok_or_else(invalid)).transpose()?;
     let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
     if targets.len() > 1 && published.as_ref().is_some_and(|range| range.len() != targets.len()) {
         return Err(expected("port ranges of equal length", item));
@@ -47,11 +49,12 @@ fn expand_item(checker: &mut Checker<'_>, item: &Node, text: &str) -> Result<Vec
         port.set("target", Value::Int(target.into()));
         port.set("protocol", protocol.into());
         port.set("host_ip", address.into());
+        // Two ranges are paired port by port. A single container port keeps the host part as written, even a range.
         match &published {
             Some(range) if targets.len() > 1 => {
                 port.set("published", Value::Int((target - targets.start() + range.start()).into()));
             }
-            _ => port.set("published", host.unwrap_or_default().into()),
+            _ => port.set("published", host_ports.unwrap_or_default().into()),
         }
         port
     };

@@ -23,6 +23,7 @@ impl Source<'_> {
         Location::file(&if path == Path::new(STDIN) { "stdin".into() } else { path.to_string_lossy() })
     }
 
+    /// The content of a file; `None` if loading has stopped, or after an error, which is reported at `referrer`.
     fn read(&mut self, path: &Path, referrer: &Location) -> Option<Vec<u8>> {
         if self.report.is_stopped() {
             return None;
@@ -49,11 +50,11 @@ impl Source<'_> {
     }
 
     /// Adds the variables of an env file. `entry` is the item that names it, and may have a `format`.
-    pub fn env_file(&mut self, path: &Path, entry: &Node, outer: &[&Variables], into: &mut EnvFiles) {
+    pub fn env_file(&mut self, path: &Path, entry: &Node, outer: &[&Variables], env_files: &mut EnvFiles) {
         if let Some(bytes) = self.read(path, &entry.at) {
             let file =
                 EnvFile { at: self.locate(path), bytes: &bytes, is_raw: entry.get("format").is_some() };
-            into.add(&file, outer, &mut self.report);
+            env_files.add(&file, outer, &mut self.report);
         }
     }
 

@@ -47,8 +47,8 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     loop {
         let (number, tail) = rest.split_at(rest.find(|c| !is_numeric(c))?);
         let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
-        let (_, length) = TIME_UNITS.iter().find(|(name, _)| *name == unit)?;
-        nanos = nanos.checked_add(scale(number, *length)?)?;
+        let (_, unit_nanos) = TIME_UNITS.iter().find(|(name, _)| *name == unit)?;
+        nanos = nanos.checked_add(scale(number, *unit_nanos)?)?;
         if tail.is_empty() {
             return Some(Duration::from_nanos(i64::try_from(nanos).ok()?.cast_unsigned()));
         }
@@ -60,6 +60,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
 pub(crate) fn format_duration(duration: Duration) -> String {
     let minutes = duration.as_secs() / 60;
     let seconds = (duration.as_nanos() % (60 * SECOND)) as f64 / 1e9;
+    // Below a minute, the `Debug` form of a `Duration` is used, such as `1.5s`.
     match minutes {
         0 if duration.is_zero() => "0s".to_owned(),
         0 => format!("{duration:?}"),

@@ -20,6 +20,7 @@ const COUNTERPARTS: [(&str, &[&str]); 5] = [
 pub(crate) fn validate(project: &Project, report: &mut Report) {
     let mut containers = BTreeMap::new();
     for (name, service) in project.services.iter().filter(|(_, service)| service.tag != Tag::Invalid) {
+        // A node that is tagged as invalid has been reported already.
         let mut error = |node: &Node, message: String| {
             if node.tag != Tag::Invalid {
                 report.error(node.at.problem(format!("services.{name}: {message}")));
@@ -43,6 +44,7 @@ pub(crate) fn validate(project: &Project, report: &mut Report) {
     check_cycles(&project.services, report);
 }
 
+/// Reports a missing image, and keys of a service that contradict each other.
 fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
     if ["image", "build", "provider"].iter().all(|key| service.entry(key).is_none()) {
         error(service, "\"image\" is missing or empty".to_owned());
@@ -54,7 +56,7 @@ fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
     }
     for (key, path) in COUNTERPARTS {
         if let Some((value, _)) =
-            service.get(key).zip(service.find(path)).filter(|(value, other)| value != other)
+            service.get(key).zip(service.find(path)).filter(|(value, counterpart)| value != counterpart)
         {
             error(value, format!("{key} and {} differ; keep only one", path.join(".")));
         }
@@ -70,6 +72,7 @@ fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
     }
 }
 
+/// Reports a service's references to undefined resources, and to undefined or disabled services.
 fn check_references(project: &Project, service: &Node, error: &mut dyn FnMut(&Node, String)) {
     for (section, resources) in project.resources() {
         for (key, node) in
@@ -96,6 +99,7 @@ fn check_references(project: &Project, service: &Node, error: &mut dyn FnMut(&No
     }
 }
 
+/// What is wrong with the combination of keys in a volume, secret or config, if anything.
 fn resource_error(section: &str, resource: &Node) -> Option<&'static str> {
     let count = |keys: &[&str]| keys.iter().filter(|key| resource.entry(key).is_some()).count();
     let is_external = resource.flag("external");

@@ -8,6 +8,7 @@ pub fn is_compose(document: &Node) -> bool {
     document.entry("services").is_some() || document.entry("include").is_some() || is_version_1(document)
 }
 
+/// Whether all top-level entries are mappings other than `services`, and one has `image`, `build` or `extends`.
 fn is_version_1(document: &Node) -> bool {
     let services = || document.entries().filter(|(name, _)| !name.starts_with("x-"));
     let has_source = |service: &Node| service.text("image").or(service.text("build")).is_some();

@@ -51,13 +51,13 @@ pub(crate) fn parse_documents(file: &Location, bytes: &[u8], report: &mut Report
 
 /// Corrects `"a"#comment` and `[wget, -O, -, URL]`, which are not valid YAML but which Compose accepts.
 fn repair(text: &mut String, error: &ScanError) -> Option<()> {
-    let (at, found) = text.char_indices().nth(error.marker().index())?;
-    let replacement = match (error.kind(), found) {
+    let (offset, character) = text.char_indices().nth(error.marker().index())?;
+    let replacement = match (error.kind(), character) {
         (ErrorKind::CommentNotSeparated, '#') => " #",
         (ErrorKind::PlainScalarStartsWithDashFlowIndicator, '-') => "'-'",
         _ => return None,
     };
-    text.replace_range(at..=at, replacement);
+    text.replace_range(offset..=offset, replacement);
     Some(())
 }
 
@@ -83,6 +83,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The next event that begins a value or ends a list, a mapping or the stream, with its line.
     fn next(&mut self) -> Option<(Event<'a>, Location)> {
         loop {
             match self.parser.next_event()? {
@@ -103,6 +104,7 @@ impl<'a> Reader<'a> {
         None
     }
 
+    /// Builds the value that begins with `event`: expands an alias, applies `!reset` and `!override`, and records an anchor.
     fn node(&mut self, event: Event<'a>, at: &Location, depth: usize) -> Option<Node> {
         // `Some(None)` is an alias whose anchor isn't complete yet.
         let alias = event.alias_id().map(|id| self.anchors.get(&id));
@@ -147,15 +149,17 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads entries up to the end of a mapping, then adds those of its merge keys (`<<`).
     fn mapping(&mut self, depth: usize) -> Option<Value> {
         let mut map = Map::new();
-        let mut merged = Vec::new();
+        let mut merge_sources = Vec::new();
         loop {
             let (event, at) = self.next()?;
             if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
             let is_merge = matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. })));
+            // A scalar key keeps its text as written. A key with an anchor, or an alias, is read as a node.
             let key = match event.scalar() {
                 Some((text, _)) if event.anchor_id().is_none() => Some(text.to_owned()),
                 _ => self.node(event, &at, depth + 1)?.scalar(),
@@ -167,21 +171,21 @@ impl<'a> Reader<'a> {
             let (event, _) = self.next()?;
             let node = self.node(event, &at, depth + 1)?;
             if !is_merge {
-                if let Some(first) = map.get(&key) {
+                if let Some(existing) = map.get(&key) {
                     let message =
-                        format!("the key {} is already defined on line {}", quote(&key), first.at.line);
+                        format!("the key {} is already defined on line {}", quote(&key), existing.at.line);
                     self.report.error(at.problem(message));
                 } else {
                     map.insert(key, node);
                 }
             } else if let Value::List(items) = node.value {
-                merged.extend(items);
+                merge_sources.extend(items);
             } else {
-                merged.push(node);
+                merge_sources.push(node);
             }
         }
         // The mapping's own keys win over merged ones, and earlier merged mappings over later ones.
-        for source in merged {
+        for source in merge_sources {
             let Value::Map(entries) = source.value else {
                 return self.fail(&source.at, "<< takes a mapping or a list of mappings".to_owned());
             };
@@ -198,6 +202,7 @@ fn is_structural(event: &Event<'_>) -> bool {
         || matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. })
 }
 
+/// The number of levels below a node; 0 for a scalar.
 fn height(node: &Node) -> usize {
     let children = node.items().iter().chain(node.as_map().into_iter().flat_map(Map::values));
     children.map(|child| 1 + height(child)).max().unwrap_or(0)
@@ -218,23 +223,26 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&YamlTag>) -> Value {
     }
 }
 
-/// Whole numbers beyond 63 bits stay strings, so that they keep their digits.
+/// Parses a whole number in any of YAML's bases, or a float. Whole numbers beyond 63 bits give `None`: as strings they keep
+/// their digits.
 fn number(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
         return None;
     }
     let sign = if text.starts_with('-') { -1 } else { 1 };
-    let plain = unsigned.replace('_', "").to_ascii_lowercase();
+    let normalized = unsigned.replace('_', "").to_ascii_lowercase();
     let integer = |(prefix, radix): (&str, u32)| {
-        let digits = plain.strip_prefix(prefix).filter(|digits| !digits.starts_with(['-', '+']))?;
+        let digits = normalized.strip_prefix(prefix).filter(|digits| !digits.starts_with(['-', '+']))?;
         i64::from_str_radix(digits, radix).ok()
     };
     if let Some(number) = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8), ("", 10)].into_iter().find_map(integer)
     {
         return Some(Value::Int(sign * number));
     }
-    let number =
-        plain.parse::<f64>().ok().filter(|number| number.is_finite() && plain.contains(['.', 'e']))?;
+    let number = normalized
+        .parse::<f64>()
+        .ok()
+        .filter(|number| number.is_finite() && normalized.contains(['.', 'e']))?;
     Some(Value::Float(sign as f64 * number))
 }

@@ -27,14 +27,15 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         .list("volumes")
         .iter()
         .filter_map(|mount| Some((mount.text("target")?, !mount.flag("read_only"))));
+    // Each mount point, with whether it is writable.
     let other_mounts: Vec<(&str, bool)> =
         volume_targets.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
     // A VOLUME below a writable mount counts as replaced. Docker would nest an anonymous volume there, which hides data and is
     // lost with the project.
     let is_replaced = |path: &Path| {
-        other_mounts
-            .iter()
-            .any(|(other, is_writable)| path == Path::new(other) || (*is_writable && path.starts_with(other)))
+        other_mounts.iter().any(|(target, is_writable)| {
+            path == Path::new(target) || (*is_writable && path.starts_with(target))
+        })
     };
     declared
         .iter()
@@ -65,6 +66,7 @@ pub(super) fn volumes(service: &Service<'_>, mounts: &Mounts) -> Vec<Volume> {
         service.warn(order, &format!("start-first has no effect: {why}"));
     }
     let volume = |(target, copies_image_files): (&String, &bool)| {
+        // A volume's name is its path without the leading slash.
         let mut external = External::new(&volume_path(&app, target)[1..]);
         external.shared = false.into();
         if !copies_image_files {

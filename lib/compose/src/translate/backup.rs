@@ -7,6 +7,7 @@ use model::volumes::backups::Schedule;
 use super::service::Context;
 use crate::Node;
 
+/// `None` if the volume has no schedule, or an invalid one, which is reported.
 pub(super) fn schedule_of(context: &Context<'_>, volume: &Node) -> Option<Schedule> {
     let node = volume.get("x-tepui-backup")?;
     read(node).inspect_err(|why| context.refuse(node, &format!("x-tepui-backup: {why}"))).ok()

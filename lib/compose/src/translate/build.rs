@@ -60,6 +60,7 @@ fn last_image(context: &Context<'_>, service: &str) -> Option<String> {
     let Some(deployed) = context.options.deployed.get(service) else {
         let [app, job] = super::ids(&context.stack, service);
         let team = context.stack.split('/').next().unwrap_or_default();
+        // A deleted service may have been an app or a job, the latter with or without its team's prefix.
         let ids = [app, format!("{team}.{job}"), job];
         return ids.iter().find_map(|id| context.options.build.kept.get(id)).cloned();
     };
@@ -99,6 +100,7 @@ pub(super) fn read_all(services: &Services<'_>) -> Vec<Build> {
     ordered.into_iter().filter_map(read).collect()
 }
 
+/// The build of a service; `None` if it has no `build`, or pulls its image instead.
 fn read(service: &Service<'_>) -> Option<Build> {
     let context = service.context;
     let node = service.node.get("build")?;
@@ -146,6 +148,7 @@ fn read(service: &Service<'_>) -> Option<Build> {
     Some(build)
 }
 
+/// Translates the keys of `build` into flags of `docker build`.
 fn flags(node: &Node) -> Vec<String> {
     let mut flags = Vec::new();
     for (key, flag) in [("args", "--build-arg"), ("labels", "--label")] {
@@ -173,6 +176,7 @@ fn flags(node: &Node) -> Vec<String> {
     let shm_size = node.get("shm_size").and_then(Node::bytes).filter(|bytes| *bytes > 0);
     flags.extend(shm_size.map(|bytes| format!("--shm-size={bytes}")));
     for (name, limit) in node.map("ulimits") {
+        // A single number is both the soft and the hard limit.
         let part = |key| scalar(limit.get(key).unwrap_or(limit));
         flags.push(format!("--ulimit={name}={}:{}", part("soft"), part("hard")));
     }
@@ -198,13 +202,14 @@ fn ssh_flags(node: &Node, project: &Project) -> Vec<String> {
     listed.chain(mapped).map(flag).collect()
 }
 
+/// Adds the flag for one entry of `additional_contexts`.
 fn add_context(service: &Service<'_>, name: &str, source: &Node, inputs: &mut BuildInputs) {
     let text = source.as_str().unwrap_or_default();
-    if let Some(other) = text.strip_prefix("service:") {
+    if let Some(service_name) = text.strip_prefix("service:") {
         service.refuse(
             source,
             &format!(
-                "a service can't be a build context; give {other} an image and `pull_policy: build`, add it to \
+                "a service can't be a build context; give {service_name} an image and `pull_policy: build`, add it to \
                  depends_on, and write docker-image://IMAGE"
             ),
         );
@@ -212,13 +217,14 @@ fn add_context(service: &Service<'_>, name: &str, source: &Node, inputs: &mut Bu
     inputs.flags.push(format!("--build-context={name}={text}"));
 }
 
+/// Adds the flag for one item of `build.secrets`, which must come from a file or a variable.
 fn add_secret(service: &Service<'_>, item: &Node, inputs: &mut BuildInputs) {
     let key = item.as_str().or(item.text("source")).unwrap_or_default();
     let id = item.text("target").unwrap_or(key);
-    let text = |field: &str| service.context.project.secrets.get(key)?.text(field);
-    if let Some(file) = text("file") {
+    let secret_field = |field: &str| service.context.project.secrets.get(key)?.text(field);
+    if let Some(file) = secret_field("file") {
         inputs.flags.push(format!("--secret=id={id},src={file}"));
-    } else if let Some(variable) = text("environment") {
+    } else if let Some(variable) = secret_field("environment") {
         inputs.flags.push(format!("--secret=id={id},env={variable}"));
         inputs.variables.insert(variable.to_owned());
     } else {

@@ -45,7 +45,7 @@ pub(super) struct Workload<'a> {
 }
 
 impl<'a> Workload<'a> {
-    /// `index` is that of the service's object.
+    /// Translates all parts of a service, and reports their problems. `index` is that of the service's object in the stack.
     pub fn read(
         service: &'a Service<'a>,
         index: usize,
@@ -119,6 +119,7 @@ impl<'a> Workload<'a> {
             || !self.addresses.is_empty()
             || deploy::stops_first(self.service, replicas, exclusive);
         let mut volumes = self.mounts.volumes.clone();
+        // Unless the old instance stops first, it and its replacement use a volume at the same time.
         for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
             external.shared = (!stops_first || external.is_provisional()).into();
         }
@@ -181,6 +182,7 @@ impl<'a> Workload<'a> {
             Network::Host | Network::None => "HOST",
         };
         container.set_job_networks(mode, self.network.names());
+        // A job takes only the constraints that select agents, and Chronos calls `IS` `EQUALS`.
         let constraints = self.constraints.iter().filter(|constraint| deploy::selects_agents(constraint));
         let constraints = constraints.map(|constraint| {
             vec![constraint[0].clone(), constraint[1].replace("IS", "EQUALS"), constraint[2].clone()]
@@ -210,6 +212,7 @@ impl<'a> Workload<'a> {
         variables.map(|(name, value)| (name.to_owned(), json!(scalar(value))))
     }
 
+    /// The service's labels, followed by tepui's own, which win for the same key.
     fn labels(&self) -> Scalars {
         let labels = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
         let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
@@ -217,16 +220,17 @@ impl<'a> Workload<'a> {
         let owners = (!self.mounts.owners.is_empty()).then(|| json!(self.mounts.owners).to_string());
         let labels = labels.chain(owners.as_deref().map(|json| (OWNERS_LABEL, json)));
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
-        let added = [(PORT_VARIABLES_LABEL, "false"), (LABEL, &self.service.context.stack)];
+        let fixed_labels = [(PORT_VARIABLES_LABEL, "false"), (LABEL, &self.service.context.stack)];
         labels
             .chain(network::labels(self))
-            .chain(added)
+            .chain(fixed_labels)
             .chain(self.service.is_current().then_some((ONE_HOST_LABEL, "true")))
             .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
             .map(|(key, value)| (key.to_owned(), value.into()))
             .collect()
     }
 
+    /// `stop_grace_period` in whole seconds.
     fn grace_period(&self) -> u64 {
         let configured = self.service.node.get("stop_grace_period").and_then(Node::duration);
         configured.map_or(DEFAULT_GRACE_PERIOD, health::seconds)

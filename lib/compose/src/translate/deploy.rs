@@ -66,6 +66,7 @@ fn was_global(service: &Service<'_>) -> bool {
         .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
 }
 
+/// Warns about the keys of `deploy` that have no effect.
 pub(super) fn check_keys(service: &Service<'_>) {
     let handled = "mode replicas labels update_config resources restart_policy placement endpoint_mode";
     warn_about_others(service, &["deploy"], handled);
@@ -171,6 +172,7 @@ pub(super) fn upgrade_strategy(
     // Swarm: 1 is the default, and 0 means all.
     let batch = parallelism.map_or(1, |batch| if batch > 0 { batch.min(count) } else { count });
     // Marathon keeps six decimals, and rounds the minimum up and the surplus down.
+    // `share` is the batch's part of all instances, in millionths.
     let share = (batch as f64 * 1e6 / count as f64).ceil();
     UpgradeStrategy {
         minimum_health_capacity: if stops_first { ((1e6 - share) / 1e6).into() } else { 1.into() },

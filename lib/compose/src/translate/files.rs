@@ -47,6 +47,7 @@ pub(super) struct Content {
     pub own_access: Option<(u32, Owner)>,
 }
 
+/// The owner of a file; root if it can't be read.
 pub(super) fn uid_of(path: &Path) -> u32 {
     fs::metadata(path).map_or(0, |metadata| metadata.uid())
 }
@@ -195,7 +196,7 @@ impl Reader {
                 continue;
             }
             if entry.file_type()?.is_symlink() {
-                let Some(content) = self.resolve(root, &path) else {
+                let Some(link_target) = self.resolve(root, &path) else {
                     // Don't report Emacs lock files, which are always dangling symlinks.
                     if !entry.file_name().as_encoded_bytes().starts_with(b".#") {
                         self.skipped_links
@@ -203,7 +204,7 @@ impl Reader {
                     }
                     continue;
                 };
-                path = content;
+                path = link_target;
             }
             // Sockets and FIFOs have no content.
             if path.is_file() || path.is_dir() {

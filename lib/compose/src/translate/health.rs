@@ -22,7 +22,7 @@ fn of_image<'a>(service: &Service<'a>) -> Option<&'a ImageHealthcheck> {
     service.context.options.images.get(service.name)?.healthcheck.as_ref()
 }
 
-/// The words of `healthcheck.test`.
+/// The words of `healthcheck.test`: `NONE` if the check is disabled, and empty if the file has no test.
 fn own_test<'a>(service: &Service<'a>) -> Vec<&'a str> {
     match service.node.get("healthcheck") {
         Some(check) if check.flag("disable") => vec!["NONE"],
@@ -49,6 +49,7 @@ fn test(service: &Service<'_>) -> Option<CheckCommand> {
     if words.is_empty() {
         words.extend(of_image(service)?.test.iter().map(String::as_str));
     }
+    // The first word is the form: `CMD` has a program with arguments, and `CMD-SHELL` a line for the shell.
     match words.split_first()? {
         (_, []) | (&"NONE", _) => None,
         (&"CMD", arguments) => Some(CheckCommand {
@@ -62,6 +63,7 @@ fn test(service: &Service<'_>) -> Option<CheckCommand> {
 /// Marathon's health check for a service.
 pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     if is_unknown(service) {
+        // Without information about the image, the deployed check stays as it is.
         return service.deployed()?.app()?.health_checks.items().first().cloned();
     }
     let check = service.node.get("healthcheck");
@@ -74,11 +76,11 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     let command = test(service)?;
     let image = of_image(service).cloned().unwrap_or_default();
     // Docker: 0 means the default.
-    let setting_seconds = |key: &str, nanoseconds: u64| {
+    let setting_seconds = |key: &str, image_nanoseconds: u64| {
         let configured = check.and_then(|check| check.get(key)?.duration());
         configured
             .into_iter()
-            .chain([Duration::from_nanos(nanoseconds)])
+            .chain([Duration::from_nanos(image_nanoseconds)])
             .map(seconds)
             .find(|seconds| *seconds > 0)
     };

@@ -26,6 +26,7 @@ const REASONS: [(&str, &str); 5] = [
     ("cpu_shares", "CPU shares are derived from deploy.resources.reservations.cpus"),
 ];
 
+/// Refuses the keys of a service that can't work, and warns about those without effect.
 pub(super) fn check(service: &Service<'_>) {
     let node = service.node;
     let has_image = node.text("image").is_some_and(|image| !image.is_empty());
@@ -33,9 +34,10 @@ pub(super) fn check(service: &Service<'_>) {
     if !has_image && !has_build {
         service.refuse(node, "it needs image or build");
     }
-    let find = |table: &[(&str, &'static str)], key| table.iter().find(|row| row.0 == key).map(|row| row.1);
+    let text_for =
+        |table: &[(&str, &'static str)], key| table.iter().find(|row| row.0 == key).map(|row| row.1);
     for (key, value) in others(node, HANDLED).filter(|(key, _)| !super::parameters::is_copied(key)) {
-        match (find(&REFUSED, key), find(&REASONS, key)) {
+        match (text_for(&REFUSED, key), text_for(&REASONS, key)) {
             _ if key == "platform" && has_build => {}
             (Some(advice), _) => service.refuse(value, &format!("{key} is not supported: {advice}")),
             (_, Some(reason)) => service.warn(value, &format!("{key} has no effect: {reason}")),

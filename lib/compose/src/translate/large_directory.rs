@@ -62,16 +62,17 @@ pub(super) fn is_possible(service: &Service<'_>, source: &Path) -> bool {
 pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathBuf> {
     let project = service.context.project;
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().collect::<Vec<_>>();
+    // Files named `.env` or `.env.*` are searched for in the top two levels only.
     let top_entries = list(source);
     let directories = top_entries.iter().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let nested_entries: Vec<_> = directories.flat_map(|entry| list(&entry.path())).collect();
     let is_env = |name: &str| name == ".env" || name.starts_with(".env.");
-    let found = top_entries
+    let env_entries = top_entries
         .iter()
         .chain(&nested_entries)
         .filter(|entry| entry.file_name().to_str().is_some_and(is_env));
     let env_files: Vec<PathBuf> =
-        found.map(fs::DirEntry::path).chain([project.directory.join(".env")]).collect();
+        env_entries.map(fs::DirEntry::path).chain([project.directory.join(".env")]).collect();
     let files = project.secret_files.iter().filter(|file| file.exists());
     // A directory named `.env` is a Python virtual environment, not a secret.
     let files = files.chain(env_files.iter().filter(|file| file.is_file()));

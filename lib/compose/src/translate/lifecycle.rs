@@ -21,23 +21,25 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
         return;
     }
     let node = service.node;
-    let update = |key| node.find(&["deploy", "update_config", key]);
+    let update_setting = |key| node.find(&["deploy", "update_config", key]);
     let time = |node: Option<&Node>| node.and_then(Node::duration).map(|time| seconds(time).to_string());
-    let action = update("failure_action").and_then(Node::as_str);
-    if let Some(unknown) = update("failure_action")
+    let action = update_setting("failure_action").and_then(Node::as_str);
+    if let Some(action_node) = update_setting("failure_action")
         && !matches!(action, Some("pause" | "rollback" | "continue"))
     {
-        service.refuse(unknown, "failure_action must be pause, rollback or continue");
+        service.refuse(action_node, "failure_action must be pause, rollback or continue");
     }
-    let order = if must_stop_first { Some(STOP_FIRST) } else { update("order").map(|_| START_FIRST) };
-    let parallelism = update("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
-    let started = node
+    let order = if must_stop_first { Some(STOP_FIRST) } else { update_setting("order").map(|_| START_FIRST) };
+    let parallelism = update_setting("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
+    let started_dependencies = node
         .map("depends_on")
         .filter(|(_, dependency)| dependency.text("condition") == Some("service_started"));
-    let started: Vec<String> =
-        started.map(|(name, _)| super::ids(&service.context.stack, name)).map(|[app, _]| app).collect();
+    let started_dependencies: Vec<String> = started_dependencies
+        .map(|(name, _)| super::ids(&service.context.stack, name))
+        .map(|[app, _]| app)
+        .collect();
     let labels = [
-        (STARTED_LABEL, (!started.is_empty()).then(|| started.join(","))),
+        (STARTED_LABEL, (!started_dependencies.is_empty()).then(|| started_dependencies.join(","))),
         (RESTART_LABEL, restart(service)),
         (
             RESTART_WINDOW_LABEL,
@@ -47,12 +49,13 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
         (UPDATE_ORDER_LABEL, order.map(str::to_owned)),
         (
             READY_DELAY_LABEL,
-            if action == Some("continue") { Some("0".to_owned()) } else { time(update("monitor")) },
+            if action == Some("continue") { Some("0".to_owned()) } else { time(update_setting("monitor")) },
         ),
         // Without a limit, Marathon pauses: old instances stay until new ones work.
         (DEPLOYMENT_FAILURES_LABEL, (action == Some("rollback")).then(|| "0".to_owned())),
         (HEALTH_RETRIES_LABEL, health_retries(service)),
     ];
+    // A label that the user has set takes precedence.
     for (name, value) in labels {
         if let Some(value) = value {
             app.labels.edit().entry(name.to_owned()).or_insert(value.into());
@@ -65,6 +68,7 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
     }
 }
 
+/// `healthcheck.retries`, or else that of the image; `None` if neither is above 0.
 fn health_retries(service: &Service<'_>) -> Option<String> {
     let configured =
         service.node.find(&["healthcheck", "retries"]).and_then(Node::as_i64).filter(|retries| *retries > 0);
@@ -84,6 +88,7 @@ fn restart(service: &Service<'_>) -> Option<String> {
     let has_always_restarted =
         || service.deployed().is_some_and(|app| app.app().is_some() && app.label(RESTART_LABEL).is_none());
     let attempts = attempts.trim().parse::<u32>().ok();
+    // An empty name means that the file sets no condition. Without a `restart_policy`, the default is `on-failure`.
     let condition = match name {
         "" if policy.is_some() => "always",
         "" if has_always_restarted() => return None,

@@ -149,6 +149,7 @@ pub fn translate_builds(project: &Project, options: &Options) -> Result<Stack, P
     finish(&context, Stack { name: context.stack.clone(), builds, ..Stack::default() })
 }
 
+/// Returns all errors if there are any, or else the stack with its warnings.
 fn finish(context: &Context<'_>, mut stack: Stack) -> Result<Stack, Problems> {
     let errors = context.errors.take();
     if !errors.is_empty() {

@@ -50,6 +50,7 @@ impl Storage {
                 .map(PathBuf::from)
                 .collect()
         };
+        // Each service lists a source once, so a source that is seen again belongs to several services.
         let mut seen = BTreeSet::new();
         let shared =
             services.values().flat_map(sources).filter(|source| !seen.insert(source.clone())).collect();
@@ -62,14 +63,14 @@ impl Storage {
 
     /// Adds an entry unless there is an equal one. Returns its placeholder.
     pub fn add_entry(&mut self, entry: SecretEntry) -> String {
-        let similar = self.entries_by_prefix.entry(entry.prefix.clone()).or_default();
+        let same_prefix = self.entries_by_prefix.entry(entry.prefix.clone()).or_default();
         if let Some(index) =
-            similar.iter().copied().find(|index| self.entries[*index].content == entry.content)
+            same_prefix.iter().copied().find(|index| self.entries[*index].content == entry.content)
         {
             self.entries[index].users.extend(entry.users);
             return self.entries[index].placeholder(index);
         }
-        similar.push(self.entries.len());
+        same_prefix.push(self.entries.len());
         let placeholder = entry.placeholder(self.entries.len());
         self.entries.push(entry);
         placeholder
@@ -127,6 +128,7 @@ impl Mount<'_> {
     }
 }
 
+/// Translates all mounts of a service: `tmpfs`, `volumes`, `configs`, `secrets`, and last the image's VOLUMEs.
 pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, storage: &mut Storage) -> Mounts {
     let node = service.node;
     let tmpfs =
@@ -161,6 +163,7 @@ pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, stor
 }
 
 impl Builder<'_> {
+    /// Translates one item of `volumes` by its type.
     fn add_mount(&mut self, node: &Node) {
         let service = self.service;
         let target = node.text("target").unwrap_or_default();
@@ -210,24 +213,26 @@ impl Builder<'_> {
         }
     }
 
+    /// Adds a tmpfs with the supported ones of its comma-separated options, and warns about the others.
     fn add_tmpfs(&mut self, node: &Node, target: &str, options: &str) {
-        let is_known = |option: &&str| {
+        let is_supported = |option: &&str| {
             let name = option.split('=').next().unwrap_or_default();
             matches!(name, "" | "size" | "mode" | "exec" | "noexec" | "rw" | "nosuid" | "nodev")
         };
-        let (mut known, unknown): (Vec<&str>, Vec<&str>) =
-            options.split(',').map(str::trim).partition(is_known);
-        if !unknown.is_empty() {
+        let (mut supported, unsupported): (Vec<&str>, Vec<&str>) =
+            options.split(',').map(str::trim).partition(is_supported);
+        if !unsupported.is_empty() {
             self.service
-                .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unknown.join(","))));
+                .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unsupported.join(","))));
         }
         // `uid` and `gid` have no effect, so root owns the tmpfs. Drop `mode`: the intended owner needs the default to write.
-        if unknown.iter().any(|option| option.starts_with("uid=") || option.starts_with("gid=")) {
-            known.retain(|option| !option.starts_with("mode="));
+        if unsupported.iter().any(|option| option.starts_with("uid=") || option.starts_with("gid=")) {
+            supported.retain(|option| !option.starts_with("mode="));
         }
-        self.mounts.tmpfs.push(format!("{target}:{}", known.join(",")).trim_end_matches(':').to_owned());
+        self.mounts.tmpfs.push(format!("{target}:{}", supported.join(",")).trim_end_matches(':').to_owned());
     }
 
+    /// Mounts the project's volume `key`. One whose `driver_opts` describe a bind mount becomes a host path.
     fn add_named(&mut self, mount: Mount<'_>, key: &str) {
         let context = self.service.context;
         let Some(volume) = context.project.volumes.get(key) else { return };
@@ -260,6 +265,7 @@ impl Builder<'_> {
 
     /// Mounts a named volume, after checking that its name is valid and that no other `origin` maps to the same path.
     fn add_volume(&mut self, mount: Mount<'_>, volume: Volume, origin: &str, copies_image_files: bool) {
+        // The path is `/STACK/NAME`.
         let name = &volume.path[self.service.context.stack.len() + 2..];
         let is_valid = name.len() <= MAX_VOLUME_NAME
             && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -298,6 +304,7 @@ impl Builder<'_> {
         let directory = &service.context.project.directory;
         let is_written = self.storage.written.contains(source);
         // An absolute path can name a project file too, such as ${PWD}/nginx.conf.
+        // A project in `/` is excluded, since every absolute path would be inside it.
         let is_project_config = directory.parent().is_some()
             && source.starts_with(directory)
             && (source.is_file() || (source.is_dir() && !is_written));
@@ -348,6 +355,7 @@ impl Builder<'_> {
             }
             if !service.is_legacy() && !is_large {
                 self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
+                // The directory has added no files, so those of the deployed service are kept, if it has any.
                 if self.mounts.files.len() == file_count_before {
                     self.keep_deployed_files(mount.target);
                     if self.mounts.files.len() > file_count_before {
@@ -369,6 +377,7 @@ impl Builder<'_> {
         }
     }
 
+    /// Mounts the volume that stands for a path of the project: `./a/b` becomes `/STACK/bind.a.b`.
     fn add_project_volume(&mut self, mount: Mount<'_>, relative: &str) {
         let name = relative.trim_start_matches("./").replace('/', ".").replace(|c| !is_name_char(c), "_");
         let path = format!("/{}/bind.{name}", self.service.context.stack).trim_end_matches('.').to_owned();
@@ -395,6 +404,7 @@ impl Builder<'_> {
             external.set_option("file", true);
             external.set_option("create", !is_shared_database);
         }
+        // Takes the provisional volume out of `named` again, so that it doesn't pin the service to an agent.
         if !is_shared_database {
             self.mounts.named.pop();
         }
@@ -419,7 +429,7 @@ impl Builder<'_> {
         }
         let covered = below(&self.targets, mount.target);
         for file in large_directory::secrets_in(service, source) {
-            if !covered.iter().any(|other| file.starts_with(other)) {
+            if !covered.iter().any(|mount_point| file.starts_with(mount_point)) {
                 let content = self.reader.read_entry(source, mount.target, &file);
                 self.add_files(mount.node, shown, content, Access::default());
             }
@@ -451,9 +461,10 @@ impl Builder<'_> {
             return volume.external.get().is_some_and(External::is_file)
                 || packed_repository(volume.image.as_str()).is_some();
         }
-        let directory = format!("{target}:mode=");
+        // `add_bind` mounts a read-only directory as a tmpfs with a mode, which holds the secret files.
+        let tmpfs_prefix = format!("{target}:mode=");
         let is_directory = deployed.parameters().iter().any(|parameter| {
-            parameter.key.as_str() == "tmpfs" && parameter.value.as_str().starts_with(&directory)
+            parameter.key.as_str() == "tmpfs" && parameter.value.as_str().starts_with(&tmpfs_prefix)
         });
         deployed
             .secret_files()
@@ -464,6 +475,7 @@ impl Builder<'_> {
     /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
     fn keep_deployed_files(&mut self, target: &str) {
         let Some(deployed) = self.service.deployed() else { return };
+        // The last volume is the one that the caller has just added for this directory.
         let is_same = |volume: &definition::Volume| {
             self.mounts.volumes.last().is_some_and(|last| {
                 last.external_name() == volume.external_name() && last.container_path == volume.container_path
@@ -473,14 +485,14 @@ impl Builder<'_> {
             return;
         }
         let Some(deployed_copy) = deployed.copied_directories().remove(target) else { return };
-        let inside = CopiedDirectory {
+        let kept_copy = CopiedDirectory {
             except: &deployed_copy.except | &below(&self.targets, target),
             ..deployed_copy
         };
-        let is_inside = |path: &str| path == target || inside.path_of(target, Path::new(path)).is_some();
+        let is_inside = |path: &str| path == target || kept_copy.path_of(target, Path::new(path)).is_some();
         self.mounts.owners.extend(deployed.file_owners().into_iter().filter(|(path, _)| is_inside(path)));
         self.mounts.files.extend(deployed.secret_files().into_iter().filter(|(path, _)| is_inside(path)));
-        self.reader.empty.extend(inside.empty.iter().map(|path| format!("{target}/{path}")));
+        self.reader.empty.extend(kept_copy.empty.iter().map(|path| format!("{target}/{path}")));
     }
 
     /// Completes `copied` once all mounts are known, and drops the directories that have nothing to copy.
@@ -494,6 +506,7 @@ impl Builder<'_> {
         });
     }
 
+    /// Mounts a path of the agent. Docker's socket is refused; time zone files are read-only, and left out unless allowed.
     fn add_host_path(&mut self, mut mount: Mount<'_>, source: &Path) {
         let text = source.to_string_lossy();
         if source.ends_with("docker.sock") || source.ends_with("podman.sock") {

@@ -31,6 +31,7 @@ pub(super) enum Network {
 }
 
 impl Network {
+    /// The networks from `network_mode` or `networks`. Reports the settings that have no effect.
     pub fn read(service: &Service<'_>) -> Network {
         let context = service.context;
         if let Some(mode) = service.node.get("network_mode") {
@@ -218,6 +219,7 @@ pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> 
     labels
 }
 
+/// Adds the `hostname` from the file. Without one, a service on an overlay network gets its own name if `sets_names`.
 fn add_hostname(service: &Service<'_>, network: &Network, sets_names: bool, parameters: &mut Parameters) {
     let configured = service.node.text("hostname").filter(|name| !name.is_empty() && !has_template(name));
     let Some(configured) = configured else {
@@ -243,13 +245,14 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
         workloads.iter().filter(|workload| workload.network.is_overlay()).collect();
     check_isolation(&Vec::from_iter(members.iter().map(|workload| workload.service)));
     check_addresses(&members);
-    let common = NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
+    let default_network =
+        NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
     let with_subnets = context.project.networks.keys().filter_map(|key| subnets::network(context, key)?.ok());
-    let stack_network = context.options.network.is_none().then_some(common);
+    let stack_network = context.options.network.is_none().then_some(default_network);
     let networks = stack_network.into_iter().chain(with_subnets.map(|network| subnets::definition(&network)));
     let object = |network: NetworkDefinition| {
         let id = network.name.text();
-        let user = members.iter().find(|workload| workload.network.names().contains(&id))?;
+        let first_member = members.iter().find(|workload| workload.network.names().contains(&id))?;
         let mut definition = Definition::Network(Box::new(network));
         definition.set_label(LABEL, &context.stack);
         Some(Object {
@@ -258,20 +261,21 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
             definition,
             phase: 0,
             one_shot: false,
-            location: user.service.node.at.clone(),
+            location: first_member.service.node.at.clone(),
         })
     };
     networks.filter_map(object).collect()
 }
 
+/// Refuses two services with the same static address in one network.
 fn check_addresses(members: &[&Workload<'_>]) {
     let mut owners = BTreeMap::new();
     for Workload { service, addresses, .. } in members.iter().copied() {
         for (network, address) in addresses {
-            if let Some(other) = owners.insert((network, address), service.name) {
+            if let Some(other_service) = owners.insert((network, address), service.name) {
                 service.refuse(
                     service.node.get("networks").unwrap_or(service.node),
-                    &format!("it and {other} both have the address {address}"),
+                    &format!("it and {other_service} both have the address {address}"),
                 );
             }
         }

@@ -8,6 +8,7 @@ use super::service::{Context, Service, Services, app_segment, texts};
 use super::{health, ids};
 use crate::Node;
 
+/// The project's services, each marked as an app or a job, with its phase, depth and aliases from `links`.
 pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     let service_nodes = &context.project.services;
     let awaited_with = |condition: &str| -> BTreeSet<&str> {
@@ -67,6 +68,7 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     looks_like_job
 }
 
+/// Refuses names that give an empty ID, or the same ID as another service.
 fn check_ids(services: &Services<'_>) {
     let mut taken = BTreeMap::new();
     for service in services.values() {
@@ -86,13 +88,16 @@ fn set_phases(services: &mut Services<'_>) {
     let mut pending_dependencies = BTreeMap::new();
     for service in services.values() {
         let node = service.node;
-        let known = node.map("depends_on").filter(|(name, _)| services.contains_key(name));
-        let count = known.map(|(name, _)| dependents.entry(name).or_default().push(service.name)).count();
+        let dependencies = node.map("depends_on").filter(|(name, _)| services.contains_key(name));
+        // One pass registers the service with each dependency and counts them.
+        let count =
+            dependencies.map(|(name, _)| dependents.entry(name).or_default().push(service.name)).count();
         pending_dependencies.insert(service.name, count);
     }
     let mut ready: Vec<&str> =
         pending_dependencies.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
     while let Some(name) = ready.pop() {
+        // A dependent of a job must wait for the next phase.
         let earliest_phase = services[name].phase + usize::from(services[name].is_job);
         let depth = services[name].depth + 1;
         for dependent in dependents.remove(name).unwrap_or_default() {
@@ -114,8 +119,8 @@ fn set_phases(services: &mut Services<'_>) {
 pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Vec<String> {
     let mut apps = Vec::new();
     for (name, dependency) in service.node.map("depends_on") {
-        let Some(other) = services.get(name).filter(|other| !other.is_job) else { continue };
-        if dependency.text("condition") == Some("service_healthy") && health::is_missing(other) {
+        let Some(target) = services.get(name).filter(|target| !target.is_job) else { continue };
+        if dependency.text("condition") == Some("service_healthy") && health::is_missing(target) {
             let message = format!(
                 "it waits only until {name} runs, since that has no health check; give {name} a healthcheck.test"
             );

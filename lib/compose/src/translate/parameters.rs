@@ -36,6 +36,7 @@ impl Parameters {
     }
 }
 
+/// Whether a key's value becomes a Docker parameter unchanged.
 pub(super) fn is_copied(key: &str) -> bool {
     COPIED.iter().any(|(known, _)| *known == key)
 }
@@ -43,6 +44,7 @@ pub(super) fn is_copied(key: &str) -> bool {
 pub(super) fn read(service: &Service<'_>) -> Parameters {
     let node = service.node;
     let mut parameters = Parameters::default();
+    // The parameter takes only the program; `arguments` has the other words.
     if node.get("entrypoint").is_some() {
         parameters.add("entrypoint", texts(node, "entrypoint").next().map_or("", |(program, _)| program));
     }
@@ -56,6 +58,7 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         items.iter().for_each(|item| parameters.add(parameter, &scalar(item)));
     }
     for (name, limit) in node.map("ulimits") {
+        // A single number is both the soft and the hard limit.
         let part = |key| scalar(limit.get(key).unwrap_or(limit));
         parameters.add("ulimit", &format!("{name}={}:{}", part("soft"), part("hard")));
     }
@@ -91,6 +94,7 @@ pub(super) fn arguments(service: &Node) -> Vec<String> {
         .collect()
 }
 
+/// Adds `devices` and reserved CDI devices. A source that is not an absolute path is passed on by its name alone.
 fn add_devices(service: &Node, parameters: &mut Parameters) {
     for device in service.list("devices") {
         let source = device.text("source").unwrap_or_default();
@@ -110,6 +114,7 @@ fn add_devices(service: &Node, parameters: &mut Parameters) {
     }
 }
 
+/// Translates `pid`, `ipc` and `security_opt`, and refuses an unsupported `runtime`.
 fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
     let node = service.node;
     for (key, value) in ["pid", "ipc"].into_iter().filter_map(|key| Some((key, node.get(key)?))) {

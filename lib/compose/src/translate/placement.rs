@@ -13,6 +13,7 @@ pub(super) fn sets(workloads: &[Workload<'_>]) -> Vec<PlacementSet> {
         data(workload).for_each(|key| users.entry(key).or_default().push(index));
     }
     let mut sets = Vec::new();
+    // Each round collects one component. Visited keys are removed from `users`, so the next round starts a new one.
     while let Some((_, mut pending)) = users.pop_first() {
         let mut members = BTreeSet::new();
         while let Some(index) = pending.pop() {
@@ -34,6 +35,7 @@ enum Data<'a> {
     Host(&'a str),
 }
 
+/// Everything that ties a workload to an agent.
 fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
     let mut data = Vec::new();
     if workload.is_pinned() {
@@ -65,10 +67,11 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
         }
         if count > 0 {
             for (port, _) in workload.ports.fixed() {
-                let other = ports.insert(port, service.name).or((count > 1).then_some("its other replicas"));
-                if let Some(other) = other {
+                // A port conflicts with another member's, or with the service's own further replicas.
+                let rival = ports.insert(port, service.name).or((count > 1).then_some("its other replicas"));
+                if let Some(rival) = rival {
                     let message = format!(
-                        "it and {other} need port {port} on the one agent that has their volumes; change the port, or \
+                        "it and {rival} need port {port} on the one agent that has their volumes; change the port, or \
                          use --dynamic_ports"
                     );
                     service.refuse(service.node.get("ports").unwrap_or(service.node), &message);

@@ -128,6 +128,7 @@ impl Ports {
             }
         }
         let requested = if options.dynamic_ports { "" } else { port.text("published").unwrap_or_default() };
+        // 0 stands for any port.
         let first_port =
             requested.split('-').next().and_then(|first_port| first_port.parse().ok()).unwrap_or(0);
         let published = match (form, first_port) {
@@ -142,12 +143,10 @@ impl Ports {
             }
         };
         let host = published.is_none().then_some(first_port);
-        match self
-            .0
-            .iter_mut()
-            .find(|known| known.container == container && known.host == host && known.published == published)
-        {
-            Some(known) if known.protocol != protocol => known.protocol = "udp,tcp",
+        match self.0.iter_mut().find(|mapping| {
+            mapping.container == container && mapping.host == host && mapping.published == published
+        }) {
+            Some(mapping) if mapping.protocol != protocol => mapping.protocol = "udp,tcp",
             Some(_) => {}
             None => self.0.push(Mapping { container, host, published, protocol, at: port.at.clone() }),
         }
@@ -190,14 +189,16 @@ impl Ports {
                 DEFAULT_INGRESS_PORT
             }));
         }
+        // Each port is inserted at the front, so going backwards keeps their order.
         for container in ingress_ports.into_iter().take(MAX_PORTS).rev() {
             // Gateways don't reach a port that only its own host publishes.
-            let is_usable = |known: &Mapping| {
-                known.protocol != "udp"
-                    && known.published.is_none_or(|publication| publication.address.is_none())
+            let is_usable = |existing: &Mapping| {
+                existing.protocol != "udp"
+                    && existing.published.is_none_or(|publication| publication.address.is_none())
             };
-            let known = self.0.iter().position(|known| known.container == container && is_usable(known));
-            let mapping = match known {
+            let existing =
+                self.0.iter().position(|existing| existing.container == container && is_usable(existing));
+            let mapping = match existing {
                 Some(index) => self.0.remove(index),
                 None => {
                     Mapping { container, host: None, published: None, protocol: "tcp", at: rule.at.clone() }
@@ -243,6 +244,7 @@ impl Ports {
     }
 }
 
+/// The container's port in an item of `ports`.
 fn target(port: &Node) -> Option<u16> {
     u16::try_from(port.get("target")?.as_i64()?).ok()
 }

@@ -66,8 +66,11 @@ fn megabytes(size: &Node) -> Option<f64> {
 fn amount(service: &Service<'_>, reserved: Option<f64>, limit: Option<f64>, default: f64) -> Amount {
     if let Some((reserved, limit)) = reserved.zip(limit).filter(|(reserved, limit)| reserved > limit) {
         let node = service.node;
-        let at = node.find(&["deploy", "resources", "reservations"]).or(node.get("mem_reservation"));
-        service.refuse(at.unwrap_or(node), &format!("the reservation {reserved} is above its limit {limit}"));
+        let culprit = node.find(&["deploy", "resources", "reservations"]).or(node.get("mem_reservation"));
+        service.refuse(
+            culprit.unwrap_or(node),
+            &format!("the reservation {reserved} is above its limit {limit}"),
+        );
     }
     let request = match limit {
         Some(limit) if service.context.options.limits_are_requests => limit,
@@ -80,6 +83,7 @@ pub(super) fn reserved_devices(service: &Node) -> &[Node] {
     service.find(&["deploy", "resources", "reservations", "devices"]).map_or(&[], Node::items)
 }
 
+/// The number of GPUs from `gpus` and reserved devices, or else from `runtime: nvidia`.
 fn gpus(service: &Service<'_>) -> i64 {
     let node = service.node;
     let mut requests: Vec<&Node> = match node.get("gpus") {
@@ -102,6 +106,7 @@ fn gpus(service: &Service<'_>) -> i64 {
         if service.is_job {
             service.refuse(request, "a one-shot job can't have GPUs; use `tepui run --gpus`");
         }
+        // Without a count, or with -1 for all, the service gets one GPU for each listed ID, and at least one.
         request.get("count").and_then(Node::as_i64).filter(|count| *count >= 0).unwrap_or_else(|| {
             let count = request.list("device_ids").len().max(1);
             service.warn(

@@ -35,6 +35,7 @@ impl Builder<'_> {
                 return Access { mode, owner: None };
             };
             service.warn_until_update(id, "a secret's uid or gid");
+            // Everyone may read the file, and may execute it if anyone could.
             return Access {
                 mode: mode.map(|mode| mode | 0o444 | if mode & 0o111 == 0 { 0 } else { 0o111 }),
                 owner: None,
@@ -89,6 +90,7 @@ impl Builder<'_> {
         self.add_files(item, key, content.map(|content| vec![content]), access);
     }
 
+    /// Warns about the symlinks that the reader has left out since the last call.
     fn warn_of_skipped_links(&mut self, node: &Node, shown: &str) {
         let links = std::mem::take(&mut self.reader.skipped_links);
         if links.is_empty() {
@@ -122,6 +124,7 @@ impl Builder<'_> {
         self.warn_of_skipped_links(node, shown);
         files.sort_by(|a, b| a.target.cmp(&b.target));
         for Content { target, bytes, is_executable, own_access } in files {
+            // The entry is named after the last component of the mount point, without the suffix of a copied single file.
             let name = target
                 .trim_end_matches(SINGLE_FILE)
                 .trim_end_matches('/')
@@ -137,6 +140,7 @@ impl Builder<'_> {
                 users: vec![self.index],
                 location: node.at.clone(),
             });
+            // An explicit `mode` wins over the file's own mode and owner, and those over the defaults.
             let keeps_access = self.service.is_current() && access.mode.is_none();
             let own_access = if keeps_access { own_access } else { None };
             let default_mode = if is_executable { 0o555 } else { 0o444 };

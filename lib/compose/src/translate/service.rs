@@ -77,10 +77,12 @@ impl Service<'_> {
     }
 
     /// Warns about a key that only the current rules apply.
-    pub fn warn_until_update(&self, node: &Node, what: &str) {
+    pub fn warn_until_update(&self, node: &Node, feature: &str) {
         self.warn(
             node,
-            &format!("{what} has no effect until its next update, or `tepui compose up -d --force-recreate`"),
+            &format!(
+                "{feature} has no effect until its next update, or `tepui compose up -d --force-recreate`"
+            ),
         );
     }
 

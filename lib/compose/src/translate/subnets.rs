@@ -17,6 +17,7 @@ use crate::Node;
 pub(super) fn network(context: &Context<'_>, key: &str) -> Option<Result<NewNetwork, String>> {
     let node = context.project.networks.get(key).filter(|node| !node.flag("external"))?;
     let mut configs = node.find(&["ipam", "config"])?.items().iter();
+    // The first IPv4 subnet; those of IPv6 have colons.
     let config = configs.find(|config| config.text("subnet").is_some_and(|text| !text.contains(':')))?;
     if matches!(node.text("driver"), Some("macvlan" | "ipvlan")) {
         return Some(Err("containers can't have addresses in the hosts' own network".to_owned()));
@@ -41,10 +42,10 @@ pub(super) fn network(context: &Context<'_>, key: &str) -> Option<Result<NewNetw
     };
     let attachments =
         context.project.services.values().filter_map(|service| service.find(&["networks", key]));
-    let taken =
+    let static_addresses =
         attachments.filter_map(|attachment| attachment.text("ipv4_address")?.trim().parse().ok()).collect();
     let parsed = NewNetwork::parse(&request).map_err(|why| why.to_string());
-    Some(parsed.map(|network| NewNetwork { range: largest_gap(network.range, &taken), ..network }))
+    Some(parsed.map(|network| NewNetwork { range: largest_gap(network.range, &static_addresses), ..network }))
 }
 
 /// The largest part of a range without static addresses, from which the other containers get theirs.
@@ -52,6 +53,7 @@ fn largest_gap(range: AddressRange, taken: &BTreeSet<Ipv4Addr>) -> AddressRange 
     let ends = taken.range(range.first..=range.last).map(|address| address.to_bits());
     let mut first = range.first.to_bits();
     let mut gaps = Vec::new();
+    // Each taken address ends a gap, and the address after the range ends the last one.
     for end in ends.chain([range.last.to_bits() + 1]) {
         if first < end {
             gaps.push(AddressRange { first: first.into(), last: (end - 1).into() });
