@@ -89,6 +89,7 @@ impl Election {
         let has_own_node =
             self.own_node.as_ref().is_some_and(|node| candidates.iter().any(|c| c.name == *node));
         self.first = candidates.into_iter().next();
+        // Another node is first now, so the leader is unknown until that node has been read.
         if self.leader.as_ref().map(|(node, _)| node) != self.first.as_ref() {
             self.leader = None;
         }
@@ -112,7 +113,7 @@ impl Election {
         self.first.as_ref().map(Candidate::name)
     }
 
-    /// Parses the content of the leader's node.
+    /// Parses the content of the leader's node. Does nothing if `node` is no longer the first.
     ///
     /// # Errors
     /// The node has no valid address. Mesos: there is no known leader then until the node is gone.
@@ -145,6 +146,7 @@ pub(crate) fn parse_candidate(node: &str, content: &[u8]) -> Option<Leader> {
     Some(content).filter(|content| content.len() <= MAX_CONTENT).and_then(parse)
 }
 
+/// Reads a MasterInfo in JSON. The host is the first that is set of `address.ip`, the pid's host and the host names.
 fn leader_in_json(content: &[u8]) -> Option<Leader> {
     let info: serde_json::Value = serde_json::from_slice(content).ok()?;
     let text = |value: &serde_json::Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
@@ -184,7 +186,7 @@ fn leader_in_protobuf(content: &[u8]) -> Option<Leader> {
     leader(host, port, info.hostname)
 }
 
-/// Refuses hosts that are not valid in a URL.
+/// Builds a leader; `None` for port 0 or a host that is not valid in a URL. The host replaces a missing or invalid `hostname`.
 fn leader(host: String, port: u16, hostname: Option<String>) -> Option<Leader> {
     let address = Some(HostPort { host, port }).filter(|address| port > 0 && is_valid_host(&address.host))?;
     let hostname = hostname.filter(|name| is_valid_host(name));

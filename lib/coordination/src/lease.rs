@@ -65,6 +65,7 @@ impl Lease {
     /// Whether its holder may act now. Check this before sending anything: a process that was stopped for a while
     /// notices here that it no longer leads.
     pub fn holds(&self) -> bool {
+        // `u64::MAX` marks an endless lease.
         match self.0.load(Ordering::Acquire) {
             u64::MAX => true,
             end => BootInstant::now().nanos() < end,

@@ -94,9 +94,9 @@ impl MasterLocator {
         };
         let detector = self.detector(limit);
         let mut leader = detector.leader();
-        let found = tokio::time::timeout(limit, leader.wait_for(Option::is_some)).await;
-        let found = found.ok().and_then(|found| found.ok()?.clone());
-        found.map(|leader| leader.address).ok_or_else(|| NoLeaderError(url.clone(), limit))
+        let outcome = tokio::time::timeout(limit, leader.wait_for(Option::is_some)).await;
+        let outcome = outcome.ok().and_then(|outcome| outcome.ok()?.clone());
+        outcome.map(|leader| leader.address).ok_or_else(|| NoLeaderError(url.clone(), limit))
     }
 }
 

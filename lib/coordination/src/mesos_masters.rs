@@ -57,8 +57,8 @@ pub enum Eligibility {
 
 impl Eligibility {
     /// The state after a reading of the nodes.
-    pub(crate) fn after(&self, found: Option<&MesosMaster>) -> Eligibility {
-        match (self, found.cloned()) {
+    pub(crate) fn after(&self, mesos_master: Option<&MesosMaster>) -> Eligibility {
+        match (self, mesos_master.cloned()) {
             (Eligibility::Refused(_), _) => self.clone(),
             (_, None) => Eligibility::Eligible,
             (Eligibility::Unknown, Some(master)) => Eligibility::Refused(master),
@@ -79,6 +79,7 @@ impl MesosMasters {
         nodes.iter().map(String::as_str).filter(is_unread).collect()
     }
 
+    /// Records a candidate's node as read, and whether it is that of a Mesos master.
     pub(crate) fn read(&mut self, name: &str, content: &[u8]) {
         let Some(node) = Candidate::parse(name) else { return };
         let master = is_mesos_master(name, content).then(|| {

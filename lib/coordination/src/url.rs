@@ -59,9 +59,9 @@ impl ZooKeeperUrl {
 
     /// Whether every server is on this host.
     pub fn is_local(&self) -> bool {
-        let local =
+        let is_local_host =
             |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        self.servers.iter().all(|server| local(&server.host))
+        self.servers.iter().all(|server| is_local_host(&server.host))
     }
 
     /// Refuses to publish a loopback address to other hosts. The message names the process, and the flags that change
@@ -110,6 +110,7 @@ fn lines(text: &str) -> Vec<String> {
     urls
 }
 
+/// Parses one URL.
 fn single(text: &str) -> Result<ZooKeeperUrl, BadUrl> {
     let rest = text.strip_prefix("zk://").ok_or(bad("the URL doesn't begin with zk://"))?;
     let (rest, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -130,14 +131,15 @@ fn single(text: &str) -> Result<ZooKeeperUrl, BadUrl> {
     Ok(ZooKeeperUrl { servers, logins: login.map(str::to_owned).into_iter().collect(), path: node(path)? })
 }
 
+/// Parses `host[:port]` or `[IPv6][:port]`.
 fn server(text: &str) -> Result<HostPort, BadUrl> {
     let bad = bad("a server is not host:port");
-    let number = |port: &str| port.parse::<u16>().ok().filter(|port| *port > 0).ok_or(bad.clone());
+    let parse_port = |port: &str| port.parse::<u16>().ok().filter(|port| *port > 0).ok_or(bad.clone());
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, DEFAULT_PORT),
-        Some((host, rest)) => (host, number(rest.strip_prefix(':').ok_or(bad.clone())?)?),
+        Some((host, rest)) => (host, parse_port(rest.strip_prefix(':').ok_or(bad.clone())?)?),
         None => match text.split_once(':') {
-            Some((host, port)) => (host, number(port)?),
+            Some((host, port)) => (host, parse_port(port)?),
             None => (text, DEFAULT_PORT),
         },
     };
@@ -157,6 +159,7 @@ fn node(path: &str) -> Result<String, BadUrl> {
         let why = format!("the path must appear once, after the last server, but is '{shown}'");
         return Err(BadUrl(why.into()));
     }
+    // ZooKeeper refuses control characters and these Unicode ranges in paths, and reserves `/zookeeper`.
     let is_valid_segment = |part: &str| {
         !part.is_empty()
             && part != "."

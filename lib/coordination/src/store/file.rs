@@ -140,8 +140,8 @@ impl FileStore {
         work: impl FnOnce(&File) -> Result<T, FencedStoreError> + Send + 'static,
     ) -> Result<T, FencedStoreError> {
         let path = file.path.clone();
-        let done = background::spawn_blocking(move || work(&file)).await;
-        done.map_err(|_| FencedStoreError::Ended { path })?
+        let outcome = background::spawn_blocking(move || work(&file)).await;
+        outcome.map_err(|_| FencedStoreError::Ended { path })?
     }
 }
 
@@ -149,9 +149,9 @@ impl FencedStore for FileStore {
     fn lead(&mut self, least_epoch: u64) -> StoreFuture<'_, StoreContents> {
         Box::pin(async move {
             self.epoch = None;
-            let found = FileStore::on_thread(self.file.clone(), move |file| file.lead(least_epoch)).await?;
-            self.epoch = Some(found.epoch);
-            Ok(found)
+            let stored = FileStore::on_thread(self.file.clone(), move |file| file.lead(least_epoch)).await?;
+            self.epoch = Some(stored.epoch);
+            Ok(stored)
         })
     }
 
@@ -201,15 +201,16 @@ impl File {
     ) -> Result<T, FencedStoreError> {
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         let run = || -> Result<T, redb::Error> {
-            let open = database.take().map_or_else(|| builder().open(&self.path), Ok)?;
-            let transaction = database.insert(open).begin_write()?;
-            let done = work(&transaction)?;
+            // Opens the file again if a full disk has closed it.
+            let opened = database.take().map_or_else(|| builder().open(&self.path), Ok)?;
+            let transaction = database.insert(opened).begin_write()?;
+            let output = work(&transaction)?;
             if commit {
                 transaction.commit()?;
             } else {
                 transaction.abort()?;
             }
-            Ok(done)
+            Ok(output)
         };
         let allocated_before =
             (commit && self.has_reserve).then(|| reserved_room::allocated_bytes(&self.path));
@@ -225,8 +226,8 @@ impl File {
             *database = None;
         }
         // A commit may shrink the file, which frees its reserve. Some file systems can't reserve blocks.
-        if let Some(before) = allocated_before
-            && let Err(error) = reserved_room::reserve(&self.path, before)
+        if let Some(allocated) = allocated_before
+            && let Err(error) = reserved_room::reserve(&self.path, allocated)
         {
             tracing::debug!(path = %self.path.display(), %error, "failed to reserve room");
         }
@@ -242,8 +243,8 @@ impl File {
         match self.transaction(stored_format, false)? {
             None | Some(FORMAT) => Ok(()),
             Some(OLD_FORMAT) if self.old_tables.is_some() => Ok(()),
-            Some(found) if found > FORMAT => {
-                Err(FencedStoreError::NewerFormat { store, found, reads: FORMAT })
+            Some(format) if format > FORMAT => {
+                Err(FencedStoreError::NewerFormat { store, found: format, reads: FORMAT })
             }
             Some(_) => Err(FencedStoreError::Damaged { place: store }),
         }
@@ -252,28 +253,29 @@ impl File {
     /// Raises the epoch and reads all records in one transaction, which also converts a file of the old format.
     fn lead(&self, least_epoch: u64) -> Result<StoreContents, FencedStoreError> {
         let contents = |transaction: &WriteTransaction| {
-            let mut found = self.contents(transaction)?;
-            found.epoch = next_epoch(found.epoch, least_epoch);
+            let mut stored = self.contents(transaction)?;
+            stored.epoch = next_epoch(stored.epoch, least_epoch);
             let mut meta = transaction.open_table(META)?;
             let is_old_format =
                 meta.insert("format", FORMAT)?.is_some_and(|format| format.value() == OLD_FORMAT);
-            meta.insert("epoch", found.epoch)?;
+            meta.insert("epoch", stored.epoch)?;
             if is_old_format {
                 let mut records = transaction.open_table(RECORDS)?;
-                for (key, value) in &found.records {
+                for (key, value) in &stored.records {
                     records.insert(&**key, &**value)?;
                 }
-                tracing::info!(path = %self.path.display(), records = found.records.len(), "converted the file to the format of this version");
+                tracing::info!(path = %self.path.display(), records = stored.records.len(), "converted the file to the format of this version");
             }
-            Ok(found)
+            Ok(stored)
         };
         self.transaction(contents, true)
     }
 
+    /// All records, without changing the file; `None` if no leader has written it yet.
     fn read(&self) -> Result<Option<StoreContents>, FencedStoreError> {
         let contents = |transaction: &WriteTransaction| {
-            let found = self.contents(transaction)?;
-            Ok(stored_format(transaction)?.and(Some(found)))
+            let stored = self.contents(transaction)?;
+            Ok(stored_format(transaction)?.and(Some(stored)))
         };
         self.transaction(contents, false)
     }

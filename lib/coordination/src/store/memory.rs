@@ -49,10 +49,10 @@ impl FencedStore for MemoryStore {
     fn lead(&mut self, least_epoch: u64) -> StoreFuture<'_, StoreContents> {
         let mut contents = self.contents();
         contents.epoch = next_epoch(contents.epoch, least_epoch);
-        let found = contents.clone();
+        let snapshot = contents.clone();
         drop(contents);
-        self.epoch = Some(found.epoch);
-        Box::pin(ready(Ok(found)))
+        self.epoch = Some(snapshot.epoch);
+        Box::pin(ready(Ok(snapshot)))
     }
 
     fn write(&mut self, changes: Vec<RecordChange>) -> StoreFuture<'_, ()> {
@@ -65,6 +65,7 @@ impl FencedStore for MemoryStore {
 
     fn read(&mut self) -> StoreFuture<'_, Option<StoreContents>> {
         let contents = self.contents().clone();
-        Box::pin(ready(Ok(Some(contents).filter(|found| found.epoch > 0))))
+        // Epoch 0 means that no leader has acquired the store yet.
+        Box::pin(ready(Ok(Some(contents).filter(|contents| contents.epoch > 0))))
     }
 }

@@ -124,6 +124,7 @@ pub async fn replace_contents(
     let mut obsolete = store.lead(contents.epoch.saturating_add(1)).await?.records;
     let mut changes = Vec::new();
     for (key, value) in contents.records {
+        // Unchanged records are not written. What remains in `obsolete` afterwards is not in `contents`.
         if obsolete.remove(&key).as_ref() != Some(&value) {
             changes.push(RecordChange::Put { key, value });
         }

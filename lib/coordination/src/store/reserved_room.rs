@@ -20,16 +20,17 @@ pub(super) fn allocated_bytes(path: &Path) -> u64 {
 }
 
 /// Allocates the file's holes and [`ROOM`] beyond its end, as far as there is space. Its length doesn't change.
-/// `before` is the earlier allocation: blocks that the file has freed since then are always reclaimed.
-pub(super) fn reserve(path: &Path, before: u64) -> io::Result<()> {
+/// Blocks that the file has freed since it had `allocated_before` bytes are always reclaimed.
+pub(super) fn reserve(path: &Path, allocated_before: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let metadata = file.metadata()?;
     let allocated = allocated_bytes(path);
     let disk = fstatvfs(&file)?;
     let available = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(SPARED);
-    let wanted = (metadata.len() + ROOM).min(before.max(allocated + available / STORES));
-    if wanted > allocated {
-        fallocate(&file, FallocateFlags::KEEP_SIZE, 0, wanted)?;
+    // A store takes at most its share of the free space.
+    let target_bytes = (metadata.len() + ROOM).min(allocated_before.max(allocated + available / STORES));
+    if target_bytes > allocated {
+        fallocate(&file, FallocateFlags::KEEP_SIZE, 0, target_bytes)?;
     }
     Ok(())
 }

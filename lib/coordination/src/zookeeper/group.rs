@@ -102,8 +102,8 @@ impl<'a> Group<'a> {
     /// Reads the nodes, but steps down on time if the lease expires meanwhile.
     async fn read_within_lease(&mut self) -> Result<(), Error> {
         let Some(lease) = self.lease.clone() else { return self.read_nodes().await };
-        let left = lease.left(BootInstant::now());
-        let result = tokio::time::timeout(left, self.read_nodes()).await;
+        let remaining = lease.left(BootInstant::now());
+        let result = tokio::time::timeout(remaining, self.read_nodes()).await;
         // A response just after the lease's expiry may have started a new lease, which must not be given up.
         let is_same_lease = self.lease.as_ref().is_some_and(|current| current.is(&lease));
         if is_same_lease && !lease.holds() {
@@ -168,15 +168,16 @@ impl<'a> Group<'a> {
                 result = self.list_candidates().await?;
             }
         }
-        let mesos = self.mesos_masters.first();
-        let is_behind =
-            mesos.zip(self.election.own()).is_some_and(|(mesos, own_node)| mesos.is_ahead_of(own_node));
+        let mesos_master = self.mesos_masters.first();
+        let is_behind = mesos_master
+            .zip(self.election.own())
+            .is_some_and(|(mesos_master, own_node)| mesos_master.is_ahead_of(own_node));
         self.publisher.eligibility.send_if_modified(|eligibility| {
-            let before = std::mem::replace(eligibility, eligibility.after(mesos));
-            if let (Eligibility::Unknown, Some(mesos)) = (&before, mesos) {
-                tracing::error!(ensemble = %self.session.url, "{mesos} uses this path; not joining its election");
+            let previous = std::mem::replace(eligibility, eligibility.after(mesos_master));
+            if let (Eligibility::Unknown, Some(mesos_master)) = (&previous, mesos_master) {
+                tracing::error!(ensemble = %self.session.url, "{mesos_master} uses this path; not joining its election");
             }
-            before != *eligibility
+            previous != *eligibility
         });
         if !self.publisher.is_blocked() {
             self.apply_result(result);
@@ -226,6 +227,7 @@ impl<'a> Group<'a> {
         let (client, path) = (self.session.client.clone(), self.session.path().to_owned());
         // Requested in this order, so that the names are at least as new as the majority's state at the first request.
         let synced = self.sync_with_quorum(&client, &path)?;
+        // A watch fires only once, so a new one is set only if none is pending.
         if self.watch.is_some() {
             let (synced, nodes) = tokio::join!(synced, client.list_children(&path));
             synced?;
@@ -260,6 +262,7 @@ impl<'a> Group<'a> {
         Ok(stat.is_none())
     }
 
+    /// Renews or starts the lease if this process is first, and steps down otherwise. An expired lease starts a new term.
     fn apply_result(&mut self, result: ElectionResult) {
         match result {
             ElectionResult::Leads { until } => {
@@ -273,6 +276,7 @@ impl<'a> Group<'a> {
         }
     }
 
+    /// Starts a term with a lease that lasts until `until`, and publishes it.
     fn lead(&mut self, until: BootInstant) {
         let lease = Lease::until(until);
         let own_node = self.election.own().map(|name| format!("{}/{name}", self.session.path()));
@@ -282,6 +286,7 @@ impl<'a> Group<'a> {
         self.publisher.leadership.send_replace(Leadership::Leading(Box::new(LeaderTerm { lease, session })));
     }
 
+    /// Revokes the lease and publishes the standby state. Does nothing if this process doesn't lead.
     fn step_down(&mut self, why: &str) {
         if let Some(lease) = self.lease.take() {
             tracing::warn!(why, "this master is no longer the leader");
@@ -290,6 +295,7 @@ impl<'a> Group<'a> {
         }
     }
 
+    /// Reads the first candidate's node unless it is known, and publishes the leader.
     async fn read_leader(&mut self) -> Result<(), Error> {
         while let Some(node) = self.election.unread().map(str::to_owned) {
             match self.session.client.get_data(&format!("{}/{node}", self.session.path())).await {
@@ -366,6 +372,7 @@ impl<'a> Group<'a> {
         }
     }
 
+    /// The candidate node that belongs to this session, if there is one.
     async fn find_own(&mut self) -> Result<Option<String>, Error> {
         let (client, path) = (self.session.client.clone(), self.session.path().to_owned());
         let session_id = client.session_id().0;
@@ -403,7 +410,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Logs a failed reading, once for each reason.
+    /// Logs a failed reading, once for each reason. After a session timeout of failures, the leader becomes unknown.
     fn handle_failure(&mut self, error: &Error) {
         let now = BootInstant::now();
         // The failure of a single server doesn't make the leader unknown.

@@ -129,23 +129,23 @@ impl Session {
             Err(Error::NoNode) => Vec::new(),
             other => other.map_err(failed)?,
         };
-        let mut found: Vec<_> =
+        let mut candidates: Vec<_> =
             nodes.iter().filter_map(|name| crate::election::Candidate::parse(name)).collect();
-        found.sort_unstable();
-        Ok(found.iter().map(|candidate| candidate.name().to_owned()).collect())
+        candidates.sort_unstable();
+        Ok(candidates.iter().map(|candidate| candidate.name().to_owned()).collect())
     }
 
     /// The addresses of all candidates.
     pub async fn candidate_addresses(&self) -> Result<Vec<crate::Leader>, NoSession> {
-        let mut found = Vec::new();
+        let mut addresses = Vec::new();
         for node in self.candidates().await? {
             match self.client.get_data(&format!("{}/{node}", self.path())).await {
-                Ok((content, _)) => found.extend(crate::election::parse_candidate(&node, &content)),
+                Ok((content, _)) => addresses.extend(crate::election::parse_candidate(&node, &content)),
                 Err(Error::NoNode) => {}
                 Err(source) => return Err(NoSession { url: self.url.clone(), source }),
             }
         }
-        Ok(found)
+        Ok(addresses)
     }
 }
 
@@ -188,8 +188,8 @@ pub fn connect_to_zookeeper(
 
 /// How long a server may be silent before another one is tried. A leader must reach one within two thirds of its
 /// session timeout, and the next server may be silent as well. The client's default is two fifths.
-fn connection_timeout(session: Duration) -> Duration {
-    (session / 5).max(MIN_CONNECTION_TIMEOUT.min(session * 2 / 5))
+fn connection_timeout(session_timeout: Duration) -> Duration {
+    (session_timeout / 5).max(MIN_CONNECTION_TIMEOUT.min(session_timeout * 2 / 5))
 }
 
 /// Request to the election task.

@@ -34,17 +34,18 @@ impl Session {
     }
 
     /// The ACL entries of this session's credentials as ZooKeeper stores them, read from this process's candidate node.
-    async fn own_rights(&self, candidate: &str) -> Result<Vec<Acl>, Error> {
-        let (mut acls, _) = self.client.get_acl(candidate).await?;
+    async fn own_rights(&self, candidate_path: &str) -> Result<Vec<Acl>, Error> {
+        let (mut acls, _) = self.client.get_acl(candidate_path).await?;
         acls.retain(|acl| acl.scheme() != "world");
         Ok(acls)
     }
 
     /// Gives all credentials of this session access to the masters' path, in place of former passwords of the same
     /// users. Entries of other users stay.
-    pub(super) async fn share_path(&self, candidate: &str) -> Result<(), Error> {
-        let session_acls = self.own_rights(candidate).await?;
+    pub(super) async fn share_path(&self, candidate_path: &str) -> Result<(), Error> {
+        let session_acls = self.own_rights(candidate_path).await?;
         let (current_acls, _) = self.client.get_acl(self.path()).await?;
+        // A path whose ACL has none of this session's entries is left as it is.
         let is_listed_in_acl = current_acls.iter().any(|acl| session_acls.contains(acl));
         if !is_listed_in_acl {
             return Ok(());
@@ -52,12 +53,12 @@ impl Session {
         let users: Vec<&str> = session_acls.iter().map(user).collect();
         let other_users_acls =
             current_acls.iter().filter(|acl| acl.scheme() != "digest" || !users.contains(&user(acl)));
-        let wanted: Vec<Acl> = session_acls.iter().chain(other_users_acls).cloned().collect();
-        if is_same(&wanted, &current_acls) {
+        let new_acls: Vec<Acl> = session_acls.iter().chain(other_users_acls).cloned().collect();
+        if is_same(&new_acls, &current_acls) {
             return Ok(());
         }
         tracing::info!(ensemble = %self.url, node = self.path(), "the node belongs to the users in --zk from now on");
-        match self.client.set_acl(self.path(), &wanted, None).await {
+        match self.client.set_acl(self.path(), &new_acls, None).await {
             // An operator has set another ACL.
             Ok(_) | Err(Error::NoAuth) => Ok(()),
             Err(error) => Err(error),

@@ -38,6 +38,7 @@ impl Head {
 
 /// Reads the content of the root node `path`.
 pub(crate) fn read_head(content: &[u8], path: &str) -> Result<Head, FencedStoreError> {
+    // The format is read by itself first, since the head of a newer format may not parse.
     let format = serde_json::from_slice::<serde_json::Value>(content).ok();
     let format = format.and_then(|head| head["format"].as_u64());
     match (format, serde_json::from_slice::<Head>(content)) {
@@ -79,8 +80,8 @@ pub(crate) fn name_of(key: &str) -> String {
 pub(crate) fn key_of(name: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(name.len());
     let mut rest = name.as_bytes();
-    while let Some((first, more)) = rest.split_first() {
-        rest = more;
+    while let Some((first, tail)) = rest.split_first() {
+        rest = tail;
         if *first != b'%' {
             bytes.push(*first);
             continue;

@@ -82,18 +82,19 @@ impl ZooKeeperStore {
         self.head = None;
         let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
         while Instant::now() < deadline {
-            let before = self.read_head().await?;
-            if before.is_none() {
-                let made = self.session.make_node().await;
-                made.map_err(|source| self.error("write", self.session.path(), source))?;
+            let previous = self.read_head().await?;
+            if previous.is_none() {
+                let created = self.session.make_node().await;
+                created.map_err(|source| self.error("write", self.session.path(), source))?;
             }
-            let epoch = next_epoch(before.as_ref().map_or(0, |known| known.head.epoch), least_epoch);
-            let was_private = before.as_ref().is_some_and(|known| known.head.private);
+            let epoch = next_epoch(previous.as_ref().map_or(0, |known| known.head.epoch), least_epoch);
+            let was_private = previous.as_ref().is_some_and(|known| known.head.private);
             let mut head = Head::new(epoch, &writer);
             head.private = was_private;
             // If another process wrote meanwhile, or the response was lost, the next attempt raises the epoch once
             // more.
-            let Some(mut version) = self.write_head(&head, before.map(|known| known.version.version)).await?
+            let Some(mut version) =
+                self.write_head(&head, previous.map(|known| known.version.version)).await?
             else {
                 continue;
             };
@@ -107,10 +108,10 @@ impl ZooKeeperStore {
                     None => continue,
                 }
             }
-            let (records, known, unused) = self.read_all().await?;
+            let (records, known, unused_nodes) = self.read_all().await?;
             self.known = known;
             let mut head = KnownHead { head, version };
-            for nodes in unused.chunks(MAX_OPERATIONS) {
+            for nodes in unused_nodes.chunks(MAX_OPERATIONS) {
                 head = self.transaction(head, |transaction| transaction.remove_nodes(nodes)).await?;
             }
             self.head = Some(head);
@@ -139,6 +140,7 @@ impl ZooKeeperStore {
         let mut rest = changes;
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(self.batch_len(rest));
+            // For each change: the node's content and the names of its parts, or `None` for a removal.
             let mut contents = Vec::with_capacity(batch.len());
             for change in batch {
                 let RecordChange::Put { value, .. } = change else {
@@ -185,7 +187,7 @@ impl ZooKeeperStore {
         Ok((head, PartList { bytes: value.len(), parts }))
     }
 
-    /// Number of changes, from the first on, that fit into one transaction.
+    /// Number of changes, from the first on, that fit into one transaction. The first one is always included.
     fn batch_len(&self, changes: &[RecordChange]) -> usize {
         let (mut bytes, mut operations) = (0, 0);
         for (index, change) in changes.iter().enumerate() {
@@ -212,14 +214,14 @@ impl ZooKeeperStore {
     /// Commits one transaction. If the response is lost, finds out whether it was done, and repeats it if not.
     async fn transaction(
         &mut self,
-        before: KnownHead,
+        previous: KnownHead,
         fill: impl FnOnce(&mut Transaction<'_>),
     ) -> Result<KnownHead, FencedStoreError> {
-        let head = before.head.next();
+        let head = previous.head.next();
         let mut transaction = Transaction::new(&self.root, &self.known);
         fill(&mut transaction);
         let version = loop {
-            match transaction.commit(&self.session, &head, Some(before.version.version)).await {
+            match transaction.commit(&self.session, &head, Some(previous.version.version)).await {
                 Ok(version) => break version,
                 Err(TransactionError::Fenced(why)) => {
                     // The head may have been changed by our own write, whose response was late.
@@ -228,7 +230,7 @@ impl ZooKeeperStore {
                 }
                 Err(TransactionError::Unknown(error)) => {
                     tracing::warn!(%error, "ZooKeeper did not confirm a write of {}; checking whether it was done", self.root);
-                    if let Some(version) = self.resolve_lost_write(&before, &head).await? {
+                    if let Some(version) = self.resolve_lost_write(&previous, &head).await? {
                         break version;
                     }
                 }
@@ -246,14 +248,14 @@ impl ZooKeeperStore {
     /// if the write was not done.
     async fn resolve_lost_write(
         &self,
-        before: &KnownHead,
+        previous: &KnownHead,
         head: &Head,
     ) -> Result<Option<HeadVersion>, FencedStoreError> {
         loop {
             tokio::time::sleep(RETRY_PAUSE).await;
             match self.read_head().await {
                 Ok(Some(current)) if current.head == *head => return Ok(Some(current.version)),
-                Ok(Some(current)) if current.head == before.head => return Ok(None),
+                Ok(Some(current)) if current.head == previous.head => return Ok(None),
                 Ok(_) => return Err(self.fenced(TAKEN_OVER)),
                 Err(FencedStoreError::ZooKeeper { source, .. }) if is_transient(&source) => {}
                 Err(error) => return Err(error),
@@ -261,14 +263,14 @@ impl ZooKeeperStore {
         }
     }
 
-    /// Writes only the head; none if it has changed, or if the response was lost.
+    /// Writes only the head; none if it has changed, or if the response was lost. Without `expected_version` it is created.
     async fn write_head(
         &self,
         head: &Head,
-        expected: Option<i32>,
+        expected_version: Option<i32>,
     ) -> Result<Option<HeadVersion>, FencedStoreError> {
         let known = KnownNodes::default();
-        match Transaction::new(&self.root, &known).commit(&self.session, head, expected).await {
+        match Transaction::new(&self.root, &known).commit(&self.session, head, expected_version).await {
             Ok(version) => Ok(Some(version)),
             // The caller retries at once: a pause would let the other leader write again.
             Err(TransactionError::Fenced(TAKEN_OVER)) => Ok(None),
@@ -297,6 +299,7 @@ impl ZooKeeperStore {
         FencedStoreError::Fenced { store: in_zookeeper(&self.root), why }
     }
 
+    /// Wraps an error of ZooKeeper. For a leader, the end of its session means that it is fenced.
     fn error(&self, doing: &'static str, path: &str, source: Error) -> FencedStoreError {
         match source {
             Error::SessionExpired | Error::ClientClosed if self.session.own_node.is_some() => {

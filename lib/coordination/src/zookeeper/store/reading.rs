@@ -50,12 +50,12 @@ impl ZooKeeperStore {
         let names = stream::iter(shards.clone()).map(|shard| self.names(shard)).buffer_unordered(MAX_READS);
         let names: Vec<Vec<String>> = names.try_collect().await?;
         let paths: Vec<String> = names.into_iter().flatten().collect();
-        let found = self.find_all(paths).await?;
+        let nodes = self.find_all(paths).await?;
         let mut known = KnownNodes { shards: shards.into_iter().collect(), ..KnownNodes::default() };
         known.has_parts = parts.is_some();
         let mut unused_parts: BTreeSet<String> = parts.unwrap_or_default().into_iter().collect();
         let (mut records, mut unused_nodes) = (BTreeMap::new(), Vec::new());
-        for node in found {
+        for node in nodes {
             match node {
                 FoundNode::Record { key, value, parts } => {
                     for part in &parts {
@@ -101,29 +101,31 @@ impl ZooKeeperStore {
                 .await;
         }
         let groups: Vec<Vec<String>> = paths.chunks(GROUP_SIZE).map(<[String]>::to_vec).collect();
-        let found = stream::iter(groups).map(|paths| self.find_group(paths));
-        let found: Vec<Vec<FoundNode>> = found.buffer_unordered(MAX_GROUP_READS).try_collect().await?;
-        Ok(found.into_iter().flatten().collect())
+        let nodes = stream::iter(groups).map(|paths| self.find_group(paths));
+        let nodes: Vec<Vec<FoundNode>> = nodes.buffer_unordered(MAX_GROUP_READS).try_collect().await?;
+        Ok(nodes.into_iter().flatten().collect())
     }
 
+    /// Reads several records' nodes in one request.
     async fn find_group(&self, paths: Vec<String>) -> Result<Vec<FoundNode>, FencedStoreError> {
         let mut reader = self.session.client.new_multi_reader();
         for path in &paths {
             reader.add_get_data(path).map_err(|source| self.error("read", path, source))?;
         }
-        let answers = reader.commit().await.map_err(|source| self.error("read", &self.root, source))?;
-        let mut found = Vec::with_capacity(paths.len());
-        for (path, answer) in paths.into_iter().zip(answers) {
-            found.push(match answer {
+        let results = reader.commit().await.map_err(|source| self.error("read", &self.root, source))?;
+        let mut nodes = Vec::with_capacity(paths.len());
+        for (path, result) in paths.into_iter().zip(results) {
+            nodes.push(match result {
                 MultiReadResult::Data { data, .. } => self.parse_node(path, data).await?,
                 MultiReadResult::Error { err: Error::NoNode } => FoundNode::Gone,
                 MultiReadResult::Error { err } => return Err(self.error("read", &path, err)),
                 _ => return Err(FencedStoreError::Damaged { place: in_zookeeper(&path) }),
             });
         }
-        Ok(found)
+        Ok(nodes)
     }
 
+    /// Reads the node at a record's path, with the parts of a large value.
     async fn find(&self, path: String) -> Result<FoundNode, FencedStoreError> {
         match self.session.client.get_data(&path).await {
             Err(Error::NoNode) => Ok(FoundNode::Gone),
@@ -139,8 +141,8 @@ impl ZooKeeperStore {
         }
         let key = path.rsplit('/').next().and_then(key_of);
         let key = key.ok_or_else(|| FencedStoreError::Damaged { place: in_zookeeper(&path) })?;
-        let found = self.read_value(&path, content).await?;
-        Ok(found.map_or(FoundNode::Gone, |(value, parts)| FoundNode::Record { key, value, parts }))
+        let record = self.read_value(&path, content).await?;
+        Ok(record.map_or(FoundNode::Gone, |(value, parts)| FoundNode::Record { key, value, parts }))
     }
 
     /// The whole value of the record at `path` with this content, and the names of its parts; none if it was removed
@@ -167,7 +169,7 @@ impl ZooKeeperStore {
         Err(damaged())
     }
 
-    /// Reads and joins the parts of a value; none if one is missing.
+    /// Reads and joins the parts of a value; none if one is missing, or their total length is wrong.
     async fn join(&self, list: &PartList) -> Result<Option<Vec<u8>>, FencedStoreError> {
         let mut value = Vec::new();
         for part in &list.parts {

@@ -61,9 +61,9 @@ impl<'a> Transaction<'a> {
     pub(super) fn put(&mut self, key: &str, content: Vec<u8>, parts: Vec<String>) {
         let path = record_path(self.root, key);
         match self.parts_of(key) {
-            Some(old) => {
+            Some(old_parts) => {
                 self.ops.push(TransactionOp::Set(path, content));
-                self.remove_parts(&old);
+                self.remove_parts(&old_parts);
             }
             None => {
                 let shard = shard_of(key);
@@ -78,9 +78,9 @@ impl<'a> Transaction<'a> {
 
     /// Removes a record, if it exists.
     pub(super) fn remove(&mut self, key: &str) {
-        if let Some(old) = self.parts_of(key) {
+        if let Some(old_parts) = self.parts_of(key) {
             self.ops.push(TransactionOp::Delete(record_path(self.root, key)));
-            self.remove_parts(&old);
+            self.remove_parts(&old_parts);
             self.changes.records.insert(key.to_owned(), None);
         }
     }
@@ -121,10 +121,10 @@ impl<'a> Transaction<'a> {
         &self,
         session: &Session,
         head: &Head,
-        expected: Option<i32>,
+        expected_version: Option<i32>,
     ) -> Result<HeadVersion, TransactionError> {
         if !session.makes_nodes_apart.load(Ordering::Relaxed) {
-            match self.write(session, head, expected, false).await {
+            match self.write(session, head, expected_version, false).await {
                 // ZooKeeper 3.4: the response to a transaction with an unknown operation.
                 Err(TransactionError::Failed(Error::MarshallingError)) => {
                     tracing::info!(ensemble = %session.url, "the ZooKeeper servers are older than 3.5; creating nodes one by one");
@@ -133,9 +133,9 @@ impl<'a> Transaction<'a> {
                 other => return other,
             }
         }
-        self.reserve_nodes(session, expected.is_none()).await?;
-        match expected {
-            Some(_) => self.write(session, head, expected, true).await,
+        self.reserve_nodes(session, expected_version.is_none()).await?;
+        match expected_version {
+            Some(_) => self.write(session, head, expected_version, true).await,
             // The head was only created here, and another leader may write it before the next attempt reads it.
             None => Err(TransactionError::Fenced(TAKEN_OVER)),
         }
@@ -146,14 +146,14 @@ impl<'a> Transaction<'a> {
         let options = CreateMode::Persistent.with_acls(session.record_acls());
         let head = serde_json::to_vec(&Head::unwritten()).unwrap_or_default();
         let head = with_head.then(|| session.client.create(self.root, &head, &options));
-        let new = self.ops.iter().filter_map(|op| match op {
+        let creations = self.ops.iter().filter_map(|op| match op {
             TransactionOp::Create(path, _) => Some(session.client.create(path, RESERVED, &options)),
             _ => None,
         });
         // All requests are sent before the first response is awaited; the ensemble keeps their order.
-        let requests: Vec<_> = head.into_iter().chain(new).collect();
-        for made in requests {
-            match made.await {
+        let requests: Vec<_> = head.into_iter().chain(creations).collect();
+        for request in requests {
+            match request.await {
                 Ok(_) | Err(Error::NodeExists) => {}
                 Err(error) => return Err(request_failed(error)),
             }
@@ -163,42 +163,44 @@ impl<'a> Transaction<'a> {
 
     /// Whether a node that the operation at `index` removes is created again by a later one.
     fn comes_back(&self, index: usize, path: &str) -> bool {
-        self.ops[index..].iter().any(|op| matches!(op, TransactionOp::Create(made, _) if made == path))
+        self.ops[index..].iter().any(|op| matches!(op, TransactionOp::Create(created, _) if created == path))
     }
 
-    /// Sends the transaction. With `reserved`, the nodes that it creates exist already.
+    /// Sends the transaction. With `is_reserved`, the nodes that it creates exist already.
     async fn write(
         &self,
         session: &Session,
         head: &Head,
-        expected: Option<i32>,
-        reserved: bool,
+        expected_version: Option<i32>,
+        is_reserved: bool,
     ) -> Result<HeadVersion, TransactionError> {
         let mut writer = session.client.new_multi_writer();
         // The operations are: the check of the candidate node, if there is one; the write of the head; then `self.ops`.
         let head_index = usize::from(session.own_node.is_some());
         if let Some(node) = &session.own_node {
+            // Version -1 matches any, so this only requires that the node exists.
             writer.add_check_version(node, -1)?;
         }
         let options = CreateMode::Persistent.with_acls(session.record_acls());
         let content = serde_json::to_vec(head).unwrap_or_default();
-        match expected {
-            Some(_) => writer.add_set_data(self.root, &content, expected)?,
+        match expected_version {
+            Some(_) => writer.add_set_data(self.root, &content, expected_version)?,
             None => writer.add_create(self.root, &content, &options)?,
         }
         for (index, op) in self.ops.iter().enumerate() {
             match op {
-                TransactionOp::Create(path, content) if reserved => {
+                TransactionOp::Create(path, content) if is_reserved => {
                     writer.add_set_data(path, content, None)?;
                 }
-                TransactionOp::Delete(path) if reserved && self.comes_back(index, path) => {}
+                // A reserved node can't be created again in this transaction, so it stays and is overwritten later.
+                TransactionOp::Delete(path) if is_reserved && self.comes_back(index, path) => {}
                 TransactionOp::Create(path, content) => writer.add_create(path, content, &options)?,
                 TransactionOp::Set(path, content) => writer.add_set_data(path, content, None)?,
                 TransactionOp::Delete(path) => writer.add_delete(path, None)?,
             }
         }
         match writer.commit().await {
-            Ok(done) => match done.get(head_index) {
+            Ok(results) => match results.get(head_index) {
                 Some(MultiWriteResult::SetData { stat }) => Ok(HeadVersion::of(stat)),
                 // Some versions respond without a stat.
                 Some(MultiWriteResult::Create { stat, .. }) => {
