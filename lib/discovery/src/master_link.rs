@@ -53,11 +53,13 @@ impl Masters {
         Masters::Detected { _detector: detector, leader }
     }
 
+    /// The master to try next: the detected leader, once there is one, or the next of the list in turn.
     async fn next(&mut self) -> HostPort {
         match self {
             Masters::Detected { leader, .. } => {
-                let found = leader.wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
-                match found {
+                let detected =
+                    leader.wait_for(Option::is_some).await.ok().and_then(|detected| detected.clone());
+                match detected {
                     Some(leader) => leader.address,
                     // The detector has stopped, so there will be no leader.
                     None => std::future::pending().await,
@@ -163,8 +165,8 @@ impl MasterLink {
             Ok::<_, ClientError>((events, subscribed, answer.get_master))
         };
         let timed_out = |_| format!("no state within {} seconds", SUBSCRIBE_TIMEOUT.as_secs());
-        let found = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(timed_out)?;
-        let (events, subscribed, info) = found.map_err(|error| error_chain(&error))?;
+        let outcome = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(timed_out)?;
+        let (events, subscribed, info) = outcome.map_err(|error| error_chain(&error))?;
         let subscribed = subscribed.ok_or("the master's event stream did not start with its state")?;
         let leader =
             info.as_ref().and_then(messages::leader).ok_or("the master did not report its address")?;
@@ -189,6 +191,7 @@ impl MasterLink {
         Ok(Connection { events, event_timeout, is_waiting, frameworks, virtual_names, _poller: poller })
     }
 
+    /// Starts the VIP poller. Returns the sender for the names that it should wait for, and its task, which stops when dropped.
     fn poll_virtual_addresses(&self, leader: &HostPort) -> (mpsc::UnboundedSender<Vec<String>>, JoinSet<()>) {
         let (sender, names) = mpsc::unbounded_channel();
         let poller = VirtualAddressPoller {

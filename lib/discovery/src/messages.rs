@@ -21,8 +21,8 @@ const MESOS_IP: &str = "MesosContainerizer.NetworkSettings.IPAddress";
 const DOCKER_IP: &str = "Docker.NetworkSettings.IPAddress";
 
 /// Address of the leading master.
-pub(crate) fn leader(answer: &GetMaster) -> Option<SocketAddr> {
-    let info = answer.master_info.as_ref()?;
+pub(crate) fn leader(response: &GetMaster) -> Option<SocketAddr> {
+    let info = response.master_info.as_ref()?;
     let announced = info.address.as_ref().and_then(|address| {
         let ip: IpAddr = address.ip.as_ref()?.parse().ok()?;
         Some(SocketAddr::new(ip, u16::try_from(address.port).ok()?))
@@ -96,6 +96,7 @@ fn agent(row: &get_agents::Agent) -> Option<(AgentId, Agent)> {
     Some((row.agent_info.id.as_ref()?.into(), Agent { address }))
 }
 
+/// Converts a framework. Its host is its `hostname`, or else that of its web page; `None` if it has no ID.
 fn framework(info: &v1::FrameworkInfo) -> Option<(FrameworkId, Framework)> {
     let page = info.webui_url.as_ref().and_then(|url| url.parse::<Uri>().ok());
     let page = page.as_ref();
@@ -110,6 +111,7 @@ fn framework(info: &v1::FrameworkInfo) -> Option<(FrameworkId, Framework)> {
     Some((info.id.as_ref()?.into(), Framework { name: info.name.clone(), host, port, webui_url, standing }))
 }
 
+/// Converts a task. Addresses and health come from its newest TASK_RUNNING status.
 fn task(task: &v1::Task) -> (TaskKey, Task) {
     let running = task.statuses.iter().filter(|status| status.state() == v1::TaskState::TaskRunning);
     // Mesos-DNS: the statuses are in no particular order.

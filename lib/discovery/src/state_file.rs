@@ -63,6 +63,7 @@ pub async fn keep_saved<T: Send + Sync>(
             if !has_failed {
                 tracing::warn!(path = %path.display(), %error, "failed to write --state_file; retrying");
             }
+            // Makes the loop run again after the pause, even without a new change.
             source.mark_changed();
         }
         has_failed = result.is_err();
@@ -70,6 +71,7 @@ pub async fn keep_saved<T: Send + Sync>(
     }
 }
 
+/// Writes the tables, unless no master has sent its state yet.
 fn save(path: &Path, directory: &Directory) -> io::Result<()> {
     let Some(leader) = directory.leader() else { return Ok(()) };
     let state = Snapshot {

@@ -160,7 +160,7 @@ impl Schedule {
         Some(self.pause)
     }
 
-    /// Returns the time until the next request.
+    /// Records the master's addresses, `None` if it has no VIPs. Returns the time until the next request.
     fn on_answer(&mut self, answer: Option<&BTreeMap<String, IpAddr>>) -> Duration {
         self.is_off = answer.is_none();
         self.known = answer.into_iter().flat_map(BTreeMap::keys).cloned().collect();
@@ -173,6 +173,7 @@ impl Schedule {
         self.next_pause()
     }
 
+    /// Returns the current pause, and doubles it for the next time, up to the refresh interval.
     fn next_pause(&mut self) -> Duration {
         let pause = self.pause.min(self.refresh);
         if pause == self.refresh {

@@ -75,6 +75,7 @@ impl Directory {
         if status == EndpointStatus::Down {
             return None;
         }
+        // `Task::endpoint` reads only the agent's IP address, so the port is a placeholder.
         task.endpoint(&Agent { address: (host, 0).into() }, index)
     }
 
@@ -96,10 +97,11 @@ impl Directory {
 
     /// Keys of all tasks of an agent, also of those that don't run.
     pub fn tasks_on(&self, agent: &AgentId) -> impl Iterator<Item = &TaskKey> + use<'_> {
+        // Empty IDs sort first, so the range begins at the agent's first task.
         let first = (agent.clone(), (FrameworkId::from(""), TaskId::from("")));
         let agent = agent.clone();
-        let tasks = self.tasks_by_agent.range(first..).map(|(place, _)| place);
-        tasks.take_while(move |place| place.0 == agent).map(|place| &place.1)
+        let tasks = self.tasks_by_agent.range(first..).map(|(index_key, _)| index_key);
+        tasks.take_while(move |index_key| index_key.0 == agent).map(|index_key| &index_key.1)
     }
 
     /// The addresses of the named VIPs, such as `web.marathon`.
@@ -112,6 +114,7 @@ impl Directory {
         &self,
         framework: &FrameworkId,
     ) -> impl Iterator<Item = (&TaskKey, &Arc<Task>)> + use<'_> {
+        // The empty ID sorts first, so the range begins at the framework's first task.
         let first = (framework.clone(), TaskId::from(""));
         let framework = framework.clone();
         self.tasks.range(first..).take_while(move |(key, _)| key.0 == framework)
@@ -131,6 +134,7 @@ impl Directory {
     }
 }
 
+/// Whether a task is not down according to the master. With an older master: whether it runs or is being killed.
 fn is_alive(task: &Task) -> bool {
     task.published
         .map_or(task.is_running || task.is_ending, |endpoint| endpoint.status != EndpointStatus::Down)

@@ -163,6 +163,7 @@ impl State {
                 continue;
             }
             agent_tasks.tasks.insert(key.clone());
+            // The grace period is needed only if a kept task has a published endpoint to demote.
             grace_end = grace_end.or(task.published.map(|_| now + REREGISTRATION_GRACE));
             new_tables.put_task(key.clone(), task.clone());
             if !new_tables.frameworks.contains(&key.0)
@@ -223,10 +224,11 @@ impl State {
     }
 
     fn add_task(&mut self, key: TaskKey, task: Task) {
+        // The present leader has reported the task, so it no longer expires with those of the former one.
         if let Some(kept) = self.kept.get_mut(&task.agent) {
             kept.tasks.remove(&key);
         }
-        if self.directory.tasks.get(&key).is_none_or(|known| **known != task) {
+        if self.directory.tasks.get(&key).is_none_or(|previous| **previous != task) {
             self.changes.tasks.insert(key.clone());
             self.directory.put_task(key, Arc::new(task));
         }
@@ -249,15 +251,15 @@ impl State {
         if state.is_terminal() && state != TaskState::Lost {
             return self.remove_task(key);
         }
-        let Some(known) = self.directory.tasks.get(key) else { return };
+        let Some(previous) = self.directory.tasks.get(key) else { return };
         let task = Task {
             is_running: state == TaskState::Running,
             is_ending: state == TaskState::Killing,
-            is_healthy: is_healthy.or(known.is_healthy),
-            addresses: addresses.unwrap_or_else(|| known.addresses.clone()),
-            ..(**known).clone()
+            is_healthy: is_healthy.or(previous.is_healthy),
+            addresses: addresses.unwrap_or_else(|| previous.addresses.clone()),
+            ..(**previous).clone()
         };
-        if **known != task {
+        if **previous != task {
             self.changes.tasks.insert(key.clone());
             self.directory.tasks.insert(key.clone(), task);
         }
@@ -301,6 +303,7 @@ impl State {
             let is_back = self.kept.get(&id).is_some_and(|kept| kept.is_back);
             self.remove_agent(&id, is_back);
         }
+        // Once no agent is awaited, the frameworks that were kept only for their tasks go, unless they still have some.
         if self.kept.is_empty() {
             for id in std::mem::take(&mut self.kept_frameworks) {
                 if self.directory.all_tasks_of(&id).next().is_none() {
