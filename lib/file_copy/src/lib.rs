@@ -64,9 +64,10 @@ pub enum CopyScope<'a> {
 /// no name at its end: `site/.`, `.`, `..` and `/`.
 pub fn is_content(path: &Path) -> bool {
     let path = path.as_os_str().as_bytes();
-    let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1);
-    let last = path[..end].rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    !path.is_empty() && matches!(last, b"" | b"." | b"..")
+    // The last component is taken from the bytes, because `Path` would drop a trailing `.`.
+    let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |last_part| last_part + 1);
+    let last_part = path[..end].rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    !path.is_empty() && matches!(last_part, b"" | b"." | b"..")
 }
 
 /// Runs the container's side of a copy; returns the exit code.
@@ -97,8 +98,8 @@ fn standard(stream: impl AsFd) -> io::Result<File> {
 }
 
 /// Adds the operation and the path to an error.
-fn on(what: &str, path: &Path, error: &dyn std::fmt::Display) -> io::Error {
-    io::Error::other(format!("can't {what} {}: {error}", path.display()))
+fn on(operation: &str, path: &Path, error: &dyn std::fmt::Display) -> io::Error {
+    io::Error::other(format!("can't {operation} {}: {error}", path.display()))
 }
 
 #[cfg(test)]

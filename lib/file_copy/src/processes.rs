@@ -68,6 +68,7 @@ fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
     if pid == 1 && files.cmdline.starts_with("tepui-init\0") {
         return None;
     }
+    // The name is in parentheses and may contain any character, so it ends at the last `)`.
     let (name, fields) = files.stat.split_once('(')?.1.rsplit_once(')')?;
     let number = |index: usize| fields.split_whitespace().nth(index)?.parse::<u64>().ok();
     let ids = files.status.lines().find_map(|line| line.strip_prefix("Uid:"))?;

@@ -19,30 +19,30 @@ const DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::
 const MAX_NAME: usize = 255;
 const MAX_TARGET: usize = 4096;
 
-/// Creates the files of a stream: in the directory `at` if that exists, else under that name. Existing files are replaced,
+/// Creates the files of a stream: in the directory `path` if that exists, else under that name. Existing files are replaced,
 /// and the content of existing directories stays. `note` is called with a message for each attribute that could not be
 /// applied.
 ///
 /// # Errors
 /// A file can't be created, or the stream is damaged or truncated.
 pub fn receive(
-    from: &mut dyn Read,
-    at: &Path,
+    input: &mut dyn Read,
+    path: &Path,
     scope: CopyScope<'_>,
     note: &mut dyn FnMut(&str),
 ) -> io::Result<()> {
-    let mut receiver = Receiver { from, note };
+    let mut receiver = Receiver { from: input, note };
     let head = receiver.head()?;
     if matches!(scope, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
         return Err(damaged("its name is not the requested one"));
     }
     // The open directories, outermost first. One that existed before keeps its mode.
     let mut directories: Vec<(OwnedFd, Option<Head>)> = Vec::new();
-    if scope == CopyScope::Content && head.kind == DIRECTORY && at.is_dir() {
-        let opened = openat(CWD, at, DIR_FLAGS, Mode::empty());
-        directories.push((opened.map_err(|errno| on("open", at, &errno))?, None));
+    if scope == CopyScope::Content && head.kind == DIRECTORY && path.is_dir() {
+        let opened = openat(CWD, path, DIR_FLAGS, Mode::empty());
+        directories.push((opened.map_err(|errno| on("open", path, &errno))?, None));
     } else {
-        let (directory, name) = destination(at, &head)?;
+        let (directory, name) = destination(path, &head)?;
         let opened = openat(CWD, directory, DIR_FLAGS, Mode::empty());
         let directory = opened.map_err(|errno| on("open", directory, &errno))?;
         receiver.entry(directory.as_fd(), name, &head)?;
@@ -73,33 +73,33 @@ pub fn receive(
 }
 
 /// The directory in which the first entry is created, and its name there.
-fn destination<'a>(at: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a [u8])> {
-    if at.is_dir() {
-        return Ok((at, &head.name));
+fn destination<'a>(path: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a [u8])> {
+    if path.is_dir() {
+        return Ok((path, &head.name));
     }
     // `new/` can only be a directory.
-    let may_be_new = head.kind == DIRECTORY || !at.as_os_str().as_bytes().ends_with(b"/");
-    let name = match at.file_name() {
+    let may_be_new = head.kind == DIRECTORY || !path.as_os_str().as_bytes().ends_with(b"/");
+    let name = match path.file_name() {
         Some(name) if may_be_new => name,
-        _ => return Err(on("copy to", at, &"there is no such directory")),
+        _ => return Err(on("copy to", path, &"there is no such directory")),
     };
-    let parent = at.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     Ok((parent.unwrap_or(Path::new(".")), name.as_bytes()))
 }
 
 /// Writes the content of the one file that a stream describes.
 ///
 /// # Errors
-/// The stream holds a directory, is damaged or truncated; or `to` can't be written to.
-pub fn receive_content(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
-    let mut receiver = Receiver { from, note: &mut |_: &str| {} };
+/// The stream holds a directory, is damaged or truncated; or `output` can't be written to.
+pub fn receive_content(input: &mut dyn Read, output: &mut dyn Write) -> io::Result<()> {
+    let mut receiver = Receiver { from: input, note: &mut |_: &str| {} };
     match receiver.head()?.kind {
-        FILE => receiver.content(to)?,
+        FILE => receiver.content(output)?,
         DIRECTORY => return Err(io::Error::other("only a file can be printed, and this is a directory")),
         _ => return Err(damaged("it does not start with a file")),
     }
     receiver.end()?;
-    to.flush()
+    output.flush()
 }
 
 struct Head {
@@ -123,8 +123,8 @@ fn open_dir(directory: BorrowedFd<'_>, name: &[u8]) -> io::Result<OwnedFd> {
     opened.map_err(|errno| failed("open", name, errno))
 }
 
-fn failed(what: &str, name: &[u8], error: impl Display) -> io::Error {
-    on(what, Path::new(OsStr::from_bytes(name)), &error)
+fn failed(operation: &str, name: &[u8], error: impl Display) -> io::Error {
+    on(operation, Path::new(OsStr::from_bytes(name)), &error)
 }
 
 impl Receiver<'_> {
@@ -141,6 +141,7 @@ impl Receiver<'_> {
         Ok(self.bytes::<1>()?[0])
     }
 
+    /// Reads a name or a link's target, which follows its length. Refuses one that is empty, too long or has a NUL byte.
     fn text(&mut self, max_length: usize) -> io::Result<Vec<u8>> {
         let length = usize::from(u16::from_be_bytes(self.bytes()?));
         if length > max_length {
@@ -154,6 +155,7 @@ impl Receiver<'_> {
         Ok(text)
     }
 
+    /// Reads the start of an entry, and checks that its name is a single path component. For `UP` only `kind` is set.
     fn head(&mut self) -> io::Result<Head> {
         let kind = self.byte()?;
         if kind == UP {
@@ -170,6 +172,7 @@ impl Receiver<'_> {
         Ok(Head { kind, name, mode, modified })
     }
 
+    /// Creates one entry in `directory`. A file or link is read completely; a directory's content is left to the caller.
     fn entry(&mut self, directory: BorrowedFd<'_>, name: &[u8], head: &Head) -> io::Result<()> {
         match head.kind {
             DIRECTORY => match mkdirat(directory, name, Mode::RWXU) {
@@ -192,7 +195,8 @@ impl Receiver<'_> {
         }
     }
 
-    fn content(&mut self, to: &mut dyn Write) -> io::Result<()> {
+    /// Copies the chunks of a file to `output`, up to the empty one that ends it.
+    fn content(&mut self, output: &mut dyn Write) -> io::Result<()> {
         let mut part = vec![0; MAX_PART];
         loop {
             let length = usize::try_from(u32::from_be_bytes(self.bytes()?)).unwrap_or(usize::MAX);
@@ -201,7 +205,7 @@ impl Receiver<'_> {
             }
             let part = part.get_mut(..length).ok_or_else(|| damaged("a chunk is too long"))?;
             self.from.read_exact(part).map_err(|_| damaged("it is truncated"))?;
-            to.write_all(part)?;
+            output.write_all(part)?;
         }
     }
 
@@ -214,11 +218,11 @@ impl Receiver<'_> {
 
     /// Restores mode and time, without the set-uid and set-gid bits.
     fn finish(&mut self, file: &File, head: &Head) {
-        let since = Duration::from_secs(u64::try_from(head.modified).unwrap_or(0));
-        let done = file
+        let since_epoch = Duration::from_secs(u64::try_from(head.modified).unwrap_or(0));
+        let outcome = file
             .set_permissions(Permissions::from_mode(head.mode & 0o777))
-            .and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH + since));
-        if let Err(error) = done {
+            .and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH + since_epoch));
+        if let Err(error) = outcome {
             let name = String::from_utf8_lossy(&head.name).into_owned();
             (self.note)(&format!("failed to preserve the mode and mtime of {name}: {error}"));
         }

@@ -18,13 +18,13 @@ const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY
 
 /// Sends a file, or a directory with its content. Other kinds, such as sockets and devices, are left out, and `note` is
 /// called with a message.
-pub fn send(path: &Path, to: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::Result<()> {
+pub fn send(path: &Path, output: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::Result<()> {
     let opened = openat(CWD, path, READ, Mode::empty()).map_err(|errno| on("open", path, &errno))?;
     // `..` and `/` have no name of their own.
     let file_name = path.file_name().map(|name| name.to_owned());
     let file_name = file_name.or_else(|| path.canonicalize().ok()?.file_name().map(|name| name.to_owned()));
     let name = file_name.map_or_else(|| b"root".to_vec(), OsStringExt::into_vec);
-    let mut sender = Sender { to, note };
+    let mut sender = Sender { to: output, note };
     let file = File::from(opened);
     let stat = file.metadata().map_err(|error| on("read", path, &error))?;
     if stat.is_dir() {
@@ -37,12 +37,12 @@ pub fn send(path: &Path, to: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::
     sender.to.write_all(&[END])
 }
 
-/// Sends all data of `from`, of unknown length, as a file of that name.
-pub fn send_content(from: &mut dyn Read, name: &str, to: &mut dyn Write) -> io::Result<()> {
-    let mut sender = Sender { to, note: &mut |_: &str| {} };
+/// Sends all data of `input`, of unknown length, as a file of that name.
+pub fn send_content(input: &mut dyn Read, name: &str, output: &mut dyn Write) -> io::Result<()> {
+    let mut sender = Sender { to: output, note: &mut |_: &str| {} };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     sender.head(FILE, name.as_bytes(), 0o644, i64::try_from(now.as_secs()).unwrap_or(0))?;
-    sender.content(from, Path::new(name))?;
+    sender.content(input, Path::new(name))?;
     sender.to.write_all(&[END])
 }
 
@@ -70,11 +70,11 @@ impl Sender<'_> {
         self.content(&mut file, path)
     }
 
-    /// `path` is only for messages.
-    fn content(&mut self, from: &mut dyn Read, path: &Path) -> io::Result<()> {
+    /// Sends all of `input` in chunks, then the empty chunk that ends a file. `path` is only for messages.
+    fn content(&mut self, input: &mut dyn Read, path: &Path) -> io::Result<()> {
         let mut part = vec![0; MAX_PART];
         loop {
-            let length = match from.read(&mut part) {
+            let length = match input.read(&mut part) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => read.map_err(|error| on("read", path, &error))?,
             };
@@ -86,7 +86,7 @@ impl Sender<'_> {
         }
     }
 
-    /// `path` is only for messages: files are opened relative to the open directory.
+    /// Sends a directory with its content. `path` is only for messages: files are opened relative to the open directory.
     fn directory(
         &mut self,
         directory: &OwnedFd,
