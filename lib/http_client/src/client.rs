@@ -110,8 +110,9 @@ impl Client {
     ///
     /// # Errors
     /// No connection, or the master refused the call.
-    pub async fn subscribe(&self, to: &HostPort, call: &Call) -> Result<Subscription, ClientError> {
-        let events = EventStream::open(&self.http, to, self.request_for(call), self.media, MAX_EVENT).await?;
+    pub async fn subscribe(&self, master: &HostPort, call: &Call) -> Result<Subscription, ClientError> {
+        let events =
+            EventStream::open(&self.http, master, self.request_for(call), self.media, MAX_EVENT).await?;
         let stream_id = events.response.headers.get(STREAM_ID).and_then(|value| value.to_str().ok());
         match stream_id.map(str::to_owned) {
             Some(stream_id) => Ok(Subscription { stream_id, events }),
@@ -126,10 +127,10 @@ impl Client {
     ///
     /// # Errors
     /// No connection, or the master refused the call.
-    pub async fn call(&self, to: &HostPort, stream_id: &str, call: &Call) -> Result<(), ClientError> {
+    pub async fn call(&self, master: &HostPort, stream_id: &str, call: &Call) -> Result<(), ClientError> {
         let request =
             HttpRequest { limit: MAX_ERROR_BODY, timeout: Duration::from_secs(15), ..self.request_for(call) };
-        let response = self.http.send_request(to, &request.header(STREAM_ID, stream_id)).await?;
+        let response = self.http.send_request(master, &request.header(STREAM_ID, stream_id)).await?;
         if response.status.is_success() { Ok(()) } else { Err(ClientError::refused(response)) }
     }
 
