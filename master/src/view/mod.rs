@@ -64,6 +64,7 @@ pub struct View {
 }
 
 impl View {
+    /// Takes a snapshot. Cloning a copy-on-write table copies no rows.
     pub fn of(state: &State) -> View {
         View {
             elected: state.elected,
@@ -100,7 +101,7 @@ impl View {
         }
     }
 
-    /// Whether the tables are still those of the state. The counters at the end of a view may differ.
+    /// Whether the tables are still those of the state. Compares pointers, not rows; counters and sums may differ.
     pub fn is_current(&self, state: &State) -> bool {
         // All fields are named, so that a new one fails the build.
         let View {

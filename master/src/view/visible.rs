@@ -28,6 +28,7 @@ impl Visibility<'_> {
         self.is_role_granted(role) && self.0.acls_allow(action, Some(role))
     }
 
+    /// Whether the client's grants cover a role. Unlike [`Self::role`], this ignores the ACL file.
     fn is_role_granted(self, role: &str) -> bool {
         self.0.may(if role == "*" { Action::ViewCluster } else { Action::ViewApp }, &Object::role(role))
     }
@@ -42,6 +43,7 @@ impl Visibility<'_> {
         self.roles(reserved.chain(&resource.kind.allocated_to).map(Role::as_str))
     }
 
+    /// Whether the client sees a resource in its protobuf form: all roles that it names must be visible.
     pub fn wire_resource(self, resource: &v1::Resource) -> bool {
         let reserved = resource.reservations.iter().map(|reservation| reservation.role());
         let legacy_role = resource.role.as_deref().filter(|role| *role != "*");
@@ -68,6 +70,7 @@ impl Visibility<'_> {
             && framework.paths().any(|path| self.0.may(Action::ViewApp, &Object::at(path)))
     }
 
+    /// Whether the client sees a task.
     pub fn task(self, framework: &Framework, task: &Task) -> bool {
         self.is_listed(framework) && self.0.may(Action::ViewTask, &task.object(&framework.info))
     }
@@ -93,6 +96,7 @@ impl Visibility<'_> {
         row.roles.retain(|role| self.is_role_granted(role.as_str()));
         if row.roles.len() != framework.roles.len() {
             row.suppressed.retain(|role| self.is_role_granted(role.as_str()));
+            // Offer constraints are keyed by role, so they could name a hidden one.
             row.constraints = None;
             let info = Arc::make_mut(&mut row.info);
             info.roles.retain(|role| self.is_role_granted(role));
@@ -155,8 +159,9 @@ impl View {
         view.virtual_ports = filtered(&self.virtual_ports, |_, port| {
             port.has_only(|task| view.tasks.contains(task) || view.unreachable_tasks.contains(task))
         });
-        let names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
-        Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| names.contains(name));
+        // A VIP is shown if one of its ports is.
+        let vip_names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
+        Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| vip_names.contains(name));
         view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));
         Some(view)
     }
@@ -175,20 +180,21 @@ impl View {
         view.completed_frameworks = self.completed_frameworks.iter().filter_map(visible_row).collect();
     }
 
+    /// Fills `view.executors` with the visible ones. The paths of all tasks of an executor decide, also of hidden tasks.
     fn hide_executors(&self, view: &mut View, visible: Visibility<'_>) {
-        let mut paths: BTreeMap<_, BTreeSet<Path>> = BTreeMap::new();
+        let mut task_paths: BTreeMap<_, BTreeSet<Path>> = BTreeMap::new();
         for task in self.tasks.values() {
             if let (Some(executor), Some(row)) =
                 (&task.info.executor_id, self.frameworks.get(&task.framework))
             {
                 let key = ExecutorKey::new(&task.framework, &task.agent, executor);
-                paths.entry(key).or_default().insert(task.object(&row.info).path);
+                task_paths.entry(key).or_default().insert(task.object(&row.info).path);
             }
         }
         view.executors = filtered(&self.executors, |key, executor| {
             self.frameworks
                 .get(&key.framework)
-                .is_some_and(|row| visible.executor(row, executor, paths.get(key)))
+                .is_some_and(|row| visible.executor(row, executor, task_paths.get(key)))
         });
     }
 }
